@@ -140,10 +140,7 @@ fn restore(saved: SavedTask) -> Task {
         Phase::Ended
     } else if task.is_entrusted() {
         Phase::Entrusted {
-            given: match task.latest {
-                v1::TaskState::TaskStaging => Given::Maybe,
-                _ => Given::Yes,
-            },
+            given: Given::Yes,
             killed: saved.ending.map(|(_, cause)| Kill {
                 grace: Duration::ZERO,
                 cause,

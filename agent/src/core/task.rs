@@ -74,9 +74,7 @@ pub enum Phase {
 pub enum Given {
     /// It waits until the executor subscribes.
     No,
-    /// A previous agent process may have given it; the executor will say.
-    Maybe,
-    /// The executor has it.
+    /// It was sent, or a previous agent process may have sent it. An executor that subscribes says whether it has it.
     Yes,
 }
 

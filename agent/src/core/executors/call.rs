@@ -206,7 +206,7 @@ fn subscribed(
     }
 }
 
-/// Finds out which of the tasks that a previous agent process may have given the executor it `has`.
+/// Finds out which of the tasks that were sent to the executor it `has`. A task may have been lost with a stream, or with an agent process.
 fn settle(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], effects: &mut Vec<Effect>) {
     let mut queue = Vec::new();
     let mut killed = Vec::new();
@@ -221,7 +221,8 @@ fn settle(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], 
         let TaskPhase::Entrusted { given, killed: kill } = &mut task.phase else {
             continue;
         };
-        if *given != Given::Maybe {
+        // An update of the executor has shown that it has the others.
+        if *given == Given::No || task.latest != v1::TaskState::TaskStaging {
             continue;
         }
         *given = if has.contains(id) { Given::Yes } else { Given::No };
@@ -232,7 +233,8 @@ fn settle(core: &mut Core, now: Timestamp, name: &ExecutorName, has: &[String], 
         }
     }
     queue.sort();
-    executor.queue.extend(queue.into_iter().map(|(_, id)| id));
+    // They are older than those that were never sent.
+    executor.queue.splice(..0, queue.into_iter().map(|(_, id)| id));
     let less = !killed.is_empty();
     for (name, cause) in killed {
         let news = run::cancelled_news(cause);

@@ -553,6 +553,28 @@ fn executors_subscribe_again_and_nothing_is_lost_nor_done_twice() {
 }
 
 #[test]
+fn a_task_that_was_lost_with_a_stream_is_sent_again() {
+    go("> 1 custom e new t1 t2
+          checkpoint framework f
+          checkpoint executor e
+          checkpoint launch t1
+          checkpoint launch t2
+          start c1
+        > 2 started c1 42
+          watch c1
+        > 3 subscribe e 7
+          answer
+          tell 7 SUBSCRIBED
+          tell 7 LAUNCH t1
+          tell 7 LAUNCH t2
+        > 4 lost 7
+        > 5 subscribe e 8 has=t1
+          answer
+          tell 8 SUBSCRIBED
+          tell 8 LAUNCH t2");
+}
+
+#[test]
 fn a_recovered_executor_that_does_not_come_back_is_killed() {
     go("> 1 custom e new t1
           checkpoint framework f
