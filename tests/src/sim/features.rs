@@ -9,6 +9,8 @@ pub(crate) struct Features {
     pub(crate) quotas: bool,
     /// Frameworks launch task groups, which share a pod.
     pub(crate) groups: bool,
+    /// Frameworks launch tasks on executors of their own.
+    pub(crate) executors: bool,
     /// Frameworks launch gangs.
     pub(crate) gangs: bool,
     /// Frameworks also make calls that make no sense.
@@ -22,6 +24,7 @@ impl Features {
         Features {
             quotas: rng.one_in(3),
             groups: rng.one_in(2),
+            executors: rng.one_in(2),
             gangs: rng.one_in(2),
             nonsense: rng.one_in(2),
             slow_readers: rng.one_in(2),

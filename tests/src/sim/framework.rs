@@ -176,6 +176,9 @@ impl ModelFramework {
         if self.features.groups && !infos.is_empty() && rng.one_in(2) {
             operations.push(self.group(infos));
         } else {
+            if self.features.executors && rng.one_in(2) {
+                infos.iter_mut().for_each(|info| self.entrust(info));
+            }
             if self.features.nonsense && rng.one_in(4) {
                 infos.push(nonsense::task(offer, self.launched, rng));
             }
@@ -188,6 +191,18 @@ impl ModelFramework {
             ..call::Accept::default()
         };
         self.call(call::Type::Accept, |call| call.accept = Some(accept))
+    }
+
+    /// Gives a task to the framework's executor, which has the same id wherever and whenever it runs.
+    fn entrust(&self, task: &mut TaskInfo) {
+        let memory = wire::allocated(wire::scalar("mem", 32.0), &wire::role(self.index));
+        task.executor = Some(Box::new(ExecutorInfo {
+            executor_id: "own".into(),
+            framework_id: self.id.clone(),
+            command: task.command.take(),
+            resources: vec![memory],
+            ..ExecutorInfo::default()
+        }));
     }
 
     /// Tasks that share a pod.
@@ -422,7 +437,7 @@ impl ModelFramework {
     }
 }
 
-fn launch(task_infos: Vec<TaskInfo>) -> offer::Operation {
+pub(super) fn launch(task_infos: Vec<TaskInfo>) -> offer::Operation {
     offer::Operation {
         r#type: Some(offer::operation::Type::Launch.into()),
         launch: Some(offer::operation::Launch { task_infos }),

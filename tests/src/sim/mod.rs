@@ -7,7 +7,7 @@
 //! - `masters`: a machine with its disk and clock; the process on it, which does what the real driver does between core
 //!   and member; the network between masters. Messages are encoded and decoded as in reality, and are delayed, lost,
 //!   repeated and overtaken.
-//! - `agent`: a machine with its journal, containers and volumes; the agent on it, which does what the real driver does.
+//! - `agent`: a machine with its journal, containers, executors and volumes; the agent on it, which does what the real driver does.
 //! - `framework`, `volumes`, `state_client`, `watcher`, `operator`: the models around them.
 //! - The links of both to masters behave as TCP streams do: messages of one direction arrive in order or the link breaks, and
 //!   what was in flight is lost. They look for the leader as real ones do.

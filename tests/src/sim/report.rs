@@ -45,6 +45,10 @@ pub struct Report {
     pub gangs: u64,
     /// Tasks of task groups that were launched.
     pub grouped: u64,
+    /// Tasks that were launched on custom executors.
+    pub entrusted: u64,
+    /// Journals of agents that were damaged.
+    pub damaged: u64,
     /// Changes of quota that were asked for.
     pub quotas: u64,
     /// Calls that made no sense and were refused.
@@ -84,6 +88,8 @@ impl Report {
             (&mut self.operations, other.operations),
             (&mut self.gangs, other.gangs),
             (&mut self.grouped, other.grouped),
+            (&mut self.entrusted, other.entrusted),
+            (&mut self.damaged, other.damaged),
             (&mut self.quotas, other.quotas),
             (&mut self.refused, other.refused),
             (&mut self.behind, other.behind),
@@ -132,8 +138,9 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "also: {} gangs, {} tasks of groups, {} quotas, {} calls without sense, {} times that a reader was behind",
-            self.gangs, self.grouped, self.quotas, self.refused, self.behind
+            "also: {} gangs, {} tasks of groups, {} of executors, {} damaged journals, \
+             {} quotas, {} calls without sense, {} times that a reader was behind",
+            self.gangs, self.grouped, self.entrusted, self.damaged, self.quotas, self.refused, self.behind
         )
     }
 }

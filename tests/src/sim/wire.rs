@@ -75,10 +75,15 @@ pub(crate) fn framework_info(index: usize, failover_seconds: f64) -> FrameworkIn
         name: format!("model-{index}"),
         failover_timeout: Some(failover_seconds),
         checkpoint: Some(true),
-        roles: vec![format!("role-{}", index % 2)],
+        roles: vec![role(index)],
         capabilities,
         ..FrameworkInfo::default()
     }
+}
+
+/// The role of the framework of this number.
+pub(crate) fn role(index: usize) -> String {
+    format!("role-{}", index % 2)
 }
 
 pub(crate) fn shell(value: &str) -> CommandInfo {

@@ -1,9 +1,10 @@
 //! An agent: the real core, and around it what the real driver does; its machine with journal, containers and volumes.
 
 mod containers;
+mod executor;
 mod journal;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use proffer_agent::checkpoint::Need;
@@ -20,6 +21,7 @@ use proffer_proto::v1::{AgentId, AgentInfo, TaskId, TaskStatus};
 use super::rng::Rng;
 use super::wire::{self, TaskKey};
 use containers::Containers;
+use executor::Executor;
 use journal::Journal;
 
 /// The processors of every agent.
@@ -64,6 +66,7 @@ pub(crate) enum AgentEvent {
     Process(u64, ProcessEvent),
     /// A program ends.
     Ends(ContainerId, Exit),
+    ExecutorWorks(ContainerId),
 }
 
 #[derive(Debug)]
@@ -97,6 +100,10 @@ pub(crate) struct Agent {
     boots: u64,
     journal: Journal,
     containers: Containers,
+    /// The custom executors that run.
+    executors: BTreeMap<ContainerId, Executor>,
+    /// Counts their streams.
+    executor_streams: u64,
     /// The data of persistent volumes.
     volumes: BTreeSet<Place>,
     /// A planted bug: an update is forgotten when it is sent, not when it is acknowledged.
@@ -161,6 +168,8 @@ impl Agent {
             boots: 0,
             journal: Journal::default(),
             containers: Containers::default(),
+            executors: BTreeMap::new(),
+            executor_streams: 0,
             volumes: BTreeSet::new(),
             forgets,
         }
@@ -225,6 +234,9 @@ impl Agent {
     pub(crate) fn kill(&mut self, actions: &mut Vec<AgentAction>) {
         let lost = self.journal.killed();
         self.containers.agent_ended();
+        for executor in self.executors.values_mut() {
+            executor.lose_stream();
+        }
         self.end(lost, actions);
     }
 
@@ -232,8 +244,17 @@ impl Agent {
     pub(crate) fn lose_power(&mut self, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let lost = self.journal.power_lost(rng);
         self.containers.power_lost();
+        self.executors.clear();
         self.boots += 1;
         self.end(lost, actions);
+    }
+
+    /// The machine goes down with a damaged journal. The operator moves that away, so the agent begins anew under another id.
+    pub(crate) fn lose_journal(&mut self, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
+        let tasks = self.process.iter().flat_map(|process| process.core.tasks());
+        actions.extend(tasks.map(|(name, _)| AgentAction::Forgot(key(&name.framework, &name.task))));
+        self.lose_power(rng, actions);
+        self.journal = Journal::default();
     }
 
     fn end(&mut self, lost: Vec<Record>, actions: &mut Vec<AgentAction>) {
@@ -270,7 +291,9 @@ impl Agent {
     /// Something happens on the machine.
     pub(crate) fn happens(&mut self, now: u64, event: AgentEvent, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         match event {
+            AgentEvent::ExecutorWorks(container) => self.executor_works(now, container, rng, actions),
             AgentEvent::Ends(container, exit) => {
+                self.executors.remove(&container);
                 if self.containers.end(&container, exit) {
                     self.soon(rng.range(0, 3), ProcessEvent::Exited(container), actions);
                 }
@@ -484,8 +507,19 @@ impl Agent {
                 Effect::Checkpoint(_) | Effect::Write(_) | Effect::Note(_) | Effect::Launch(_) => {
                     unreachable!("taken out of the step before")
                 }
-                Effect::Check(_) | Effect::Answer(..) | Effect::Tell(..) | Effect::CloseExecutor(_) => {
-                    unreachable!("no task has checks or an executor of its own")
+                Effect::Check(_) => unreachable!("no task has checks"),
+                Effect::Tell(stream, event) => {
+                    if let Some(executor) = self.executor_at(stream) {
+                        executor.unread.push(*event);
+                    }
+                }
+                Effect::CloseExecutor(stream) => {
+                    if let Some(executor) = self.executor_at(stream) {
+                        executor.lose_stream();
+                    }
+                }
+                Effect::Answer(_, answer) => {
+                    assert_eq!(answer, Ok(()), "an executor that keeps to the protocol is refused")
                 }
                 Effect::Resize(_) | Effect::ReleasePod(_) => {}
                 Effect::Stop => unreachable!("nobody asked the agent to leave"),
@@ -511,6 +545,13 @@ impl Agent {
 
     /// The program of a container has started.
     fn started(&mut self, order: &LaunchOrder, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
+        let launched = ProcessEvent::Launched(order.container.clone());
+        self.soon(rng.range(0, 3), launched, actions);
+        if let Some(executor) = Executor::of(order, rng) {
+            self.executors.insert(order.container.clone(), executor);
+            let works = AgentEvent::ExecutorWorks(order.container.clone());
+            return actions.push(AgentAction::After(rng.range(0, 300), works));
+        }
         let framework = order.framework.id.clone().unwrap_or_default();
         let key = (framework, order.task.task_id.clone());
         actions.push(AgentAction::Started(key.clone()));
@@ -521,8 +562,6 @@ impl Agent {
         let exit = containers::exited(i32::from(rng.one_in(8)));
         let ends = AgentEvent::Ends(order.container.clone(), exit);
         actions.push(AgentAction::After(rng.range(1, LIFE_MS_MAX), ends));
-        let launched = ProcessEvent::Launched(order.container.clone());
-        self.soon(rng.range(0, 3), launched, actions);
     }
 
     fn soon(&self, delay: u64, event: ProcessEvent, actions: &mut Vec<AgentAction>) {
@@ -532,7 +571,7 @@ impl Agent {
 
     /// Whether the program of the task runs.
     pub(crate) fn runs(&self, key: &TaskKey) -> bool {
-        self.containers.runs(key)
+        self.containers.runs(key) || self.executors.values().any(|executor| executor.runs(key))
     }
 
     pub(crate) fn has_volume(&self, id: &str) -> bool {

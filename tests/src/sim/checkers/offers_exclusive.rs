@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_master_core::StreamId;
-use proffer_proto::v1::{AgentId, Offer, OfferId};
+use proffer_proto::v1::scheduler::call::Accept;
+use proffer_proto::v1::{AgentId, FrameworkId, Offer, OfferId};
 
 use super::Violation;
-use crate::sim::wire;
+use crate::sim::wire::{self, TaskKey};
 
 const NAME: &str = "offers_exclusive";
 
@@ -25,6 +26,9 @@ struct Outstanding {
 pub(crate) struct OffersExclusive {
     ever: BTreeSet<OfferId>,
     outstanding: BTreeMap<OfferId, Outstanding>,
+    rescinded: BTreeSet<OfferId>,
+    /// Tasks that were asked for with an offer that had been rescinded.
+    void: BTreeSet<TaskKey>,
 }
 
 impl OffersExclusive {
@@ -67,11 +71,62 @@ impl OffersExclusive {
         self.outstanding.remove(offer);
     }
 
+    pub(crate) fn rescinded(&mut self, offer: &OfferId) -> Result<(), Violation> {
+        self.ended(offer);
+        match self.rescinded.insert(offer.clone()) {
+            true => Ok(()),
+            false => Err(Violation::new(NAME, format!("offer {offer} is rescinded twice"))),
+        }
+    }
+
+    /// An ACCEPT reaches a master.
+    pub(crate) fn accepted(&mut self, framework: &FrameworkId, accept: &Accept) {
+        if accept.offer_ids.iter().any(|offer| self.rescinded.contains(offer)) {
+            let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
+            let tasks = launches.flat_map(|launch| &launch.task_infos);
+            self.void
+                .extend(tasks.map(|task| (framework.clone(), task.task_id.clone())));
+        }
+    }
+
+    /// An agent starts a task.
+    pub(crate) fn started(&self, key: &TaskKey) -> Result<(), Violation> {
+        match self.void.contains(key) {
+            true => Err(Violation::new(
+                NAME,
+                format!("task {} of {} runs on a rescinded offer", key.1, key.0),
+            )),
+            false => Ok(()),
+        }
+    }
+
     pub(crate) fn stream_ended(&mut self, stream: StreamId) {
         self.outstanding.retain(|_, offer| offer.stream != stream);
     }
 
     pub(crate) fn master_ended(&mut self, machine: usize) {
         self.outstanding.retain(|_, offer| offer.machine != machine);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::TaskInfo;
+
+    use super::*;
+
+    #[test]
+    fn an_offer_that_ends_in_two_ways_is_seen() {
+        let (mut checker, key) = (OffersExclusive::default(), TaskKey::default());
+        let accept = Accept {
+            offer_ids: vec!["o1".into()],
+            operations: vec![crate::sim::framework::launch(vec![TaskInfo::default()])],
+            ..Accept::default()
+        };
+        checker.rescinded(&accept.offer_ids[0]).unwrap();
+        checker.started(&key).unwrap();
+        checker.accepted(&key.0, &accept);
+        assert!(checker.started(&key).is_err());
+        assert!(checker.rescinded(&accept.offer_ids[0]).is_err());
     }
 }

@@ -68,8 +68,10 @@ impl World {
         }
         self.note(format_args!("agent {agent} <- {}", brief(body)));
         if let master_message::Body::Launch(launch) = body {
-            if launch.executor.is_some() {
+            if launch.group() {
                 self.report.grouped += launch.tasks.len() as u64;
+            } else if launch.executor.is_some() {
+                self.report.entrusted += launch.tasks.len() as u64;
             }
             let lent = |info: &&TaskInfo| info.resources.iter().any(|resource| resource.revocable.is_some());
             for info in launch.tasks.iter().filter(lent) {
@@ -99,6 +101,7 @@ impl World {
                 }
                 AgentAction::Started(key) => {
                     self.note(format_args!("agent {agent} starts {} of {}", key.1, key.0));
+                    self.offers.started(&key)?;
                     self.no_task_twice.started(&key)?;
                     self.no_task_lost.started(&key)?;
                 }

@@ -71,7 +71,7 @@ impl World {
             self.offers.offered(machine, stream, offer, AGENT_CPUS)?;
         }
         if let Some(rescind) = &event.rescind {
-            self.offers.ended(&rescind.offer_id);
+            self.offers.rescinded(&rescind.offer_id)?;
         }
         let Some((at, LinkEnd::Framework(framework))) = self.arrival(stream.0) else {
             return Ok(());

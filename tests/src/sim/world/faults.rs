@@ -1,4 +1,4 @@
-//! What goes wrong: masters, agents and frameworks crash; masters stand still; disks are slow, full or lost; networks are cut.
+//! What goes wrong: masters, agents and frameworks crash; masters stand still; disks are slow, full, damaged or lost; networks are cut.
 
 use super::masters::End;
 use super::*;
@@ -222,6 +222,11 @@ impl World {
         let mut actions = Vec::new();
         match end {
             End::Killed => self.agents[agent].kill(&mut actions),
+            End::PowerLost if self.rng.one_in(4) => {
+                self.note(format_args!("fault: the journal of agent {agent} is damaged"));
+                self.report.damaged += 1;
+                self.agents[agent].lose_journal(&mut self.rng, &mut actions);
+            }
             End::PowerLost => self.agents[agent].lose_power(&mut self.rng, &mut actions),
         }
         // Sometimes it is away for so long that it is marked unreachable.

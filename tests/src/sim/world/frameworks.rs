@@ -174,6 +174,9 @@ impl World {
                 self.offers.ended(id);
             }
         }
+        if let (Some(id), Some(accept)) = (&call.framework_id, &call.accept) {
+            self.offers.accepted(id, accept);
+        }
         let gang = call.accept.as_ref().and_then(|accept| accept.gang.as_ref());
         if let (Some(id), Some(gang)) = (&call.framework_id, gang) {
             self.gangs.asked(id, gang);

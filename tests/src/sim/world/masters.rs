@@ -117,6 +117,9 @@ impl World {
             }
             ToMaster::Input { link, input } => {
                 if self.links.get(&link).is_some_and(Link::is_open) {
+                    if let Input::Continue { stream } = *input {
+                        self.reader_has_room(stream);
+                    }
                     self.input(machine, *input);
                 }
             }

@@ -51,6 +51,11 @@ impl World {
         }
     }
 
+    /// The core hears that a stream has room. From then on it may be offered something, until it is behind again.
+    pub(super) fn reader_has_room(&mut self, stream: StreamId) {
+        self.readers.entry(stream).or_default().behind_since = None;
+    }
+
     /// The core has more to say on a stream, when there is room.
     pub(super) fn go_on_when_read(&mut self, stream: StreamId, is_asked: bool) {
         let reader = self.readers.entry(stream).or_default();
@@ -59,7 +64,6 @@ impl World {
             return;
         }
         reader.is_awaited = false;
-        reader.behind_since = None;
         let Some(machine) = self.links.get(&stream.0).map(|link| link.machine) else {
             return;
         };
