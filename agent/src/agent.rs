@@ -14,7 +14,7 @@ use proffer_network::Networks;
 use proffer_proto::causes::with_causes;
 use proffer_proto::utc;
 use proffer_proto::{v1, whole_file};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -161,7 +161,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     }
     let persistent = Persistent::open(&layout, config.disk, saved.volumes.as_ref());
     let persistent = persistent.map_err(system(format!("make volumes below {}", layout.work_dir().display())))?;
-    let listener = TcpListener::bind(config.listen).await;
+    let listener = proffer_http::listen(config.listen);
     let listener = listener.map_err(|source| Error::Listen {
         address: config.listen,
         source,

@@ -20,7 +20,7 @@ use proffer_proto::utc;
 use proffer_proto::v1::{self, Flag};
 use proffer_proto::whole_file::write_whole;
 use proffer_settings::Effective;
-use tokio::net::TcpListener;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -73,9 +73,8 @@ impl Server {
     /// # Errors
     /// The work directory or the address cannot be used.
     pub async fn start(config: Config) -> anyhow::Result<Self> {
-        let listener = TcpListener::bind(config.listen)
-            .await
-            .with_context(|| format!("cannot listen on {}", config.listen))?;
+        let listener =
+            proffer_http::listen(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
         let address = listener.local_addr().context("cannot tell the listening address")?;
         let advertise = config.advertise.clone().unwrap_or_else(|| advertised(address));
         check_begin(&config.begin, &advertise)?;
@@ -646,6 +645,15 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
     })
 }
 
+/// Each agent takes an open file, and shells allow 1,024 unless a program asks for more.
+fn allow_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!(%error, "the limit of open files cannot be raised");
+    }
+}
+
 fn run(args: Args) -> anyhow::Result<()> {
     let origins = args.origins.clone();
     let config = Config::from_args(args)?;
@@ -653,6 +661,7 @@ fn run(args: Args) -> anyhow::Result<()> {
     for Effective { name, value, from } in origins.settings().iter().filter(|setting| setting.from != "default") {
         tracing::info!(name, value, from, "setting");
     }
+    allow_open_files();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use bytes::{Buf as _, Bytes};
 use prost::{DecodeError, EncodeError, Message, Name};
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstCodec;
 
 use crate::required::{self, Required};
@@ -99,6 +99,10 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
             .encode_into(buffer)
             .map_err(|error| Status::internal(error.to_string()))
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers()
+    }
 }
 
 /// A codec for messages whose required fields have to be there.
@@ -168,4 +172,13 @@ impl<U: Message + Default + Name> Decoder for CheckedDecoder<U> {
             .map(Some)
             .map_err(|rejection| Status::invalid_argument(rejection.to_string()))
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers()
+    }
+}
+
+/// Buffers begin small and grow: a master has two for each agent, and most agents say little.
+fn buffers() -> BufferSettings {
+    BufferSettings::new(512, 32 << 10)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, Program, Turn, insist};
 use proffer_sdk::{Driver, Options};
-use tokio::net::TcpListener;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -61,15 +61,9 @@ pub async fn listen(config: Config) -> Result<Seat, Error> {
 /// The same for a scheduler that makes services when it is its turn for the first time.
 pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
     let address = config.control;
-    let listener = TcpListener::bind(address).await;
+    let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
-    let listener = listener.tap_io(|stream| {
-        // Who takes nothing of an answer for so long is left by the kernel.
-        let stall_ms = u32::try_from(discovery::http::STALL.as_millis()).unwrap_or(u32::MAX);
-        if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, stall_ms) {
-            tracing::debug!(%error, "time limit of a connection not set");
-        }
-    });
+    let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::STALL));
     let (known, told) = watch::channel(None);
     let names = config
         .dns
@@ -84,6 +78,14 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
         config: config.clone(),
     };
     Ok(Seat::at(listener, config.program(), program)?)
+}
+
+/// Lets the kernel close a connection whose peer takes nothing of an answer for so long.
+fn close_if_stalled(stream: &TcpStream, stall: Duration) {
+    let stall_ms = u32::try_from(stall.as_millis()).unwrap_or(u32::MAX);
+    if let Err(error) = rustix::net::sockopt::set_tcp_user_timeout(stream, stall_ms) {
+        tracing::debug!(%error, "time limit of a connection not set");
+    }
 }
 
 impl ServicesProgram {
@@ -210,5 +212,22 @@ struct Told(watch::Sender<Known>);
 impl Drop for Told {
     fn drop(&mut self) {
         self.0.send_replace(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Its kernel goes on answering, so this is not what the limit is best known for.
+    #[tokio::test]
+    async fn a_reader_that_takes_nothing_is_left() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        close_if_stalled(&stream, Duration::from_millis(100));
+        let mut answer = tokio::io::repeat(b'x');
+        let sent = tokio::time::timeout(Duration::from_secs(60), tokio::io::copy(&mut answer, &mut stream)).await;
+        assert_eq!(sent.unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
     }
 }

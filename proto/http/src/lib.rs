@@ -6,6 +6,7 @@
 //! | [`body`] | reads requests |
 //! | [`Encoding`] | reads and writes the messages of the v1 API as JSON or protobuf |
 //! | [`guard`] | refuses requests that a foreign web page makes a browser send |
+//! | [`listen()`] | opens a port for many callers at once |
 //! | [`metrics`] | writes what Prometheus reads |
 //! | [`tls`] | opens encrypted connections |
 //! | [`first_byte`], [`newcomers`] | take encrypted connections beside others, and never too many |
@@ -15,11 +16,13 @@ pub mod client;
 mod encoding;
 pub mod first_byte;
 pub mod guard;
+mod listen;
 pub mod metrics;
 pub mod newcomers;
 pub mod tls;
 
 pub use encoding::Encoding;
+pub use listen::listen;
 
 use http::StatusCode;
 

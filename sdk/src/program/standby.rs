@@ -6,7 +6,6 @@ use axum::routing::get;
 use axum::serve::Listener;
 use axum::{Json, Router};
 use serde_json::json;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::guard::Guard;
@@ -32,7 +31,7 @@ pub struct Seat<P> {
 /// The control port cannot be had.
 pub async fn listen<P: Program>(config: Config, program: P) -> Result<Seat<P>, Error> {
     let address = config.control;
-    let listener = TcpListener::bind(address).await;
+    let listener = proffer_http::listen(address);
     Seat::at(
         listener.map_err(|source| Error::Listen { address, source })?,
         config,

@@ -1,0 +1,38 @@
+//! A port for many callers at once.
+
+use std::io;
+use std::net::SocketAddr;
+
+use tokio::net::{TcpListener, TcpSocket};
+
+/// How many connections may wait to be accepted. Linux lowers it to `net.core.somaxconn`.
+const BACKLOG: u32 = 65_535;
+
+/// Listens as [`TcpListener::bind`] does. That lets only 128 connections wait, and each further caller loses a second or more. But all
+/// agents come to a new leader at the same moment, and all watchers to a new scheduler.
+///
+/// # Errors
+/// The address is in use, or not of this host.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn hundreds_of_callers_wait_to_be_accepted() {
+        let listener = super::listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(20));
+        (0..300).map(connect).collect::<Result<Vec<_>, _>>().unwrap();
+    }
+}
