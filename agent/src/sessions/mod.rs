@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proffer_proto::v1;
 use proffer_proto::v1::agent::{ProcessIo, call};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 
 use crate::container::{ContainerId, ContainerSpec, Exit};
@@ -64,9 +64,20 @@ impl Target {
 }
 
 /// All sessions of the agent.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Sessions {
     held: Mutex<Held>,
+    /// One is taken by each that runs or is being started.
+    places: Arc<Semaphore>,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            held: Mutex::default(),
+            places: Arc::new(Semaphore::new(SESSIONS_MAX)),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -109,18 +120,14 @@ impl Sessions {
     ) -> Result<Outbound, Status> {
         let streams = wire::streams(asked.container.as_ref())?;
         let spec = spec(launcher, &target, asked.command.unwrap_or_default())?;
-        {
-            let held = self.held();
-            if held.sessions.contains_key(&name) {
-                return Err(Status::already_exists(
-                    "container_id: is in use; choose another `value`",
-                ));
-            }
-            if held.sessions.len().saturating_sub(held.ended.len()) >= SESSIONS_MAX {
-                let text = format!("{SESSIONS_MAX} programs run in containers already; end one first");
-                return Err(Status::resource_exhausted(text));
-            }
+        if self.held().sessions.contains_key(&name) {
+            return Err(name_in_use());
         }
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            Status::resource_exhausted(format!(
+                "{SESSIONS_MAX} programs run in containers already; end one first"
+            ))
+        })?;
         let entered = launcher.containerizer.enter(&spec, streams).await;
         let mut program = entered
             .map_err(|error| Status::failed_precondition(format!("{} failed: {}", error.stage, error.reason)))?;
@@ -136,17 +143,17 @@ impl Sessions {
         {
             let mut held = self.held();
             if held.sessions.contains_key(&name) {
-                return Err(Status::already_exists(
-                    "container_id: is in use; choose another `value`",
-                ));
+                return Err(name_in_use());
             }
             held.sessions.insert(name.clone(), Arc::clone(&session));
         }
         let (outbound, stream) = mpsc::channel(OUTBOUND_MAX);
         let sessions = Arc::clone(self);
         tokio::spawn(async move {
-            output::pump(&session, output, errors, outbound).await;
+            output::pump(&session, output, errors, outbound.clone()).await;
+            // Whoever sees the end of the stream may remove the session, or start another one.
             sessions.ended(name);
+            drop((place, outbound));
         });
         Ok(stream)
     }
@@ -186,6 +193,10 @@ impl Sessions {
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn name_in_use() -> Status {
+    Status::already_exists("container_id: is in use; choose another `value`")
 }
 
 /// The container's, with another program.

@@ -160,6 +160,50 @@ fn system_calls_of_no_use_are_denied() {
     });
 }
 
+/// The numbers are those of the kernel's table, not of ours. With these arguments each call fails otherwise than by EPERM, or does nothing.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
+    const CALLS: [(&str, u32); 16] = [
+        ("ptrace", 101),
+        ("ustat", 136),
+        ("sysfs", 139),
+        ("adjtimex", 159),
+        ("mount", 165),
+        ("umount2", 166),
+        ("quotactl", 179),
+        ("clock_settime", 227),
+        ("add_key", 248),
+        ("request_key", 249),
+        ("keyctl", 250),
+        ("setns", 308),
+        ("process_vm_readv", 310),
+        ("process_vm_writev", 311),
+        ("pidfd_getfd", 438),
+        ("file_setattr", 469),
+    ];
+    let policy = Policy {
+        unconfined: true,
+        ..Policy::default()
+    };
+    with_policy("calls", policy, async |host| {
+        if !host.enforces("seccomp") {
+            return host.finish().await;
+        }
+        let tries = CALLS.map(|(name, number)| {
+            format!("syscall({number}, -1, -1, -1, -1, -1, -1) < 0 and $! == 1 and print '{name} ';")
+        });
+        let all = CALLS.map(|(name, _)| format!("{name} ")).concat();
+        for (id, unconfined, denied) in [("confined", false, &*all), ("free", true, "")] {
+            let mut spec = host.program(id, &["perl", "-e", &tries.concat()]);
+            spec.confinement.unconfined = unconfined;
+            assert_eq!(host.run(&spec).await.code, Some(0), "{}", host.output(id));
+            assert_eq!(host.output(id), denied, "{id}");
+        }
+        host.finish().await;
+    });
+}
+
 #[test]
 fn every_isolator_says_what_enforces_it_and_what_is_left_out_is_warned_of() {
     on_host("notes", async |host| {

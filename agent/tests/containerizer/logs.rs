@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use proffer_agent::containerizer::{ContainerId, LogLimits};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::host::{Host, UID, block_on, on_host};
+use crate::host::{Host, UID, block_on, on_host, until};
 
 /// A host whose containers keep little.
 fn with_little(test: &str, bytes_max: u64, files: u32, run: impl AsyncFnOnce(Host)) {
@@ -86,6 +87,44 @@ fn nothing_is_lost_where_there_is_room() {
 }
 
 #[test]
+fn on_a_full_disk_the_oldest_output_goes_and_a_loss_is_told() {
+    with_little("full disk", 4_000_000, 40, async |host| {
+        let sandbox = host.sandbox("c");
+        fs::create_dir_all(&sandbox).unwrap();
+        mount("proffer-test", &sandbox, "tmpfs", MountFlags::empty(), c"size=400k").unwrap();
+        // Each `seq` writes more than the disk and a pipe hold together.
+        let script = "seq -f 'line %.0f' 1 200000; until [ -e go ]; do sleep 0.01; done; \
+                      cat /dev/zero >filler 2>/dev/null; seq 1 400000 >&2; rm filler stdout.*; echo >&2";
+        host.launch(&host.shell("c", script)).await;
+        let has_all =
+            |name: &str| fs::read_to_string(sandbox.join(name)).is_ok_and(|text| text.ends_with("line 200000\n"));
+        until(
+            || ["stdout", "stdout.1"].into_iter().find(|name| has_all(name)),
+            "the last line",
+        )
+        .await;
+        let kept = numbers(&host, "c", "stdout", 40, 100_000);
+        fs::write(sandbox.join("go"), "").unwrap();
+        let exit = host.wait("c").await;
+        let errors =
+            ["stderr.2", "stderr.1", "stderr"].map(|name| fs::read_to_string(sandbox.join(name)).unwrap_or_default());
+        unmount(&sandbox, UnmountFlags::DETACH).unwrap();
+        assert_eq!(exit.code, Some(0));
+        assert!(
+            kept[0] > 1 && kept.iter().copied().eq(kept[0]..=200_000),
+            "from {}",
+            kept[0]
+        );
+        assert!(
+            errors
+                .concat()
+                .contains(" bytes of output were lost: no space was left]\n")
+        );
+        host.finish().await;
+    });
+}
+
+#[test]
 fn a_line_without_end_is_bounded() {
     with_little("endless line", 40_000, 2, async |host| {
         let script = "head -c 299990 /dev/zero | tr '\\0' x; echo; echo end";
@@ -123,7 +162,7 @@ fn a_task_that_floods_can_be_killed() {
     with_little("flood", 1 << 20, 2, async |host| {
         host.launch(&host.program("c", &["yes", "a line that has no end"]))
             .await;
-        crate::host::until(|| host.sandbox("c").join("stdout.1").exists().then_some(()), "rotation").await;
+        until(|| host.sandbox("c").join("stdout.1").exists().then_some(()), "rotation").await;
         host.containerizer().destroy(&ContainerId("c".into())).unwrap();
         assert_eq!(host.wait("c").await.signal, Some(9));
         host.finish().await;

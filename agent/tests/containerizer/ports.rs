@@ -182,3 +182,21 @@ fn of_ten_thousand_tries_none_is_let_through_also_after_update_and_recovery() {
         host.finish().await;
     });
 }
+
+#[test]
+fn a_thousand_ranges_are_enforced_and_more_are_refused() {
+    on_host("ranges", async |host| {
+        let port = free_port();
+        let others = (0..999).map(|number| 2_000 + 2 * number);
+        let mut ranges: Vec<_> = others.chain([port]).map(|port| port..=port).collect();
+        host.run(&binder(&host, "most", &[port, 2_001], &ranges)).await;
+        let output = host.output("most");
+        assert_eq!(results(&output, port).1, 0, "{output}");
+        assert_eq!(results(&output, 2_001), (0, KINDS), "{output}");
+        ranges.push(5_000..=5_000);
+        let refused = host.containerizer().launch(&binder(&host, "more", &[], &ranges)).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains("1001 separate ranges are more than 1000"), "{refused}");
+        host.finish().await;
+    });
+}

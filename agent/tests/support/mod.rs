@@ -265,7 +265,7 @@ impl FakeMaster {
 /// The agent as a process, with everything it leaves behind in one directory.
 pub struct AgentProcess {
     directory: tempfile::TempDir,
-    cgroup_root: String,
+    pub cgroup_root: String,
     master: String,
     /// Where what must survive is; `work` unless told otherwise.
     pub work: PathBuf,
@@ -390,14 +390,30 @@ impl AgentProcess {
         Ok(client.submit(call).await?.into_inner())
     }
 
-    /// What the agent's process takes, from its status.
-    pub fn memory(&self) -> anyhow::Result<String> {
-        let child = self.child.as_ref().context("the agent does not run")?;
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id()))?;
-        let lines = status
-            .lines()
-            .filter(|line| line.starts_with("VmRSS") || line.starts_with("Threads"));
-        Ok(lines.collect::<Vec<_>>().join(" "))
+    /// Waits until a line of its log has this text, and returns the line.
+    pub async fn says(&self, text: &str) -> anyhow::Result<String> {
+        until(&format!("the agent says {text:?}"), || {
+            let log = std::fs::read_to_string(self.path("log")).ok()?;
+            log.lines().find(|line| line.contains(text)).map(str::to_owned)
+        })
+        .await
+    }
+
+    /// Waits until a task has printed this text.
+    pub async fn printed(&self, task: &str, text: &str) -> anyhow::Result<()> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let file = self
+                .call(read_file(task, "stdout"))
+                .await?
+                .read_file
+                .unwrap_or_default();
+            if String::from_utf8_lossy(&file.data).contains(text) {
+                return Ok(());
+            }
+            anyhow::ensure!(Instant::now() < deadline, "{task} does not print {text:?}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// The cgroups of containers that are left: the names of their processes would be of no use.

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use proffer_tests::vm::{self, Machine};
 
 /// What is run there, by test binary: what is done in another way with cgroup v2 alone. Emulation makes the rest only slow.
-const TESTS: [(&str, &str); 4] = [
+const TESTS: [(&str, &str); 3] = [
     (
         "containerizer",
         "--test-threads=2 confinement::every_isolator devices:: enter::a_program_that_enters_is_confined io:: isolation:: \
@@ -20,8 +20,11 @@ const TESTS: [(&str, &str); 4] = [
         "disk",
         "--test-threads=1 back_ends::xfs back_ends::ext4 tasks::a_task_cannot",
     ),
-    ("executors", "--test-threads=2 the_sum_of grows_and_shrinks"),
-    ("images", "--test-threads=1 a_program_sees a_container_of a_server_in"),
+    (
+        "agent",
+        "--test-threads=2 the_sum_of grows_and_shrinks images::a_program_sees images::a_container_of images::a_server_in \
+         a_cgroup_with_other_processes",
+    ),
 ];
 
 /// How the agent and its tests are made.
@@ -97,7 +100,6 @@ fn agents(this: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let path = newest.with_context(|| format!("there are no tests {name} of the agent; {HOW}"))?;
     let own = format!("agent/tests/{name}");
     ensure_fresh(&path, &own)?;
-    ensure_fresh(&path, &format!("{own}.rs"))?;
     Ok(path)
 }
 

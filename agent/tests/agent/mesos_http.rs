@@ -1,7 +1,5 @@
 //! Programs that were written for agents of Mesos: executors and tools that speak plain HTTP.
 
-mod support;
-
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -9,7 +7,8 @@ use proffer_proto::v1;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::agent::call::Type;
 use serde_json::Value;
-use support::{AgentProcess, FRAMEWORK, FakeMaster, PATIENCE, can_contain, read_file, shell, until};
+
+use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, PATIENCE, can_contain, read_file, shell, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -4,8 +4,7 @@ use anyhow::ensure;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::{TaskFinished, TaskRunning};
 
-mod support;
-use support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
+use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
 
 /// Asks in plain HTTP with bash alone; prints the status line, and `leaked` where the secret is in the answer.
 const ASK: &str = r#"

@@ -1,7 +1,5 @@
 //! Volumes and secrets of tasks, and what tasks try with them.
 
-mod support;
-
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
 use anyhow::{Context, ensure};
@@ -12,7 +10,8 @@ use proffer_proto::v1::volume::source::sandbox_path::Type as SandboxPathType;
 use proffer_proto::v1::volume::source::{HostPath, SandboxPath, Type};
 use proffer_proto::v1::volume::{Mode, Source};
 use proffer_proto::v1::{self, agent::call};
-use support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
 
 /// `nobody`.
 const UID: u32 = 65534;
@@ -171,7 +170,7 @@ async fn tasks_of_a_pod_share_a_volume_of_their_pod() -> anyhow::Result<()> {
     agent.kill().await?;
     agent.restart()?;
     master.registered(2).await?;
-    let runs = agent.path("work/sandboxes").join(support::FRAMEWORK).join("pod");
+    let runs = agent.path("work/sandboxes").join(crate::support::FRAMEWORK).join("pod");
     let run = runs.read_dir()?.next().context("the pod has a sandbox")??.path();
     std::fs::write(run.join("shared/common/inner/go"), "")?;
     until("the reader has read both", || {

@@ -1,7 +1,5 @@
 //! An agent whose disk is full waits for room, says so, and loses nothing.
 
-mod support;
-
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +8,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use proffer_proto::link::{Ping, master_message};
 use proffer_proto::v1::TaskState::*;
-use support::{AgentProcess, FakeMaster, can_contain, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 /// A file system of its own, small, in memory.
 struct SmallDisk {

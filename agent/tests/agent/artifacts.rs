@@ -1,7 +1,5 @@
 //! Artifacts and files, from the task to the operator.
 
-mod support;
-
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
@@ -9,7 +7,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskKilled, TaskRunning};
 use proffer_proto::v1::{self, command_info::Uri};
-use support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
 
 fn with_artifact(id: &str, command: &str, uri: Uri) -> v1::TaskInfo {
     let mut task = shell(id, command);

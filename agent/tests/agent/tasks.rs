@@ -1,13 +1,12 @@
 //! The agent as a process, real containers, and a fake master.
 
-mod support;
-
 use std::time::Duration;
 
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::task_status::Reason;
-use support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
 
 #[tokio::test]
 async fn a_task_runs_and_finishes() -> anyhow::Result<()> {
@@ -92,22 +91,25 @@ async fn a_killed_task_may_clean_up_and_must_end() -> anyhow::Result<()> {
     master
         .launch(shell(
             "polite",
-            "trap 'echo bye; exit 0' TERM; while :; do sleep 0.05; done",
+            "trap 'echo bye; exit 0' TERM; echo ready; while :; do sleep 0.05; done",
         ))
         .await?;
     master
-        .launch(shell("stubborn", "trap '' TERM; while :; do sleep 0.05; done"))
+        .launch(shell(
+            "stubborn",
+            "trap '' TERM; echo ready; while :; do sleep 0.05; done",
+        ))
         .await?;
     for task in ["polite", "stubborn"] {
         master.update(task, TaskRunning).await?;
+        // Its trap stands then: the signal is repeated by nobody.
+        agent.printed(task, "ready").await?;
     }
-    // The shell needs a moment until its trap stands: the signal is repeated by nobody.
-    tokio::time::sleep(Duration::from_millis(300)).await;
     master.kill("polite", Duration::from_secs(30)).await?;
     let killed = master.update("polite", TaskKilled).await?;
     assert!(killed.message().contains("exited with code 0"), "{killed:?}");
     let answer = agent.call(read_file("polite", "stdout")).await?;
-    assert_eq!(answer.read_file.unwrap_or_default().data, b"bye\n");
+    assert_eq!(answer.read_file.unwrap_or_default().data, b"ready\nbye\n");
     master.kill("stubborn", Duration::from_millis(100)).await?;
     let killed = master.update("stubborn", TaskKilled).await?;
     assert!(killed.message().contains("SIGKILL"), "{killed:?}");

@@ -1,7 +1,5 @@
 //! Task groups in pods, and custom executors with the executor API, in real containers.
 
-mod support;
-
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -11,7 +9,8 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::v1::executor_info::Type;
 use proffer_proto::v1::task_status::Reason;
-use support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, shell, until};
+
+use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, shell, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
@@ -200,7 +199,7 @@ async fn connect(agent: &AgentProcess) -> anyhow::Result<ExecutorClient<Channel>
 }
 
 async fn next(events: &mut tonic::Streaming<Event>, kind: event::Type) -> anyhow::Result<Event> {
-    let event = tokio::time::timeout(support::PATIENCE, events.message()).await??;
+    let event = tokio::time::timeout(crate::support::PATIENCE, events.message()).await??;
     let event = event.context("the stream ended")?;
     ensure!(event.r#type() == kind, "{event:?} instead of {kind:?}");
     Ok(event)
@@ -374,7 +373,7 @@ async fn executors_speak_json_over_http_on_the_socket() -> anyhow::Result<()> {
     let mut heard = String::new();
     let mut chunk = [0; 4096];
     while !heard.contains("\"LAUNCH_GROUP\"") {
-        let length = tokio::time::timeout(support::PATIENCE, stream.read(&mut chunk)).await??;
+        let length = tokio::time::timeout(crate::support::PATIENCE, stream.read(&mut chunk)).await??;
         ensure!(length > 0, "the stream ended after {heard}");
         heard.push_str(std::str::from_utf8(&chunk[..length])?);
     }
@@ -415,7 +414,7 @@ async fn said_within(agent: &AgentProcess, container: v1::ContainerId, script: &
     call.set_type(Type::LaunchNestedContainerSession);
     let mut messages = client.output(authorized(agent, call)?).await?.into_inner();
     let mut said = Vec::new();
-    while let Some(message) = tokio::time::timeout(support::PATIENCE, messages.message()).await?? {
+    while let Some(message) = tokio::time::timeout(crate::support::PATIENCE, messages.message()).await?? {
         said.extend(message.data.and_then(|data| data.data).unwrap_or_default());
     }
     Ok(String::from_utf8(said)?)
@@ -461,7 +460,7 @@ async fn tasks_in_pods_and_executors_are_entered_attached_to_and_checked() -> an
     let said = said_within(&agent, container.clone(), "pwd; echo $MESOS_TASK_ID $MESOS_EXECUTOR_ID").await?;
     assert!(said.ends_with("/tasks/talker\ntalker pod\n"), "{said}");
     text(&sandbox(&agent, "pod").await?.join("tasks/talker/stdout")).await?;
-    let read = support::read_file("pod", "tasks/talker/stdout");
+    let read = crate::support::read_file("pod", "tasks/talker/stdout");
     let read = agent.call(read).await?.read_file.context("a file")?;
     assert_eq!(read.data, b"spoken\n");
     let mut call = v1::agent::Call {
@@ -566,7 +565,7 @@ async fn the_container_of_an_executor_grows_and_shrinks_with_its_tasks() -> anyh
     let custom = executor("custom", Type::Custom, Some(WRITE_DOWN));
     master.launch_on(custom, vec![task("three")], false, false).await?;
     loop {
-        let event = tokio::time::timeout(support::PATIENCE, events.message()).await??;
+        let event = tokio::time::timeout(crate::support::PATIENCE, events.message()).await??;
         let launch = event.context("the stream ended")?.launch;
         if launch.is_some_and(|launch| launch.task.task_id.value == "three") {
             break;
@@ -730,9 +729,9 @@ print('end')
         })
     })
     .await?;
-    let problem = agent.call(support::read_file("intruder", "stderr")).await?;
+    let problem = agent.call(crate::support::read_file("intruder", "stderr")).await?;
     assert_eq!(String::from_utf8(problem.read_file.context("its errors")?.data)?, "");
-    let said = agent.call(support::read_file("intruder", "stdout")).await?;
+    let said = agent.call(crate::support::read_file("intruder", "stdout")).await?;
     let said = String::from_utf8(said.read_file.context("its output")?.data)?;
     assert_eq!(said, format!("{}end\n", "401\n".repeat(18)), "{said}");
     ensure!(!said.contains(&token));

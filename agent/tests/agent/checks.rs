@@ -1,14 +1,13 @@
 //! Checks of tasks in real containers, told to a fake master.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 
 use proffer_proto::link::StatusUpdate;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::task_status::Reason;
-use support::{AgentProcess, FakeMaster, can_contain, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 /// Waits for an update of the task of which this holds.
 async fn update(

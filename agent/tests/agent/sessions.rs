@@ -1,7 +1,5 @@
 //! Programs that operators run inside containers, over gRPC and HTTP, and who may not.
 
-mod support;
-
 use std::time::Duration;
 
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
@@ -10,7 +8,8 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::agent::call::{self, Type, attach_container_input};
 use proffer_proto::v1::agent::process_io::{self, data};
 use proffer_proto::v1::agent::{Call, ProcessIo};
-use support::{AgentProcess, FakeMaster, PATIENCE, can_contain, read_file, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, PATIENCE, can_contain, read_file, shell, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_stream::StreamExt;
@@ -484,4 +483,45 @@ echo end"#,
     let answer = agent.call(read_file("victim", "taken")).await;
     assert!(answer.is_err(), "the victim was entered");
     Ok(())
+}
+
+#[tokio::test]
+async fn no_more_than_256_sessions_run_and_the_last_256_are_remembered() -> anyhow::Result<()> {
+    if !can_contain()? {
+        return Ok(());
+    }
+    let master = FakeMaster::start().await?;
+    let agent = AgentProcess::start(&master)?;
+    master.registered(1).await?;
+    let mut task = shell("task", "sleep 1000");
+    task.resources = proffer_proto::resources::Resources::parse("cpus:2;mem:512")?.to_wire();
+    master.launch(task).await?;
+    let parent = running(&master, "task").await?;
+    let mut operator = Operator::new(&agent).await?;
+    let (oldest, call) = session(&parent, "oldest", "true");
+    all_of(operator.output(call).await?).await?;
+
+    // All at once, so that those count too which are only being started.
+    let asked = (0..300).map(async |number| {
+        let (id, call) = session(&parent, &format!("s{number}"), "exec sleep 1000");
+        anyhow::Ok((id, Operator::new(&agent).await?.output(call).await))
+    });
+    let mut started = Vec::new();
+    for (id, answer) in futures_util::future::try_join_all(asked).await? {
+        match answer {
+            Ok(output) => started.push((id, output)),
+            Err(refused) => assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}"),
+        }
+    }
+    assert_eq!(started.len(), 256);
+
+    master.kill("task", Duration::ZERO).await?;
+    let mut ended = Vec::new();
+    for (id, output) in started {
+        all_of(output).await?;
+        ended.push(id);
+    }
+    let forgotten = operator.exit_status(&oldest).await.expect_err("256 have ended since");
+    assert!(forgotten.to_string().contains("no container is named"), "{forgotten}");
+    operator.exit_status(&ended[0]).await.map(drop)
 }

@@ -2,9 +2,7 @@
 //!
 //! `fixtures/journal-N` is the journal of an agent of an earlier release that was killed. One is recorded before the journal gets
 //! records that the release does not know, and never again, as its bytes are the point:
-//! `PROFFER_RECORD=<agent of the release> PROFFER_INTO=agent/tests/fixtures/journal-N cargo test -p proffer-agent --test recovery -- --ignored`
-
-mod support;
+//! `PROFFER_RECORD=<agent of the release> PROFFER_INTO=agent/tests/fixtures/journal-N cargo test -p proffer-agent --test agent -- --ignored recovery::`
 
 use std::process::Command;
 
@@ -13,7 +11,8 @@ use proffer_proto::v1;
 use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::executor_info::Type;
 use proffer_proto::v1::task_status::Reason;
-use support::{AgentProcess, FakeMaster, can_contain, shell, until};
+
+use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 fn executor(id: &str, kind: Type, command: Option<&str>) -> v1::ExecutorInfo {
     v1::ExecutorInfo {

@@ -6,8 +6,7 @@ use proffer_proto::link::{self, master_message::Body};
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState::{TaskError, TaskFinished, TaskRunning};
 
-mod support;
-use support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
+use crate::support::{AgentProcess, FRAMEWORK, FakeMaster, can_contain, close, shell, until};
 
 /// Asks the agent for a page, and gives the status.
 async fn ask(agent: &AgentProcess, path: &str, token: Option<&str>) -> anyhow::Result<u16> {

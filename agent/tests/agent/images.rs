@@ -1,7 +1,5 @@
 //! Containers of images: the agent as a process, images in archives that the test writes, and a fake master.
 
-mod support;
-
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +10,7 @@ use proffer_proto::v1::TaskState::*;
 use proffer_proto::v1::task_status::Reason;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
 
 const APPLETS: [&str; 16] = [
     "sh", "id", "ls", "cat", "echo", "pwd", "stat", "sleep", "env", "chown", "mkdir", "su", "touch", "dd", "grep",
@@ -364,7 +362,7 @@ fn a_server_in_an_image_is_reached_at_its_host_port() -> anyhow::Result<()> {
         for address in ["127.0.0.1:31000", &format!("{own}:80")] {
             let began = std::time::Instant::now();
             let mut answer = None;
-            while answer.is_none() && began.elapsed() < support::PATIENCE {
+            while answer.is_none() && began.elapsed() < crate::support::PATIENCE {
                 answer = get(address).await;
                 tokio::task::yield_now().await;
             }

@@ -1,0 +1,17 @@
+//! The agent as a process, with a master that does what the test says.
+
+mod artifacts;
+mod checks;
+mod closed;
+mod executors;
+mod full_disk;
+mod images;
+mod intruder;
+mod mesos_http;
+mod recovery;
+mod sessions;
+mod start_and_stop;
+#[path = "../support/mod.rs"]
+mod support;
+mod tasks;
+mod volumes;
