@@ -578,3 +578,20 @@ async fn a_job_that_fails_by_itself_again_and_again_is_given_up() {
         "{reason}"
     );
 }
+
+#[tokio::test]
+async fn the_last_hundred_jobs_that_ended_are_kept() {
+    let cluster = Cluster::start().await;
+    let names: Vec<String> = (100..203).map(|number| format!("job-{number}")).collect();
+    for (index, name) in names.iter().enumerate() {
+        let spec = JobSpec::from_yaml(&format!("{{name: {name}, program: [./job]}}")).unwrap();
+        // The oldest one goes on.
+        let changes = [Some(Change::Run(Box::new(spec))), (index > 0).then_some(Change::Cancel)];
+        for change in changes.into_iter().flatten() {
+            cluster.remote().change(name, change).await.unwrap().unwrap();
+        }
+    }
+    let kept = || names[..1].iter().chain(&names[3..]);
+    let waiting = cluster.remote().wait_for(|catalogue| catalogue.jobs.keys().eq(kept()));
+    tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
+}

@@ -331,3 +331,26 @@ fn failed(action: &'static str, key: &str) -> impl FnOnce(StateError) -> StoreEr
     let key = key.to_owned();
     move |source| StoreError::State { action, key, source }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::ServiceSpec;
+    use crate::versions::Change;
+
+    #[test]
+    fn versions_beyond_a_mebibyte_lose_the_oldest_but_not_the_one_that_was_done() {
+        let spec = |version: u64| ServiceSpec::command("web", format!("{version:02}").repeat(60_000));
+        let mut versions = Versions::first(spec(1), 1, 1, 0).settled();
+        for version in 2..=10 {
+            versions = versions
+                .after(Change::Spec(Box::new(spec(version))), version, 0)
+                .unwrap();
+        }
+        let (value, apart) = shortened(versions).unwrap();
+        assert!(value.len() <= 1 << 20 && apart.is_none());
+        let kept = parse::<Kept>("web", &value).unwrap().versions;
+        let past: Vec<u64> = kept.history.iter().map(|past| past.version).collect();
+        assert_eq!((past, kept.current.version), (vec![1, 4, 5, 6, 7, 8, 9], 10));
+    }
+}

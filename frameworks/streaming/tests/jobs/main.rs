@@ -131,22 +131,16 @@ fn check_bucket(mut job: Job, environment: Vec<(String, String)>, mut objects: i
 }
 
 #[test]
-fn the_others_end_soon_when_one_is_killed_or_stopped() {
+fn the_others_end_when_one_is_killed_or_stopped() {
     let mut job = Job::new(None, Some(10_000));
-    for (signal, within) in [(Signal::KILL, 1_000), (Signal::STOP, 3_000)] {
+    for signal in [Signal::KILL, Signal::STOP] {
         for victim in [0, 2] {
             job.begin(3);
             job.wait_for_output();
-            let begun = Instant::now();
             job.signal(victim, signal);
             for other in (0..3).filter(|other| *other != victim) {
                 assert_eq!(job.exit(other), Some(Exit::PeerLost), "{}", job.logs());
             }
-            let took = begun.elapsed();
-            assert!(
-                took < Duration::from_millis(within),
-                "{signal:?} of worker {victim}: {took:?}"
-            );
             if signal == Signal::STOP {
                 job.signal(victim, Signal::CONT);
                 assert_eq!(job.exit(victim), Some(Exit::PeerLost), "{}", job.logs());

@@ -1,9 +1,12 @@
 # Servers of other authors, for the tests in others.rs: prints where one listens, and then does what its lines say.
 import contextlib
 import json
+import logging
+import os
 import socket
 import socketserver
 import struct
+import subprocess
 import sys
 import threading
 
@@ -53,7 +56,7 @@ def write(stream, message):
 
 
 def kafka():
-    from confluent_kafka import Consumer, Producer
+    from confluent_kafka import Producer
 
     # The mock cluster of librdkafka lives as long as this client.
     producer = Producer({"test.mock.num.brokers": 1, "log_level": 0})
@@ -64,10 +67,36 @@ def kafka():
     between.broker = (broker.host, broker.port)
     threading.Thread(target=between.serve_forever, daemon=True).start()
     print("{}:{}".format(*between.server_address), flush=True)
+    obey(producer, servers, create=lambda topic: None)
+
+
+def tansu():
+    from confluent_kafka import Producer
+    from confluent_kafka.admin import AdminClient, NewTopic
+
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        servers = "{}:{}".format(*free.getsockname())
+    flags = [f"--listener-url=tcp://{servers}", f"--advertised-listener-url=tcp://{servers}", "--storage-engine=memory://tansu/"]
+    broker = subprocess.Popen([os.environ["PROFFER_TANSU"], "broker", *flags], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+    try:
+        options = {"bootstrap.servers": servers, "log_level": 0}
+        admin = AdminClient(options)
+        admin.list_topics(timeout=60)
+        print(servers, flush=True)
+        obey(Producer(options), servers, create=lambda topic: admin.create_topics([NewTopic(topic, 4, 1)])[topic].result())
+    finally:
+        broker.kill()
+
+
+def obey(producer, servers, create):
+    """Writes and reads topics with librdkafka."""
+    from confluent_kafka import Consumer
+
     for line in sys.stdin:
         order = json.loads(line)
         topic, rows = order["topic"], order.get("write")
         if rows is not None:
+            create(topic)
             for row in rows:
                 producer.produce(topic, json.dumps(row).encode(), key=str(row["id"]))
             print(producer.flush(20), flush=True)
@@ -95,6 +124,7 @@ def s3():
     import boto3
     from moto.server import ThreadedMotoServer
 
+    logging.getLogger("werkzeug").setLevel(logging.ERROR)
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0)
     # The output is for the test alone.
     with contextlib.redirect_stdout(sys.stderr):
@@ -114,4 +144,4 @@ def s3():
         print(json.dumps([item["Key"] for item in objects]), flush=True)
 
 
-{"kafka": kafka, "s3": s3}[sys.argv[1]]()
+{"kafka": kafka, "tansu": tansu, "s3": s3}[sys.argv[1]]()

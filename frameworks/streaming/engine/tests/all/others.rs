@@ -1,6 +1,6 @@
-//! Against programs of other authors, where these are installed: the Kafka of librdkafka, and the S3 of moto.
+//! Against programs of other authors, where these are installed: the mock cluster of librdkafka, and the broker Tansu.
 //!
-//! `PROFFER_PYTHON` names a Python that has them. Without it the tests say that they were skipped.
+//! `PROFFER_PYTHON` names a Python that has librdkafka. Without it the tests say that they were skipped. `PROFFER_TANSU` names Tansu's program.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -65,8 +65,32 @@ impl Drop for Server {
 }
 
 #[test]
-fn topics_of_librdkafka_are_read_and_written() {
-    let Some(mut kafka) = Server::start("kafka") else {
+fn topics_of_the_mock_cluster_are_read() {
+    check_read("kafka");
+}
+
+#[test]
+fn rows_are_written_to_the_mock_cluster_with_transactions_and_without() {
+    check_written("kafka", "at-least-once");
+    check_written("kafka", "exactly-once");
+}
+
+#[test]
+#[ignore = "Tansu takes minutes to build"]
+fn topics_of_tansu_are_read() {
+    check_read("tansu");
+}
+
+#[test]
+#[ignore = "Tansu takes minutes to build"]
+fn rows_are_written_to_tansu_with_transactions_and_without() {
+    check_written("tansu", "at-least-once");
+    check_written("tansu", "exactly-once");
+}
+
+/// A job reads what librdkafka has written.
+fn check_read(kind: &str) {
+    let Some(mut kafka) = Server::start(kind) else {
         return;
     };
     let written: Vec<Value> = (0..1_000).map(|id| json!({"id": id, "n": id % 7})).collect();
@@ -82,9 +106,9 @@ fn topics_of_librdkafka_are_read_and_written() {
     assert_eq!(rows(&script, 2), [format!("1000 {sum}")]);
 }
 
-#[test]
-fn rows_that_are_written_are_seen_by_librdkafka() {
-    let Some(mut kafka) = Server::start("kafka") else {
+/// librdkafka reads with `read_committed` what a job has written.
+fn check_written(kind: &str, guarantee: &str) {
+    let Some(mut kafka) = Server::start(kind) else {
         return;
     };
     // The topic is made by whoever writes to it first.
@@ -92,7 +116,7 @@ fn rows_that_are_written_are_seen_by_librdkafka() {
     assert_eq!(kafka.ask(&first), json!(0));
     let script = format!(
         "CREATE SOURCE numbers (id BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 500);
-         CREATE SINK totals WITH (connector = 'kafka', brokers = '{}', topic = 'totals', key = 'id', guarantee = 'at-least-once')
+         CREATE SINK totals WITH (connector = 'kafka', brokers = '{}', topic = 'totals', key = 'id', guarantee = '{guarantee}')
          AS SELECT id FROM numbers;",
         kafka.address
     );

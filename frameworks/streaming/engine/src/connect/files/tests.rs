@@ -129,6 +129,29 @@ fn a_rotated_log_is_read_on_by_a_later_attempt_though_its_name_no_longer_matches
 }
 
 #[test]
+fn a_renamed_file_is_let_go_ten_seconds_after_it_last_grew() {
+    let dir = tempfile::tempdir().unwrap();
+    let [stays, goes, gone] = ["a.log", "b.log", "b.old"].map(|name| dir.path().join(name));
+    append(&stays, &line(1));
+    append(&goes, &line(2));
+    let path = format!("{}/*.log", dir.path().display());
+    let mut reader = Reader::new(&[("path", &path)], BTreeMap::new());
+    assert_eq!(reader.read().unwrap(), [1, 2]);
+    fs::rename(&goes, &gone).unwrap();
+    let grown = std::time::Instant::now();
+    append(&gone, &line(3));
+    while reader.splits.values().flatten().count() == 2 {
+        assert!(grown.elapsed().as_secs() < 60, "it is kept open");
+        std::thread::park_timeout(std::time::Duration::from_millis(50));
+        reader.read().unwrap();
+    }
+    assert!(grown.elapsed().as_secs() >= 10);
+    append(&gone, &line(4));
+    append(&stays, &line(5));
+    assert_eq!(reader.read().unwrap(), [1, 2, 3, 5]);
+}
+
+#[test]
 fn a_truncated_log_is_read_from_its_start_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a.log");

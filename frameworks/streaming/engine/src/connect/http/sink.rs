@@ -3,7 +3,7 @@
 //! Rows are sent before a snapshot has them, so that after a restart those behind it come again. Headers say enough to throw
 //! out what came before: see `docs/streaming-connectors.md`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -216,7 +216,37 @@ impl Poster {
     }
 }
 
+/// How long the server asks to be left alone: seconds, or until a date (RFC 9110, 10.2.3).
 fn retry_after<T>(response: &Response<T>) -> Option<Duration> {
-    let seconds: u64 = response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
-    Some(Duration::from_secs(seconds).min(AGAIN_AFTER_MAX))
+    let text = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    let wait = match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(SystemTime::now())
+            .ok()?,
+    };
+    Some(wait.clamp(AGAIN_AFTER, AGAIN_AFTER_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_respected_up_to_ten_seconds() {
+        let ten = Some(Duration::from_secs(10));
+        for (text, expected) in [
+            ("3", Some(Duration::from_secs(3))),
+            ("11", ten),
+            ("Fri, 01 Jan 2100 00:00:00 GMT", ten),
+            // Nobody is asked again without a pause.
+            ("0", Some(AGAIN_AFTER)),
+            ("Sat, 01 Jan 2000 00:00:00 GMT", None),
+            ("soon", None),
+        ] {
+            let response = Response::builder().header(RETRY_AFTER, text).body(()).unwrap();
+            assert_eq!(retry_after(&response), expected, "{text}");
+        }
+    }
 }

@@ -173,6 +173,10 @@ fn a_batch_is_posted_until_it_is_taken_and_says_to_which_epoch_it_belongs() {
     let mut stream = BufReader::new(listener.accept().unwrap().0);
     serve(&mut stream, "500 Oh No");
     let mut stream = BufReader::new(listener.accept().unwrap().0);
+    let asked = Instant::now();
+    serve(&mut stream, "429 Later\r\nretry-after: 1");
+    let mut stream = BufReader::new(listener.accept().unwrap().0);
+    assert!(asked.elapsed().as_secs() >= 1, "it came earlier than it was asked to");
     let (headers, body) = serve(&mut stream, "204 No Content");
     assert_eq!(body, "{\"n\":1}\n{\"n\":2}\n");
     for header in [

@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 /// A Kafka of one broker.
 pub(super) struct Kafka {
     pub(super) broker: FakeBroker,
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
 }
 
 impl Kafka {
@@ -34,7 +34,9 @@ impl Kafka {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let mut options: BTreeMap<_, _> = others.iter().map(owned).collect();
         options.insert("connector".to_owned(), "kafka".to_owned());
-        options.insert("brokers".to_owned(), self.broker.bootstrap_servers());
+        options
+            .entry("brokers".to_owned())
+            .or_insert(self.broker.bootstrap_servers());
         options
     }
 

@@ -3,6 +3,7 @@
 mod broker;
 mod exactly_once;
 mod example;
+mod security;
 mod sink;
 mod source;
 mod tables;

@@ -12,7 +12,7 @@ use proffer_stream_engine::format::Columns;
 use super::broker::{Kafka, wait_for};
 use crate::memory::texts;
 
-fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Result<Box<dyn Source>, ConnectError> {
+pub(super) fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Result<Box<dyn Source>, ConnectError> {
     let fields = [
         ("n", DataType::Int64),
         ("kafka_topic", DataType::Utf8),
