@@ -143,12 +143,12 @@ async fn a_request_in_flight_is_answered_after_the_stop() {
         let mut stream = TcpStream::connect(("127.0.0.1", server.port)).await.unwrap();
         ask(&mut stream, "GET /", "").await;
         let slow = tokio::task::spawn_local(async move { ask(&mut stream, "GET /slow?ms=200", "").await.0 });
-        tokio::task::yield_now().await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        // All run on one thread: the server has read the slow request before it answers a later one.
+        server.ask("GET /", "").await;
         server.stop.send(()).unwrap();
         assert_eq!(slow.await.unwrap(), 200);
         server.ended.await.unwrap();
-        assert_eq!(access::read(&server.log).unwrap().len(), 2);
+        assert_eq!(access::read(&server.log).unwrap().len(), 3);
     })
     .await;
 }

@@ -116,11 +116,11 @@ async fn a_removed_master_stops_and_comes_back_as_another() -> anyhow::Result<()
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
 
     // With its work directory it does not come back, without it does.
-    group.0[leaving].start(Begin::Alone).await.ok();
-    if group.0[leaving].server.is_some() {
-        let reason = group.0[leaving].failure().await?;
-        assert!(reason.contains("was removed from the group"), "{reason}");
-    }
+    let reason = match group.0[leaving].start(Begin::Alone).await {
+        Err(error) if group.0[leaving].server.is_none() => format!("{error:#}"),
+        _ => group.0[leaving].failure().await?,
+    };
+    assert!(reason.contains("was removed from the group"), "{reason}");
     group.0[leaving].wipe()?;
     let join = group.join();
     group.0[leaving].start(join).await?;

@@ -136,8 +136,9 @@ async fn what_cannot_be_done_says_why() {
 #[tokio::test]
 async fn without_a_leader_a_call_is_given_up_and_says_whether_it_may_have_been_done() {
     let master = FakeMaster::start().await;
-    let state = State::of(master.masters(), "test").timeout(Duration::from_millis(300));
-    let version = state.put("k", "1").await.unwrap();
+    let patient = State::of(master.masters(), "test");
+    let state = patient.clone().timeout(Duration::from_millis(300));
+    let version = patient.put("k", "1").await.unwrap();
     master.follow(None);
     let error = state.get("k").await.unwrap_err();
     assert!(matches!(error, StateError::Unavailable(_)), "{error}");
@@ -147,7 +148,7 @@ async fn without_a_leader_a_call_is_given_up_and_says_whether_it_may_have_been_d
         "no leader was found to send it to: {error}"
     );
     master.lead();
-    state.get("k").await.unwrap();
+    patient.get("k").await.unwrap();
     master.follow(None);
     let error = state.compare_and_set("k", version, "2").await.unwrap_err();
     assert!(

@@ -1,7 +1,5 @@
 //! Offers, launches, outcomes, output.
 
-use std::time::Duration;
-
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};
 
@@ -69,17 +67,17 @@ async fn declined_resources_stay_away_until_revived() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_frameworks_share_a_cluster() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("share").agents(2).start().await?;
+    let mut cluster = Cluster::builder("share")
+        .agents(2)
+        .master_arg("--offer-patience=1s")
+        .start()
+        .await?;
     let (mut one, mut two) = (cluster.framework("one").await?, cluster.framework("two").await?);
-    // The first may be offered both agents; what it gives back goes to the second.
+    // The first may be offered both agents; what it leaves unanswered goes to the second.
     let offer = one.next_offer().await?;
     let first = one.launch(offer, shell("sleep 60")).await?;
     one.wait_for(&first, TaskState::TaskRunning).await?;
     one.calls().suppress(Vec::new()).await?;
-    one.listen_for(Duration::from_millis(100)).await?;
-    while let Ok(offer) = tokio::time::timeout(Duration::from_millis(300), one.next_offer()).await {
-        one.decline(offer?, 3600.0).await?;
-    }
     let offer = two.next_offer().await?;
     let second = two.launch(offer, shell("sleep 60")).await?;
     two.wait_for(&second, TaskState::TaskRunning).await?;

@@ -23,7 +23,7 @@ async fn revocable_offer(framework: &mut TestFramework) -> anyhow::Result<Offer>
 async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Result<()> {
     require_isolation!();
     let builder = Cluster::builder("lending").cpus(2.0).mem(512);
-    let mut cluster = builder.master_arg("--revocable-grace=1s").start().await?;
+    let mut cluster = builder.master_arg("--revocable-grace=10s").start().await?;
     let masters = cluster.masters().to_string();
     succeed(&masters, &["quota", "set", "ads", "--guarantee", "cpus:2;mem:512"]).await?;
 
