@@ -1,8 +1,8 @@
 //! `kill -9` of the leading master: how long until a call is accepted again, until offers come, and until every agent is
 //! back; and whether a task or an update was lost.
 //!
-//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS]`: the last two do only the one
-//! thing.
+//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS]`: the last three do only
+//! the one thing. With `--tls` each agent has a connection of its own, first without TLS and then with it. That needs an open file for each.
 //!
 //! Three masters are processes; the agents are simulated by one more process (this one), over the real protocol and with
 //! the back-off of real agents. Every span begins with the kill. The run fails if a task or an update was lost.
@@ -26,6 +26,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// How often it is told how many tasks run.
 const TELL_EVERY: Duration = Duration::from_secs(5);
+/// How many tasks each agent comes back with.
+const TASKS_EACH: usize = 10;
 /// Launching 100,000 tasks takes its time.
 const LAUNCH_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -34,16 +36,22 @@ async fn main() -> anyhow::Result<()> {
     bench::print_machine(BENCH);
     if bench::is_quick() {
         kills(200, 10, Duration::from_secs(5)).await?;
-        return registrations(500, 10, 1).await;
+        return registrations(500, Connections::Shared, 1).await.map(drop);
     }
     let (only_kills, only_agents) = (bench::number("--kills=")?, bench::number("--registrations=")?);
     if let Some(agents) = only_agents {
-        return registrations(agents, 10, 5).await;
+        return registrations(agents, Connections::Shared, 5).await.map(drop);
+    }
+    if let Some(agents) = bench::number("--tls=")? {
+        let plain_ms = registrations(agents, Connections::Plain, 5).await?;
+        let tls_ms = registrations(agents, Connections::Tls, 5).await?;
+        print("later_with_tls_percent", (tls_ms / plain_ms - 1.0) * 100.0, "%", 5);
+        return Ok(());
     }
     kills(1_000, only_kills.unwrap_or(100), Duration::MAX).await?;
     if only_kills.is_none() {
-        registrations(1_000, 10, 5).await?;
-        registrations(10_000, 10, 5).await?;
+        registrations(1_000, Connections::Shared, 5).await?;
+        registrations(10_000, Connections::Shared, 5).await?;
     }
     Ok(())
 }
@@ -106,18 +114,38 @@ async fn kills(agents: usize, kills: usize, within: Duration) -> anyhow::Result<
     cluster.stop().await
 }
 
-/// Every agent comes back with its tasks.
-async fn registrations(agents: usize, tasks_each: usize, kills: usize) -> anyhow::Result<()> {
+/// How simulated agents are connected.
+#[derive(Clone, Copy, PartialEq)]
+enum Connections {
+    Shared,
+    Plain,
+    Tls,
+}
+
+/// Every agent comes back with its tasks. Returns the median of how long that takes, in milliseconds.
+async fn registrations(agents: usize, connections: Connections, kills: usize) -> anyhow::Result<f64> {
+    let (agents_per_connection, who) = match connections {
+        Connections::Shared => (100, format!("{agents}_agents")),
+        Connections::Plain => (1, format!("{agents}_plain_agents")),
+        Connections::Tls => (1, format!("{agents}_tls_agents")),
+    };
     let mut cluster = Cluster::builder("bench-registrations")
         .masters(3)
         .agents(0)
         .start()
         .await?;
     let options = FleetOptions {
+        agents_per_connection,
+        authority: (connections == Connections::Tls)
+            .then(|| cluster.authority())
+            .transpose()?,
         // Of exactly so many tasks.
-        cpus: tasks_each as f64 * 0.1,
+        cpus: TASKS_EACH as f64 * 0.1,
         ..FleetOptions::new(cluster.masters(), agents)
     };
+    let leader = cluster.leader().await?;
+    let leader = cluster.local().master_at(leader).pid().context("the leader runs")?;
+    let empty_mib = bench::resident_mib(leader)?;
     let began = Instant::now();
     let fleet = Fleet::start(&options)?;
     fleet.all_attached(LAUNCH_DEADLINE).await?;
@@ -125,12 +153,14 @@ async fn registrations(agents: usize, tasks_each: usize, kills: usize) -> anyhow
         "{BENCH}: {agents} agents registered in {:.1} s",
         began.elapsed().as_secs_f64()
     );
-    let tasks = agents * tasks_each;
+    let each_kib = (bench::resident_mib(leader)? - empty_mib) * 1024.0 / agents as f64;
+    print(&format!("leader_memory_for_each_of_{who}_kib"), each_kib, "KiB", 1);
+    let tasks = agents * TASKS_EACH;
     let flood = Flood::start(FloodOptions {
         masters: cluster.masters(),
         name: BENCH.to_owned(),
         wanted: tasks,
-        per_offer: tasks_each,
+        per_offer: TASKS_EACH,
         line: "wait".to_owned(),
     });
     let began = Instant::now();
@@ -168,34 +198,30 @@ async fn registrations(agents: usize, tasks_each: usize, kills: usize) -> anyhow
     let unheard = flood.unheard(&fleet.updates()).len();
     let best = |values: &[f64]| values.iter().copied().fold(f64::INFINITY, f64::min);
     print(
-        &format!("kill_to_{agents}_agents_{tasks}_tasks_back_best_ms"),
+        &format!("kill_to_{who}_{tasks}_tasks_back_best_ms"),
         best(&back_ms),
         "ms",
         kills,
     );
     print(
-        &format!("leader_to_{agents}_agents_{tasks}_tasks_back_best_ms"),
+        &format!("leader_to_{who}_{tasks}_tasks_back_best_ms"),
         best(&after_ms),
         "ms",
         kills,
     );
+    bench::print_percentiles(BENCH, &format!("kill_to_{who}_{tasks}_tasks_back"), "ms", &mut back_ms);
     bench::print_percentiles(
         BENCH,
-        &format!("kill_to_{agents}_agents_{tasks}_tasks_back"),
-        "ms",
-        &mut back_ms,
-    );
-    bench::print_percentiles(
-        BENCH,
-        &format!("leader_to_{agents}_agents_{tasks}_tasks_back"),
+        &format!("leader_to_{who}_{tasks}_tasks_back"),
         "ms",
         &mut after_ms,
     );
-    print(&format!("tasks_lost_{agents}_agents"), lost as f64, "1", kills);
-    print(&format!("updates_lost_{agents}_agents"), unheard as f64, "1", kills);
+    print(&format!("tasks_lost_{who}"), lost as f64, "1", kills);
+    print(&format!("updates_lost_{who}"), unheard as f64, "1", kills);
     ensure!(lost == 0, "{lost} tasks are not running after a failover");
     ensure!(unheard == 0, "{unheard} updates are lost");
-    cluster.stop().await
+    cluster.stop().await?;
+    Ok(bench::median(&mut back_ms))
 }
 
 /// Says again and again how many tasks run.

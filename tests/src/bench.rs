@@ -58,6 +58,12 @@ pub fn percentile(sorted: &[f64], share: f64) -> f64 {
     sorted[rank.clamp(1, sorted.len()) - 1]
 }
 
+/// The median of samples, which it sorts.
+pub fn median(samples: &mut [f64]) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    percentile(samples, 0.5)
+}
+
 /// What a benchmark runs on, on standard error.
 pub fn print_machine(bench: &str) {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -70,7 +76,12 @@ pub fn print_machine(bench: &str) {
 
 /// Whether `--quick` was given: a run of under 20 s.
 pub fn is_quick() -> bool {
-    std::env::args().any(|arg| arg == "--quick")
+    has_flag("--quick")
+}
+
+/// Whether this argument was given.
+pub fn has_flag(flag: &str) -> bool {
+    std::env::args().any(|arg| arg == flag)
 }
 
 /// Whether a part of a benchmark is to be run: all are, unless `--only=PART` names one.

@@ -4,11 +4,13 @@
 //! removed by [`Cluster::stop`] and kept, with its path printed, where the test does not come so far.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use proffer::local::{AgentOptions, ClusterOptions, LocalCluster, LocalProcess, ProcessSpec, cgroups_left};
+use proffer_identity::Authority;
 use proffer_proto::api::masters_client::MastersClient;
 use proffer_proto::masters::{ListMasters, Master, MastersList};
 use proffer_sdk::Masters;
@@ -26,6 +28,9 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 const BEHIND_MAX: u64 = 100;
 /// How much of each log a failed test shows.
 const LOG_LINES: usize = 40;
+
+/// Keeps masters at the last release's level of the registry, which has no key.
+pub const AS_RELEASED: &str = "--compatibility=3";
 
 /// A running cluster.
 #[derive(Debug)]
@@ -120,6 +125,14 @@ impl Builder {
         self
     }
 
+    /// Its processes are those of the last release, if `PROFFER_RELEASED` names its program. Otherwise this version plays them.
+    pub fn released(self) -> Self {
+        match released() {
+            Some(program) => self.without_key().program(Some(program)),
+            None => self.without_key().master_arg(AS_RELEASED),
+        }
+    }
+
     /// Starts it.
     ///
     /// # Errors
@@ -199,6 +212,11 @@ impl Cluster {
         self.local().master()
     }
 
+    /// The program of its first master, which schedulers are started from too.
+    pub fn program(&mut self) -> PathBuf {
+        self.master().spec().program.clone()
+    }
+
     /// An agent's process.
     pub fn agent(&mut self, index: usize) -> &mut LocalProcess {
         self.local().agent(index)
@@ -221,6 +239,12 @@ impl Cluster {
     pub fn addresses(&self) -> String {
         let local = self.local.as_ref().expect("the cluster is running");
         local.master_addresses().join(",")
+    }
+
+    /// What signs the certificates of its machines.
+    pub fn authority(&mut self) -> anyhow::Result<Arc<Authority>> {
+        let key = std::fs::read_to_string(self.local().master_work_directory(0).join("cluster.key"))?;
+        Ok(Arc::new(Authority::from_pem(&key)?))
     }
 
     /// Asks its leading master.
@@ -440,6 +464,22 @@ pub fn free_port() -> anyhow::Result<u16> {
     let (begin, end) = own_ports();
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     (begin..=end).find(is_free).context("none of twenty ports is free")
+}
+
+/// The program of the last release, where `tests/upgrade-from-release` has built it.
+pub fn released() -> Option<PathBuf> {
+    std::env::var_os("PROFFER_RELEASED").map(PathBuf::from)
+}
+
+/// Stops a process of [`Builder::released`] in order, and starts this version in its place. Returns its address.
+pub async fn upgrade(process: &mut LocalProcess) -> anyhow::Result<String> {
+    process.signal(rustix::process::Signal::TERM);
+    let status = process.wait(crate::DEADLINE).await;
+    ensure!(status.is_some_and(|status| status.success()), "{}", process.log_tail());
+    process.spec_mut().program = built("proffer-under-test")?;
+    process.spec_mut().args.retain(|arg| arg != AS_RELEASED);
+    process.restart()?;
+    Ok(process.address(crate::DEADLINE).await?)
 }
 
 /// A binary that was built beside the test, where every task finds it.

@@ -31,23 +31,32 @@ pub type Shown = InterceptedService<Channel, Administrator>;
 /// Makes one of it.
 pub fn shown(channel: Channel, master: &str) -> Shown {
     let administrator = Administrator {
-        master: master.into(),
+        master: Some(master.into()),
         header: Arc::default(),
     };
     InterceptedService::new(channel, administrator)
 }
 
+/// The same type for a connection with a machine's certificate, which shows no token.
+pub(crate) fn unshown(channel: Channel) -> Shown {
+    InterceptedService::new(channel, Administrator::default())
+}
+
 /// Adds the token to calls, as soon as the master has one.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Administrator {
-    master: Arc<str>,
+    master: Option<Arc<str>>,
     header: Arc<OnceLock<MetadataValue<Ascii>>>,
 }
 
 impl Interceptor for Administrator {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if self.header.get().is_none()
-            && let Some(header) = token(&self.master).and_then(|token| format!("Bearer {token}").parse().ok())
+            && let Some(header) = self
+                .master
+                .as_deref()
+                .and_then(token)
+                .and_then(|token| format!("Bearer {token}").parse().ok())
         {
             // Another call may have found it meanwhile.
             let _ = self.header.set(header);

@@ -14,6 +14,7 @@ pub mod front;
 pub mod host;
 pub mod hosts;
 pub mod http;
+pub mod images;
 pub mod load;
 pub mod pages;
 mod place;

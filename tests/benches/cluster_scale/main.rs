@@ -2,9 +2,10 @@
 //! with the number of agents.
 //!
 //! `cargo bench -p proffer-tests --bench cluster-scale [-- --quick | --agents=N] [--rate=N] [--tasks=N] [--frameworks=N] [--seconds=N]
-//! [--spread-percent=N] [--agents-per-connection=N] [--program=PATH] [--pollers=N [--poll-seconds=N] [--polled=protobuf] [--rounds=N]]
+//! [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH] [--pollers=N [--poll-seconds=N] [--polled=protobuf] [--rounds=N]]
 //! [--browsers=N [--rounds=N]]`,
-//! where the path is that of another build of `proffer-under-test`, to compare masters in turn.
+//! where the path is that of another build of `proffer-under-test`, to compare masters in turn. With `--tls` each agent has a
+//! certificate and a connection of its own, as real ones have.
 //!
 //! One master is a process, with a durable registry. The agents are simulated by this process over the real protocol; the
 //! frameworks are in this process too and speak the real scheduler API. Every agent is full of tasks that end after a while: at
@@ -47,6 +48,7 @@ const READERS_AT_ONCE: usize = 20;
 struct Shape {
     agents: usize,
     agents_per_connection: usize,
+    tls: bool,
     frameworks: usize,
     /// All that can run at a time.
     tasks: usize,
@@ -68,6 +70,7 @@ struct Shape {
 async fn main() -> anyhow::Result<()> {
     bench::print_machine(BENCH);
     let quick = bench::is_quick();
+    let tls = bench::has_flag("--tls");
     let only = bench::number::<usize>("--agents=")?;
     let agents = match only {
         Some(agents) => vec![agents],
@@ -82,7 +85,8 @@ async fn main() -> anyhow::Result<()> {
     for agents in agents {
         let shape = Shape {
             agents,
-            agents_per_connection: bench::number("--agents-per-connection=")?.unwrap_or(100),
+            agents_per_connection: bench::number("--agents-per-connection=")?.unwrap_or(if tls { 1 } else { 100 }),
+            tls,
             frameworks: bench::number("--frameworks=")?.unwrap_or(10),
             tasks: bench::number("--tasks=")?.unwrap_or(tasks),
             rate: bench::number("--rate=")?.unwrap_or(rate),
@@ -90,7 +94,7 @@ async fn main() -> anyhow::Result<()> {
             seconds: bench::number("--seconds=")?.unwrap_or(seconds),
             pollers: bench::number("--pollers=")?.unwrap_or_default(),
             poll_seconds: bench::number("--poll-seconds=")?.unwrap_or(10),
-            polled: match std::env::args().any(|arg| arg == "--polled=protobuf") {
+            polled: match bench::has_flag("--polled=protobuf") {
                 true => "application/x-protobuf",
                 false => "application/json",
             },
@@ -123,6 +127,7 @@ impl Shape {
         let idle_mib = bench::resident_mib(master)?;
         let options = FleetOptions {
             agents_per_connection: self.agents_per_connection,
+            authority: self.tls.then(|| cluster.authority()).transpose()?,
             cpus: shares as f64 * CPUS,
             mem_mib: shares as f64 * MEM_MIB,
             disk_mib: 0.0,

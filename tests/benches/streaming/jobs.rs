@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use proffer_stream_engine::dataflow::Graph;
 use proffer_stream_engine::key::mix;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
+use proffer_stream_engine::plan::Kind;
 use proffer_stream_engine::sql;
 use proffer_stream_engine::typed::{Destination, Job, Origin, Record, Timestamp, Window};
 
@@ -53,7 +54,7 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
         return Ok(typed_window(rows).graph()?);
     }
     let keys = match name {
-        "window-1m" => 1_000_000,
+        "window-1m" | "updating-1m" => 1_000_000,
         "window-10m" => 10_000_000,
         _ => 10_000,
     };
@@ -65,6 +66,7 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
                 "SELECT auction, window_start, COUNT(*) AS bids {TUMBLE} GROUP BY auction, window_start, window_end"
             )
         }
+        "updating" | "updating-1m" => "SELECT auction, COUNT(*) AS bids FROM bid GROUP BY auction".to_owned(),
         "q5" => {
             "SELECT auction, window_start, COUNT(*) AS bids FROM HOP(bid, ts, INTERVAL '2' SECOND, INTERVAL '10' SECOND)
                  GROUP BY auction, window_start, window_end"
@@ -94,8 +96,18 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
         )),
         _ => bids(&generated(rows, keys)),
     };
-    let script = format!("{sources} CREATE SINK hole WITH (connector = 'blackhole'); INSERT INTO hole {query};");
-    let plan = sql::plan(&script).with_context(|| format!("{name}: {script}"))?;
+    // Over input that ends, only a sink with `operation` is told the changes of each epoch.
+    let sink = match name.starts_with("updating") {
+        true => "connector = 'files', path = '/nowhere', operation = 'op'",
+        false => "connector = 'blackhole'",
+    };
+    let script = format!("{sources} CREATE SINK hole WITH ({sink}); INSERT INTO hole {query};");
+    let mut plan = sql::plan(&script).with_context(|| format!("{name}: {script}"))?;
+    for node in &mut plan.nodes {
+        if let Kind::Sink(sink) = &mut node.kind {
+            sink.options = [("connector".to_owned(), "blackhole".to_owned())].into();
+        }
+    }
     Ok(plan.graph()?)
 }
 

@@ -9,8 +9,8 @@
 //! `parquet-window` reads Parquet files, which DuckDB reads in the same run with two threads, of `--rows` rows. DuckDB is found by
 //! `PROFFER_PYTHON`.
 //!
-//! `snapshots`, `growth` and `keys` are about our side alone: what snapshots cost, how much more two workers do than one, and how
-//! much memory ten million keys take.
+//! `snapshots`, `growth`, `updating` and `keys` are about our side alone: what snapshots cost, how much more two workers do than one, what
+//! a GROUP BY without a window costs beside one with it, and how much memory ten million keys take.
 
 mod duckdb;
 mod flink;
@@ -76,8 +76,7 @@ fn compare(job: &Compared, rounds: usize, quick: bool, flink: Option<&Flink>, di
             best = warm.iter().map(Cost::per_million).fold(best, f64::min);
         }
     }
-    costs.sort_by(f64::total_cmp);
-    let median = bench::percentile(&costs, 0.5);
+    let median = bench::median(&mut costs);
     let name = job.name.replace('-', "_");
     bench::print(
         BENCH,

@@ -76,7 +76,7 @@ pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
         local.settings.epoch = Duration::from_secs(3_600);
     }
     // As between two processes.
-    local.through_bytes = trial.job == "window-1m";
+    local.through_bytes = trial.job.ends_with("-1m");
     let (name, rows, lines) = (trial.job.clone(), trial.rows, here.join("lines"));
     jobs::graph(&name, rows, &lines)?;
     let graph = move || jobs::graph(&name, rows, &lines).expect("it was planned before");
@@ -114,6 +114,14 @@ pub(crate) fn measure(rounds: usize, quick: bool, directory: &Path) -> anyhow::R
         let growth = ratio(rounds, directory, &alone, &usual, |ran| ran.seconds)?;
         bench::print(BENCH, "growth_from_1_to_2_workers_ratio", growth, "x", rounds);
     }
+    if bench::wants("updating") {
+        for (updating, window) in [("updating", "window"), ("updating-1m", "window-1m")] {
+            let [above, below] = [updating, window].map(|job| Trial::new(job, rows));
+            let cost = ratio(rounds, directory, &above, &below, |ran| ran.processor_seconds)?;
+            let figure = format!("{}_to_window_ratio", updating.replace('-', "_"));
+            bench::print(BENCH, &figure, cost, "x", rounds);
+        }
+    }
     if bench::wants("keys") {
         let ran = Trial::new("window-10m", rows).run(directory)?;
         bench::print(BENCH, "memory_with_10000000_keys_mib", ran.memory_mib, "MiB", 1);
@@ -137,9 +145,6 @@ fn ratio(
             side.push(measure(&trial.run(directory)?));
         }
     }
-    let [above, below] = sides.map(|mut side| {
-        side.sort_by(f64::total_cmp);
-        bench::percentile(&side, 0.5)
-    });
+    let [above, below] = sides.map(|mut side| bench::median(&mut side));
     Ok(above / below)
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use proffer_identity::Authority;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{AgentInfo, TaskState};
 use proffer_sdk::Masters;
@@ -25,6 +26,8 @@ pub struct FleetOptions {
     pub agents: usize,
     /// So many of them share a connection.
     pub agents_per_connection: usize,
+    /// Gives each connection the certificate of an agent. Without it they show the administrator's token, without TLS.
+    pub authority: Option<Arc<Authority>>,
     /// What each of them has, as the agent's `--resources` takes it.
     pub cpus: f64,
     /// MiB.
@@ -46,6 +49,7 @@ impl FleetOptions {
             masters,
             agents,
             agents_per_connection: 100,
+            authority: None,
             cpus: 8.0,
             mem_mib: 16_384.0,
             disk_mib: 100_000.0,
@@ -140,10 +144,10 @@ impl Fleet {
         });
         let masters = options.masters.addresses().to_vec();
         let mut running = JoinSet::new();
-        let mut lines = Arc::new(Lines::default());
+        let mut lines = Arc::new(Lines::new(options));
         for index in 0..options.agents {
             if index % options.agents_per_connection == 0 {
-                lines = Arc::new(Lines::default());
+                lines = Arc::new(Lines::new(options));
             }
             let info = AgentInfo {
                 hostname: freed::hostname(index),

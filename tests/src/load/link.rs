@@ -1,6 +1,7 @@
 //! Keeps the stream of one simulated agent, looking for the leader as a real agent does.
 //!
-//! Only the connection differs: agents of one group share it, because ten thousand of them run in one process.
+//! Only the connection may differ: agents of one group share it, because ten thousand of them run in one process. An agent that is alone
+//! may have a certificate, and speaks TLS then.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,6 +10,8 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use proffer_agent::search::{End, Search};
+use proffer_http::tls::Connector;
+use proffer_identity::{Machine, client};
 use proffer_master::transport::Gathered;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use tokio::net::TcpStream;
@@ -18,8 +21,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Endpoint, Uri};
 
 use super::agent::{Agent, News};
-use super::fleet::Ledger;
-use crate::credential::{Shown, shown};
+use super::fleet::{FleetOptions, Ledger};
+use crate::credential::{Shown, shown, unshown};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -29,24 +32,45 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const OUTBOUND_MAX: usize = 64;
 
 /// The connections of one group of agents, one to each master.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Lines {
+    /// They are of one agent, which keeps only the last one.
+    is_alone: bool,
+    /// With the certificate of that agent.
+    tls: Option<Connector>,
     channels: Mutex<BTreeMap<String, Shown>>,
 }
 
 impl Lines {
+    pub(super) fn new(options: &FleetOptions) -> Self {
+        let tls = options.authority.as_ref().map(|authority| {
+            let credential = authority.equip(&Machine::new_agent(authority.pin()));
+            Connector::to_masters(client::settings(authority.pin(), Some(&credential)))
+        });
+        Lines {
+            is_alone: options.agents_per_connection == 1,
+            tls,
+            channels: Mutex::default(),
+        }
+    }
+
     fn channel(&self, master: &str) -> Result<Shown, tonic::transport::Error> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(master) {
             return Ok(channel.clone());
         }
-        let channel = Endpoint::from_shared(format!("http://{master}"))?
+        if self.is_alone {
+            channels.clear();
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{master}"))?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(tower::service_fn(connect));
-        let channel = shown(channel, master);
+            .keep_alive_while_idle(true);
+        let channel = match &self.tls {
+            Some(tls) => unshown(endpoint.connect_with_connector_lazy(tls.clone())),
+            None => shown(endpoint.connect_with_connector_lazy(tower::service_fn(connect)), master),
+        };
         channels.insert(master.to_owned(), channel.clone());
         Ok(channel)
     }

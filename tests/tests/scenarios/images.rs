@@ -1,15 +1,13 @@
 //! Containers from images, as people use them.
 
-mod workshop;
-
 use std::process::Output;
 
 use anyhow::ensure;
 use proffer_proto::v1::{ContainerInfo, TaskState, container_info};
+use proffer_tests::images::{Workshop, has};
 use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{proffer, until};
-use workshop::{Workshop, has};
 
 const SMALL: [&str; 5] = ["run", "--cpus", "0.1", "--mem", "32MiB"];
 

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use proffer_tests::DEADLINE;
+
+use crate::DEADLINE;
 
 /// The tools that every test here needs.
 const TOOLS: [&str; 4] = ["umoci", "skopeo", "docker-registry", "busybox"];
@@ -17,15 +18,15 @@ const APPLETS: [&str; 18] = [
 ];
 
 /// A directory with images, and the registry that serves them.
-pub(super) struct Workshop {
+pub struct Workshop {
     directory: tempfile::TempDir,
     registry: Child,
     /// `127.0.0.1:port`
-    pub(super) registry_address: String,
+    pub registry_address: String,
 }
 
 /// Whether a tool is here; a test says that it is left out without it.
-pub(super) fn has(tools: &[&str]) -> bool {
+pub fn has(tools: &[&str]) -> bool {
     let is_there = |tool: &&str| {
         let paths = std::env::var_os("PATH").unwrap_or_default();
         std::env::split_paths(&paths).any(|path| path.join(tool).is_file())
@@ -38,11 +39,12 @@ pub(super) fn has(tools: &[&str]) -> bool {
 }
 
 impl Workshop {
-    pub(super) fn open() -> anyhow::Result<Self> {
+    /// Starts a registry without images.
+    pub fn open() -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new()
             .prefix("proffer-images-")
             .tempdir_in("/var/tmp")?;
-        let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = crate::cluster::free_port()?;
         let registry_address = format!("127.0.0.1:{port}");
         let settings = directory.path().join("registry.yml");
         let root = directory.path().join("registry");
@@ -72,12 +74,13 @@ impl Workshop {
         Ok(workshop)
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    /// A file of its directory.
+    pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
     /// Runs a tool in the directory, and returns what it says.
-    pub(super) fn tool(&self, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    pub fn tool(&self, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new(program)
             .args(arguments)
             .current_dir(self.directory.path())
@@ -89,10 +92,17 @@ impl Workshop {
     }
 
     /// Builds an image of busybox with this configuration, as flags of `umoci config`, and gives it to the registry. Returns its name.
-    pub(super) fn image(&self, name: &str, configuration: &[&str]) -> anyhow::Result<String> {
+    pub fn image(&self, name: &str, configuration: &[&str]) -> anyhow::Result<String> {
+        self.image_with(name, &[], configuration)
+    }
+
+    /// The same with further layers, which are tar files of its directory.
+    pub fn image_with(&self, name: &str, layers: &[&str], configuration: &[&str]) -> anyhow::Result<String> {
         let tag = format!("oci:{name}");
         self.tool("umoci", &["new", "--image", &tag])?;
-        self.tool("umoci", &["raw", "add-layer", "--image", &tag, "busybox.tar"])?;
+        for layer in ["busybox.tar"].iter().chain(layers) {
+            self.tool("umoci", &["raw", "add-layer", "--image", &tag, layer])?;
+        }
         if !configuration.is_empty() {
             self.tool("umoci", &[&["config", "--image", &tag], configuration].concat())?;
         }
@@ -106,17 +116,19 @@ impl Workshop {
     }
 
     /// What podman says to the same. Its exit code has to be zero.
-    pub(super) fn podman(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
+    pub fn podman(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
+        let run = ["run", "--rm", "--tls-verify=false", "--network", "host"];
+        let limits = ["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=5000:5000"];
+        self.ask_podman(&[&run[..], &limits, flags, &[image], command].concat())
+    }
+
+    /// Runs any command of podman, with a store in the directory.
+    pub fn ask_podman(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let (root, run) = (self.path("podman"), self.path("podman-run"));
         let (root, run) = (root.display().to_string(), run.display().to_string());
         let store = ["--root", &root, "--runroot", &run, "--storage-driver", "overlay"];
         let way = ["--runtime", "runc", "--cgroup-manager", "cgroupfs"];
-        let run = ["run", "--rm", "--tls-verify=false", "--network", "host"];
-        let limits = ["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=5000:5000"];
-        self.tool(
-            "podman",
-            &[&store[..], &way, &run, &limits, flags, &[image], command].concat(),
-        )
+        self.tool("podman", &[&store[..], &way, arguments].concat())
     }
 
     /// A layer with busybox, users and groups.
