@@ -11,15 +11,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use proffer::local::{LocalProcess, ProcessSpec};
+use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::link::{AgentMessage, Pong, Register, Rejected, agent_message, master_message};
 use proffer_proto::resources::{Reservation, Resources};
+use proffer_proto::secrets;
 use proffer_proto::v1::maintenance::{Schedule, Window};
 use proffer_proto::v1::quota::QuotaConfig;
 use proffer_proto::v1::{
     AgentId, AgentInfo, FrameworkInfo, MachineId, Unavailability, WeightInfo, agent_info, master, value,
 };
-use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_sdk::state::State;
 use proffer_sdk::{Framework, Masters, connect};
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,21 @@ const SHORT: Duration = Duration::from_secs(30);
 
 /// The namespace of the frameworks' state that is recorded.
 pub const NAMESPACE: &str = "recorded";
+
+/// The name of the secret that is recorded.
+pub const SECRET: &str = "recorded/password";
+
+/// What the recorded principal may do.
+pub fn grants() -> Grants {
+    Grants {
+        rights: vec![Grant {
+            right: Right::Run.into(),
+            roles: vec!["recorded".to_owned()],
+        }],
+        users: vec!["nobody".to_owned()],
+        namespaces: vec![NAMESPACE.to_owned()],
+    }
+}
 
 /// What the recorded master knew.
 #[derive(Debug, Serialize, Deserialize)]
@@ -57,6 +74,9 @@ pub struct Expected {
     /// From level 3 on: the roles of which operators have set something.
     #[serde(default)]
     pub roles: Vec<RecordedRole>,
+    /// From level 4 on: the token of the principal `recorded`. The cluster is closed then, and has the secret [`SECRET`].
+    #[serde(default)]
+    pub token: Option<String>,
 }
 
 /// A role of the recorded registry.
@@ -285,6 +305,12 @@ async fn populate(address: &str) -> anyhow::Result<(Expected, impl Sized)> {
         cpus_reserved: 0.5,
     };
     set_role(&mut operator, &role, &steady.id).await?;
+    let token = AccessClient::new(masters.clone())
+        .add("recorded", grants(), Some(CENTURY))
+        .await?;
+    State::of(masters.clone(), secrets::NAMESPACE)
+        .put(SECRET, "swordfish")
+        .await?;
 
     let completed = operator.get_frameworks().await?.completed_frameworks;
     ensure!(completed.len() == 1, "{completed:?}");
@@ -297,6 +323,7 @@ async fn populate(address: &str) -> anyhow::Result<(Expected, impl Sized)> {
         state,
         scheduled,
         roles: vec![role],
+        token: Some(token),
     };
     Ok((expected, (steady, resting, kept_events)))
 }

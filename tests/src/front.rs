@@ -107,7 +107,7 @@ impl Front {
         let args = ["services", "--control", "127.0.0.1:0", "--master", &master];
         let mut services = LocalProcess::start(ProcessSpec {
             name: "services".to_owned(),
-            program: built("proffer-under-test")?,
+            program: cluster.program(),
             args: args.iter().chain(more).map(|arg| (*arg).to_owned()).collect(),
             environment: Vec::new(),
             directory: directory.join("services"),
@@ -141,14 +141,15 @@ impl Front {
         Ok(())
     }
 
-    /// Ends the scheduler, and starts it again with a token.
+    /// Ends the scheduler, and starts this version in its place, with a token.
     ///
     /// # Errors
     /// It does not come up.
-    pub async fn restart_scheduler_with(&mut self, token: &str) -> anyhow::Result<()> {
+    pub async fn upgrade_scheduler(&mut self, token: &str) -> anyhow::Result<()> {
         let variable = (proffer_sdk::CREDENTIAL_VARIABLE.to_owned(), token.to_owned());
         self.services.spec_mut().environment.push(variable);
-        self.restart_scheduler().await
+        self.control = crate::cluster::upgrade(&mut self.services).await?;
+        Ok(())
     }
 
     /// Starts one more scheduler, which stands by.

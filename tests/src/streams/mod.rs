@@ -67,7 +67,7 @@ impl Streams {
         let name = format!("streaming-{number}");
         let mut process = LocalProcess::start(ProcessSpec {
             name: name.clone(),
-            program: cluster::built("proffer-under-test")?,
+            program: self.cluster.program(),
             args: args.map(str::to_owned).into(),
             environment: Vec::new(),
             directory: self.cluster.local().directory().join(name),
@@ -86,6 +86,15 @@ impl Streams {
         process.kill();
         process.restart()?;
         self.controls[number] = process.address(DEADLINE).await?;
+        Ok(())
+    }
+
+    /// Ends a scheduler, and starts this version in its place.
+    ///
+    /// # Errors
+    /// It does not start.
+    pub async fn upgrade_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
+        self.controls[number] = cluster::upgrade(&mut self.schedulers[number]).await?;
         Ok(())
     }
 

@@ -111,3 +111,28 @@ async fn found_by_name(server: &str, service: &str, instances: usize) -> anyhow:
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reload_that_fails_is_repeated_although_nothing_changes() -> anyhow::Result<()> {
+    let mut front = Front::start(Cluster::builder("reload").agents(0).start().await?, &[]).await?;
+    let directory = front.cluster().local().directory().to_owned();
+    let reload = "echo >>tries; [ $(wc -l <tries) -gt 1 ] && touch reloaded";
+    let render = tokio::process::Command::new(front.cluster().program())
+        .args([
+            "service",
+            "render",
+            "--template=nginx",
+            "--out=out",
+            "--pid-file=none",
+            "--watch",
+            "--reload",
+            reload,
+        ])
+        .env("PROFFER_MASTER", front.cluster().addresses())
+        .current_dir(&directory)
+        .kill_on_drop(true)
+        .spawn()?;
+    until("the second reload", async || Ok(directory.join("reloaded").exists())).await?;
+    drop(render);
+    front.stop().await
+}

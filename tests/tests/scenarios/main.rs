@@ -48,6 +48,7 @@ mod streaming;
 mod streaming_chaos;
 mod streaming_places;
 mod systemd;
+mod two_versions;
 mod upgrade;
 mod volumes;
 

@@ -10,11 +10,13 @@ use proffer_master::applied::AppliedRegistry;
 use proffer_master_core::LEVEL;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{FrameworkId, FrameworkInfo, Resource};
-use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{Framework, Masters};
 use proffer_tests::cluster::{built, group_at};
-use proffer_tests::fixture::{AgentRejected, AgentState, Fixture, FrameworkState, NAMESPACE, agent_info, attach};
+use proffer_tests::fixture::{
+    AgentRejected, AgentState, Fixture, FrameworkState, NAMESPACE, SECRET, agent_info, attach, grants,
+};
 use proffer_tests::{Cluster, DEADLINE, TestFramework};
 use rustix::process::Signal;
 
@@ -114,6 +116,27 @@ async fn check(address: &str, fixture: &Fixture) -> anyhow::Result<()> {
             }
         }
     }
+    let stranger = OperatorClient::new(masters.clone().with_credential(None))
+        .get_agents()
+        .await;
+    ensure!(
+        stranger.is_err() == fixture.expected.token.is_some(),
+        "it stays open or closed: {stranger:?}"
+    );
+    if let Some(token) = &fixture.expected.token {
+        let me = AccessClient::new(
+            masters
+                .clone()
+                .with_credential(Some(proffer_sdk::Credential::read(token)?)),
+        )
+        .whoami()
+        .await?;
+        ensure!(me.name() == "recorded" && me.grants == grants(), "{me:?}");
+        let secrets = State::of(masters.clone(), proffer_proto::secrets::NAMESPACE)
+            .keys("")
+            .await?;
+        ensure!(secrets.iter().map(|key| &key.name).eq([SECRET]), "{secrets:?}");
+    }
     let namespace = State::of(masters, NAMESPACE).timeout(DEADLINE);
     for (key, value) in &fixture.expected.state {
         let entry = namespace.get(key).await?;
@@ -177,7 +200,7 @@ async fn check_deadlines(mut master: LocalProcess, work: &Path, fixture: &Fixtur
 /// All at the same time: each master gives a framework that is away half a minute to come back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registries_of_every_earlier_level_are_opened() -> anyhow::Result<()> {
-    let cases = (1..=3).flat_map(|level| [true, false].map(|with_applied_registry| (level, with_applied_registry)));
+    let cases = (1..=LEVEL).flat_map(|level| [true, false].map(|with_applied_registry| (level, with_applied_registry)));
     let opened = cases.map(async |(level, with_applied_registry)| {
         let opened = opened(level, with_applied_registry).await;
         opened.with_context(|| format!("level {level}, with its applied registry: {with_applied_registry}"))

@@ -9,17 +9,14 @@ use proffer_identity::Authority;
 use proffer_master_core::LEVEL;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_sdk::operator::{AccessClient, OperatorClient};
+use proffer_tests::cluster::{AS_RELEASED, upgrade};
 use proffer_tests::front::{Front, web};
 use proffer_tests::http::request;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
-use rustix::process::Signal;
 use tokio::task::JoinHandle;
 
 use super::agent_token;
 use crate::until;
-
-/// The last level without a key.
-const OLD: &str = "--compatibility=3";
 
 /// Asks instances in turn, until it is told to stop.
 struct Requests {
@@ -70,10 +67,7 @@ impl Requests {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<()> {
     require_isolation!();
-    let builder = Cluster::builder("becomes-closed")
-        .masters(3)
-        .without_key()
-        .master_arg(OLD);
+    let builder = Cluster::builder("becomes-closed").masters(3).released();
     let mut front = Front::start(builder.start().await?, &[]).await?;
     front.put(&web("web", 2)?).await?;
     let service = front.updated("web").await?;
@@ -87,12 +81,8 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
         ensure!(front.cluster().group().await?.level == 3, "a master has no key yet");
         let local = front.cluster().local();
         let work = local.master_work_directory(index);
-        let master = local.master_at(index);
-        master.signal(Signal::TERM);
-        master.wait(DEADLINE).await;
         std::fs::write(work.join("cluster.key"), authority.to_pem())?;
-        master.spec_mut().args.retain(|arg| arg != OLD);
-        local.restart_master(index).await?;
+        upgrade(local.master_at(index)).await?;
         front.cluster().caught_up().await?;
         requests.go_on().await?;
     }
@@ -106,7 +96,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
         .spec_mut()
         .environment
         .push(("PROFFER_CREDENTIAL".to_owned(), token));
-    front.cluster().restart_agent(0).await?;
+    upgrade(agent).await?;
     let masters = front.cluster().masters();
     let mut access = AccessClient::new(masters.clone()).timeout(DEADLINE);
     ensure!(!access.whoami().await?.closed, "nobody has closed it");
@@ -120,7 +110,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
         namespaces: all(),
     };
     let token = access.add("services", grants, None).await?;
-    front.restart_scheduler_with(&token).await?;
+    front.upgrade_scheduler(&token).await?;
     requests.go_on().await?;
     until("everybody to be known", async || {
         let unknown = access.show().await?.unknown;
@@ -146,7 +136,11 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compatibility_keeps_a_group_open() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("kept-open").agents(0).master_arg(OLD).start().await?;
+    let mut cluster = Cluster::builder("kept-open")
+        .agents(0)
+        .master_arg(AS_RELEASED)
+        .start()
+        .await?;
     let stranger = cluster.masters().with_credential(None);
     OperatorClient::new(stranger).timeout(DEADLINE).get_agents().await?;
     let log = std::fs::read_to_string(cluster.master().log_file())?;

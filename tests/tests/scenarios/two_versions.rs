@@ -1,0 +1,127 @@
+//! Processes of the last release and of this version work together. `tests/upgrade-from-release` runs this with the released program.
+
+use std::fmt::Write as _;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
+use anyhow::ensure;
+use proffer_proto::v1::TaskState;
+use proffer_sdk::state::State;
+use proffer_streaming::scheduler::{JobPhase, JobStatus};
+use proffer_tests::cluster::upgrade;
+use proffer_tests::streams::{Streams, bid, expected, seen, totals};
+use proffer_tests::{Cluster, DEADLINE, require_isolation};
+use serde_json::json;
+use tokio::process::Command;
+
+use crate::{shell, succeed, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("two-versions").masters(3).agents(2).released();
+    let mut cluster = builder.master_arg("--snapshot-entries=5").start().await?;
+    let (masters, released) = (cluster.addresses(), cluster.program());
+    cluster
+        .wait_for_group("the released level", |group| group.level == 3)
+        .await?;
+    let state = State::of(cluster.masters(), "two-versions").timeout(DEADLINE);
+    let mut framework = cluster.framework("two-versions").await?;
+    upgrade(cluster.agent(0)).await?;
+    let mut tasks = Vec::new();
+    for upgraded in 0..3 {
+        upgrade(cluster.local().master_at(upgraded)).await?;
+        // The last master is of the release for longest.
+        for leader in [upgraded, 2] {
+            cluster.caught_up().await?;
+            let address = cluster.local().master_addresses()[leader].clone();
+            until("that master to lead", async || {
+                crate::proffer(&masters, &["masters", "transfer", &address]).await?;
+                Ok(cluster.leader().await? == leader)
+            })
+            .await?;
+            framework = framework.fail_over().await?;
+            // Each agent takes one, whatever its version.
+            let first = framework.next_offer().await?;
+            let other = |framework: &mut proffer_tests::TestFramework| {
+                framework.take_offer(|offer| offer.agent_id != first.agent_id)
+            };
+            let second = framework.until("an offer of the other agent", other).await?;
+            for offer in [first, second] {
+                let id = format!("task-{}.", tasks.len());
+                let task = framework.launch(offer, shell("sleep 1000").with_id(&*id)).await?;
+                framework.wait_for(&task, TaskState::TaskRunning).await?;
+                state.put(&id, "runs").await?;
+                tasks.push(task);
+            }
+            ensure!(state.list("").await?.len() == tasks.len());
+            let old = Command::new(&released)
+                .args(["tasks", "--master", &masters])
+                .output()
+                .await?;
+            for listed in [String::from_utf8(old.stdout)?, succeed(&masters, &["tasks"]).await?.0] {
+                ensure!(
+                    tasks.iter().all(|task| listed.contains(&task.task_id.value)),
+                    "{listed}"
+                );
+            }
+        }
+    }
+    // Without a key the registry stays as the release reads it.
+    cluster.local().kill_master(0);
+    cluster.master().spec_mut().program = released;
+    cluster.local().restart_master(0).await?;
+    cluster.caught_up().await?;
+    upgrade(cluster.agent(1)).await?;
+    framework = framework.fail_over().await?;
+    for task in &tasks {
+        framework.kill(task, None).await?;
+        framework.wait_for(task, TaskState::TaskKilled).await?;
+    }
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> {
+    /// Half of them end within a window.
+    const ROWS: u64 = 50_000;
+    require_isolation!();
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    std::fs::set_permissions(directory.path(), Permissions::from_mode(0o755))?;
+    let (input, out) = (directory.path().join("bids.json"), directory.path().join("out"));
+    let append = |numbers: std::ops::Range<u64>| {
+        let mut lines = String::new();
+        for (auction, price, ts) in numbers.map(bid) {
+            writeln!(lines, "{}", json!({"auction": auction, "price": price, "ts": ts}))?;
+        }
+        let mut file = std::fs::File::options().append(true).create(true).open(&input)?;
+        anyhow::Ok(std::io::Write::write_all(&mut file, lines.as_bytes())?)
+    };
+    append(0..ROWS / 2)?;
+    let writable = format!("--writable={}", directory.path().display());
+    let cluster = Cluster::builder("two-versions-job").released().agent_arg(writable);
+    let mut streams = Streams::start(cluster.start().await?, 1, 1, &directory.path().join("store")).await?;
+    let source = format!("connector = 'files', path = '{}', format = 'json'", input.display());
+    let spec = json!({"name": "bids", "sql": totals(&source, &out), "workers": 1, "mem": 256});
+    streams.ask("PUT", "/v1/jobs/bids?new=true", &spec.to_string()).await?;
+    until("the first windows", async || {
+        Ok(seen(&out).is_ok_and(|rows| !rows.is_empty()))
+    })
+    .await?;
+
+    upgrade(streams.cluster.master()).await?;
+    upgrade(streams.cluster.agent(0)).await?;
+    streams.upgrade_scheduler(0).await?;
+    streams.running_behind("bids", 0).await?;
+    let masters = streams.cluster.addresses();
+    succeed(&masters, &["stream", "rescale", "bids", "2"]).await?;
+    let grown = |job: &JobStatus| job.phase == JobPhase::Running && job.workers() == 2;
+    streams.until("bids", "workers of this version", grown).await?;
+    append(ROWS / 2..ROWS)?;
+    succeed(&masters, &["stream", "drain", "bids"]).await?;
+    streams
+        .until("bids", "its end", |job| job.phase == JobPhase::Ended)
+        .await?;
+    ensure!(seen(&out)? == expected(ROWS), "{:?}", seen(&out)?);
+    streams.end().stop().await
+}
