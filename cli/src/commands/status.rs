@@ -101,9 +101,10 @@ pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     }
     let mut operator = cluster.operator();
     let mut answers = answers(&mut operator).await.map_err(|error| cluster.failure(error))?;
-    let state = operator.get_state().await.map_err(|error| cluster.failure(error))?;
+    let mut state = operator.get_state().await.map_err(|error| cluster.failure(error))?;
     answers.masters = masters;
-    Ok(Model::read(at, &state, &answers))
+    let tasks = state.get_tasks.take().unwrap_or_default();
+    Ok(Model::read(at, &state, tasks, &answers))
 }
 
 async fn answers(operator: &mut OperatorClient) -> Result<Answers, CallError> {

@@ -26,6 +26,7 @@ pub mod roles;
 #[cfg(any(test, feature = "sample"))]
 pub mod sample;
 pub mod site;
+pub mod task_source;
 pub mod text;
 pub mod usage;
 pub mod watch;

@@ -1,6 +1,7 @@
 //! What the pages know of a cluster: plain rows, made of the answers of a master at one moment.
 
 mod subject;
+mod task_list;
 
 use std::collections::BTreeMap;
 use std::ops::{Add, AddAssign};
@@ -8,6 +9,7 @@ use std::ops::{Add, AddAssign};
 use proffer_proto::v1::TaskState;
 
 pub use subject::{Figure, JOB, Part, SERVICE, Subject};
+pub use task_list::TaskList;
 
 /// Milliseconds since 1970.
 pub type Millis = i64;
@@ -32,7 +34,7 @@ pub struct Model {
     /// The frameworks that are not removed.
     pub frameworks: Vec<Framework>,
     /// The tasks, also those that have ended and are remembered.
-    pub tasks: Vec<Task>,
+    pub tasks: TaskList,
     /// The roles by their names, with every role above one that is used.
     pub roles: BTreeMap<String, Role>,
     /// The offers that are not answered.

@@ -15,9 +15,10 @@ use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, Machine, Master, Millis, Model, Offer,
-    Part as Piece, Status, Subject, Task,
+    Part as Piece, Status, Subject, Task, TaskList,
 };
 use crate::roles;
+use crate::task_source::{TaskSource, role_of};
 
 /// What a master says beside GET_STATE.
 #[derive(Debug, Clone, Default)]
@@ -89,8 +90,8 @@ impl Model {
         }
     }
 
-    /// What a leader answered at that time.
-    pub fn read(now: Millis, state: &GetState, answers: &Answers) -> Self {
+    /// What a leader answered at that time. The tasks of `state` are not looked at.
+    pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, answers: &Answers) -> Self {
         let elected = answers.master.elected_time.map(of_seconds);
         let mut model = Self {
             elected,
@@ -108,8 +109,8 @@ impl Model {
         }
         read_agents(&mut model, state);
         read_frameworks(&mut model, state, &answers.metrics);
-        read_tasks(&mut model, state);
         read_roles(&mut model, answers);
+        read_tasks(&mut model, tasks);
         read_use(&mut model, state);
         roles::complete(&mut model.roles);
         read_machines(&mut model, answers);
@@ -365,37 +366,30 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
     }
 }
 
-fn read_tasks(model: &mut Model, state: &GetState) {
-    let Some(known) = &state.get_tasks else { return };
-    let agents: HashMap<&str, usize> = model
-        .agents
-        .iter()
-        .enumerate()
-        .map(|(at, agent)| (&*agent.id, at))
-        .collect();
-    let frameworks = model.frameworks.iter().enumerate();
-    let frameworks: HashMap<&str, usize> = frameworks.map(|(at, framework)| (&*framework.id, at)).collect();
-    let all = known
-        .tasks
-        .iter()
-        .chain(&known.unreachable_tasks)
-        .chain(&known.completed_tasks);
-    let tasks: Vec<Task> = all
-        .map(|wire| Task {
-            agent: agents.get(&*wire.agent_id.value).copied(),
-            framework: frameworks.get(&*wire.framework_id.value).copied(),
-            ..task(wire)
-        })
-        .collect();
-    for task in tasks.iter().filter(|task| !task.state.is_terminal()) {
-        if let Some(agent) = task.agent {
-            model.agents[agent].tasks += 1;
+/// Counts the tasks now, and reads them when somebody looks.
+fn read_tasks(model: &mut Model, source: impl TaskSource) {
+    let agents: HashMap<String, usize> = model.agents.iter().map(|agent| agent.id.clone()).zip(0..).collect();
+    let frameworks = model.frameworks.iter().map(|framework| framework.id.clone());
+    let frameworks: HashMap<String, usize> = frameworks.zip(0..).collect();
+    for active in source.active() {
+        if let Some(agent) = agents.get(active.agent_id) {
+            model.agents[*agent].tasks += 1;
         }
-        if let Some(framework) = task.framework {
-            model.frameworks[framework].tasks += 1;
+        if let Some(framework) = frameworks.get(active.framework_id) {
+            model.frameworks[*framework].tasks += 1;
+        }
+        if let Some(role) = model.roles.get_mut(active.role) {
+            role.tasks += 1;
         }
     }
-    model.tasks = tasks;
+    model.tasks = TaskList::later(move || {
+        let placed = |wire: &v1::Task| Task {
+            agent: agents.get(&wire.agent_id.value).copied(),
+            framework: frameworks.get(&wire.framework_id.value).copied(),
+            ..task(wire)
+        };
+        source.all().map(|wire| placed(&wire)).collect()
+    });
 }
 
 fn task(task: &v1::Task) -> Task {
@@ -403,10 +397,6 @@ fn task(task: &v1::Task) -> Task {
     let ranges = ranges
         .filter_map(|resource| resource.ranges.as_ref())
         .flat_map(|ranges| &ranges.range);
-    let role = task
-        .resources
-        .iter()
-        .find_map(|resource| resource.allocation_info.as_ref()?.role.clone());
     let in_pod = |status: &v1::TaskStatus| {
         let container = status
             .container_status
@@ -420,7 +410,7 @@ fn task(task: &v1::Task) -> Task {
         name: task.name.clone(),
         framework_id: task.framework_id.value.clone(),
         agent_id: task.agent_id.value.clone(),
-        role: role.unwrap_or_default(),
+        role: role_of(task).to_owned(),
         state: task.state(),
         resources: Amounts::of(&task.resources),
         // A task has a handful of ports; one that took a whole range needs no list of them.
@@ -473,11 +463,6 @@ fn read_roles(model: &mut Model, answers: &Answers) {
         if let Some(role) = model.roles.get_mut(&offer.role) {
             role.offered += offer.resources;
             role.allocated = role.allocated.without(&offer.resources);
-        }
-    }
-    for task in model.tasks.iter().filter(|task| !task.state.is_terminal()) {
-        if let Some(role) = model.roles.get_mut(&task.role) {
-            role.tasks += 1;
         }
     }
     for metric in &answers.metrics {
@@ -639,7 +624,7 @@ mod tests {
             },
             ..Answers::default()
         };
-        let model = Model::read(0, &state, &answers);
+        let model = Model::read(0, &state, v1::master::response::GetTasks::default(), &answers);
         let in_use: Vec<(&str, u64)> = model
             .roles
             .iter()

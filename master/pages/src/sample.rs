@@ -287,7 +287,7 @@ pub fn troubled(agents: usize, tasks: usize) -> Model {
     if let Some(agent) = model.agents.iter_mut().find(|agent| agent.state == AgentState::Works) {
         agent.state = AgentState::Deactivated;
     }
-    for task in &mut model.tasks {
+    for task in model.tasks.iter_mut() {
         let is_lost = task
             .agent
             .is_some_and(|at| model.agents[at].state == AgentState::NoAnswer);

@@ -235,7 +235,7 @@ fn menu(model: &Model, place: &Place) -> Vec<Vec<Entry>> {
             .map_or_else(String::new, |number| count(number as u64)),
         on: here == href,
     };
-    let active = model.tasks.iter().filter(|task| !task.state.is_terminal()).count();
+    let active = model.frameworks.iter().map(|framework| framework.tasks as usize).sum();
     vec![
         vec![
             entry("Cluster", "/ui/", None),

@@ -5,8 +5,8 @@ const STALE = 5_000;
 const BAND = 15_000;
 const RETRY = [500, 1_000, 2_000, 4_000, 8_000];
 
-/** Listens to the changes of a page; `events` are for those of its own. */
-export function follow(address, events = {}) {
+/** Listens to the changes of a page; `events` are for those of its own. `more` adds to the address of each new stream. */
+export function follow(address, events = {}, more = () => "") {
   const fresh = document.getElementById("fresh");
   const band = document.getElementById("band");
   const as_of = fresh.textContent.trim();
@@ -31,7 +31,7 @@ export function follow(address, events = {}) {
   const open = () => {
     clearTimeout(timer);
     if (source || document.hidden) return;
-    source = new EventSource(address);
+    source = new EventSource(address + more());
     source.addEventListener("beat", (event) => {
       const [time, build] = event.data.split("\n");
       [heard, at, tries] = [Date.now(), time, 0];

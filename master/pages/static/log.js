@@ -38,13 +38,10 @@ export function tail(log) {
   });
 
   let end = Number(log.dataset.end);
-  follow(`${document.body.dataset.live}&from=${end}`, {
+  const events = {
     log: (event) => {
       const first = event.data.indexOf("\n");
-      const next = Number(event.data.slice(0, first));
-      // A stream that begins anew tells again what is there.
-      if (next <= end) return;
-      end = next;
+      end = Number(event.data.slice(0, first));
       const text = event.data.slice(first + 1);
       log.append(text);
       while (log.textContent.length > LETTERS && log.childNodes.length > 1) log.firstChild.remove();
@@ -52,7 +49,8 @@ export function tail(log) {
       else missed += text.split("\n").length - 1;
       show();
     },
-  });
+  };
+  follow(document.body.dataset.live, events, () => `&from=${end}`);
   to_end();
   show();
 }

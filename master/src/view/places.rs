@@ -1,13 +1,32 @@
 //! What takes long is done by threads of its own, two at a time.
 
+use std::sync::LazyLock;
+
 use http::StatusCode;
 use proffer_http::Refusal;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Two are enough to keep readers served; more would take processors from the cluster's own work.
 pub(super) const PLACES: usize = 2;
 
 static FREE: Semaphore = Semaphore::const_new(PLACES);
+
+/// Where processors are short, offers and launches get nine times as much of them as readers do.
+const NICENESS: i32 = 10;
+
+/// Only its threads for blocking work are used. They end when nobody reads.
+static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+    let give_way = || {
+        // On Linux this is the priority of one thread. Answers are written without it too.
+        let _ = rustix::process::nice(NICENESS);
+    };
+    let threads = Builder::new_current_thread()
+        .thread_name("readers")
+        .on_thread_start(give_way)
+        .build();
+    threads.expect("a runtime without drivers needs nothing of the system")
+});
 
 /// The right to do something that takes long.
 #[derive(Debug)]
@@ -29,7 +48,7 @@ impl Place {
     /// # Errors
     /// It panicked.
     pub async fn work<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
-        let done = tokio::task::spawn_blocking(work).await;
+        let done = THREADS.spawn_blocking(work).await;
         done.map_err(|_| failed())
     }
 }

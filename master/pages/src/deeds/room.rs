@@ -71,12 +71,12 @@ mod tests {
             resources: amounts(cpus),
             ..Task::default()
         };
-        model.tasks = vec![task(1000), task(1000), task(1000)];
+        *model.tasks = vec![task(1000), task(1000), task(1000)];
         let said = |model: &Model| elsewhere(model, &agent).unwrap();
         assert_eq!(said(&model), "There is room for all of them elsewhere now.");
         model.tasks.push(task(1000));
         assert_eq!(said(&model), "There is room elsewhere now for 3 of 4 tasks.");
-        model.tasks = vec![task(3000)];
+        *model.tasks = vec![task(3000)];
         assert_eq!(said(&model), "There is no room for it elsewhere now.");
     }
 }

@@ -11,6 +11,8 @@ use crate::words;
 /// Of the mode of a file: whether it is a folder.
 const KIND: u32 = 0o170_000;
 const FOLDER: u32 = 0o040_000;
+/// The page of a service has all its instances.
+const OTHERS_MAX: usize = 20;
 
 pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Shown {
     let Some(task) = view.model.task(framework, id) else {
@@ -47,6 +49,7 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
         Some(Err(why)) => sections.push(Section::new("files", "", Body::Words(vec![Cell::Quiet(plain(why))]))),
         None => {}
     }
+    sections.extend(others(view, framework, id, path));
     let (shape, _) = words::task(task.state);
     let title = match path {
         "" => format!("The files of {}", name(id)),
@@ -63,6 +66,23 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
         sections,
         ..Shown::default()
     }
+}
+
+/// Links to the same file of the other instances of a service, or workers of a job.
+fn others(view: &View<'_>, framework: &str, id: &str, path: &str) -> Option<Section> {
+    let mut subjects = view
+        .model
+        .subjects
+        .iter()
+        .filter(|subject| subject.framework_id == framework);
+    let subject = subjects.find(|subject| subject.parts.iter().any(|part| part.task == id))?;
+    let others = subject
+        .parts
+        .iter()
+        .filter(|part| !part.task.is_empty() && part.task != id);
+    let cells = others.map(|part| Cell::named(&part.task, links::file(framework, &part.task, path)));
+    let cells: Vec<Cell> = cells.take(OTHERS_MAX).collect();
+    (!cells.is_empty()).then(|| Section::new("others", "At other instances", Body::Words(cells)))
 }
 
 /// The files of a folder, whose paths begin with that of the sandbox.

@@ -42,7 +42,7 @@ const HOUR: Millis = 3_600_000;
 pub(super) fn list(view: &View<'_>) -> Shown {
     let (model, query) = (view.model, view.query);
     let mut numbers = [0; STATES.len()];
-    for task in &model.tasks {
+    for task in model.tasks.iter() {
         if let Some(at) = STATES.iter().position(|(.., is_in)| is_in(task.state)) {
             numbers[at] += 1;
         }

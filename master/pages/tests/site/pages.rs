@@ -149,7 +149,7 @@ fn text_of_users_stays_text() {
         framework.name = evil.to_owned();
         framework.page = "javascript:alert(1)".to_owned();
     }
-    for task in &mut model.tasks {
+    for task in model.tasks.iter_mut() {
         task.id = format!("{}{evil}", task.id);
         task.labels = vec![(evil.to_owned(), evil.to_owned())];
         for status in &mut task.statuses {

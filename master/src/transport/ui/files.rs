@@ -120,8 +120,18 @@ impl<'a> Sandbox<'a> {
     /// The last bytes of a file, from the beginning of a line on.
     async fn end(&self, path: &str, most: u64) -> Result<Log, String> {
         let size = self.ask::<Part>("read", path, "&offset=-1").await?.offset;
-        let from = size.saturating_sub(most);
-        let part: Part = self.ask("read", path, &format!("&offset={from}&length={most}")).await?;
+        // No further than where following goes on.
+        let read = |from: u64| async move {
+            let range = format!("&offset={from}&length={}", size.saturating_sub(from));
+            self.ask::<Part>("read", path, &range).await
+        };
+        let mut from = size.saturating_sub(most);
+        let mut part = read(from).await?;
+        // Output that was removed reads as zeros, and the answer ends with them.
+        if !part.data.is_empty() && part.data.bytes().all(|byte| byte == 0) {
+            from += part.data.len() as u64;
+            part = read(from).await?;
+        }
         let whole_lines = match part.data.split_once('\n') {
             Some((_, rest)) if from > 0 => rest,
             _ => &part.data,
@@ -130,7 +140,11 @@ impl<'a> Sandbox<'a> {
             text: text::written(whole_lines),
             end: size,
             before: if from > 0 {
-                format!("The last {} of {}.", text::bytes(most), text::bytes(size))
+                format!(
+                    "The last {} of {}.",
+                    text::bytes(size.saturating_sub(from)),
+                    text::bytes(size)
+                )
             } else {
                 String::new()
             },
@@ -293,8 +307,8 @@ pub(super) async fn follow(
 }
 
 impl Following {
-    /// What was written since the last event, or a sign of life.
-    pub(super) async fn next(&mut self) -> Bytes {
+    /// What was written since the last event, or a sign of life. None where the agent is away: the browser asks again, for what it lacks.
+    pub(super) async fn next(&mut self) -> Option<Bytes> {
         let begun = Instant::now();
         loop {
             let end = if self.bytes.is_empty() {
@@ -307,8 +321,8 @@ impl Following {
                 () = sleep_until(end) => break,
                 piece = self.stream.next(), if !self.has_ended => match piece {
                     Ok(Some(piece)) => self.take(&piece),
-                    // The task has ended, or the agent is away: the page says so when it is loaded again.
-                    Ok(None) | Err(_) => self.has_ended = true,
+                    Ok(None) => self.has_ended = true,
+                    Err(_) => return None,
                 },
             }
         }
@@ -323,7 +337,7 @@ impl Following {
             );
         }
         live::beat(&mut out);
-        out.into()
+        Some(out.into())
     }
 
     fn take(&mut self, piece: &[u8]) {

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
@@ -20,15 +19,13 @@ use proffer_pages::place::Place;
 use proffer_pages::query::Query;
 use proffer_pages::site::{self, Reply};
 use proffer_pages::text::clock;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::page::{Wish, extras};
+use super::turn::Turn;
 use super::{Site, files, model};
 use crate::view;
 
-/// How often a page may change.
-const PACE: Duration = Duration::from_secs(1);
 /// More pages are not kept up to date: they say how old they are.
 const STREAMS_MAX: usize = 512;
 /// Proxies must not collect a stream.
@@ -38,7 +35,7 @@ const UNBUFFERED: HeaderName = HeaderName::from_static("x-accel-buffering");
 #[derive(Debug)]
 pub(super) struct Streams {
     places: Arc<Semaphore>,
-    written: Mutex<HashMap<String, (Instant, Arc<Parts>)>>,
+    written: Mutex<HashMap<String, (Turn, Shared)>>,
 }
 
 impl Default for Streams {
@@ -52,6 +49,8 @@ impl Default for Streams {
 
 /// The parts of a page in their order.
 type Parts = Vec<Part>;
+/// The first reader writes them, and the others wait for that.
+type Shared = Arc<OnceCell<Arc<Parts>>>;
 
 #[derive(Debug)]
 struct Part {
@@ -76,19 +75,17 @@ pub(super) async fn stream(State(site): State<Site>, request: Request) -> Respon
         };
         return match files::follow(&site.agents, &model, &framework, &id, &path, from).await {
             Ok(events) => events_of(unfold((events, place), |(mut events, place)| async {
-                let event = events.next().await;
+                let event = events.next().await?;
                 Some((Ok(event), (events, place)))
             })),
             Err(status) => status.into_response(),
         };
     }
-    let mut pace = interval(PACE);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let reading = Reading {
         site,
         wish,
         sent: BTreeMap::new(),
-        pace,
+        last: None,
         _place: place,
     };
     events_of(unfold(reading, |mut reading| async {
@@ -126,14 +123,18 @@ struct Reading {
     wish: Wish,
     /// What the reader has of each part.
     sent: BTreeMap<String, u64>,
-    pace: Interval,
+    /// When it was sent that.
+    last: Option<Turn>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Reading {
     /// What has changed; none where this master leads no more, so that the browser comes back and finds who does.
     async fn next(&mut self) -> Option<Bytes> {
-        self.pace.tick().await;
+        if let Some(last) = self.last {
+            last.over().await;
+        }
+        self.last = Some(Turn::now());
         if !self.site.context.leads() {
             return None;
         }
@@ -161,27 +162,24 @@ impl Reading {
 impl Site {
     /// The parts of a page, written at most once a second.
     async fn parts(&self, wish: &Wish) -> Result<Arc<Parts>, Refusal> {
-        let key = wish.key();
         let mut written = self.live.written.lock().await;
-        written.retain(|_, (at, _)| at.elapsed() < PACE);
-        if let Some((_, parts)) = written.get(&key) {
-            return Ok(parts.clone());
-        }
+        let turn = Turn::now();
+        written.retain(|_, (at, _)| *at == turn);
+        let (_, shared) = written.entry(wish.key()).or_insert((turn, Shared::default())).clone();
         drop(written);
-        let model = self.model().await?;
-        let extras = extras(self, &model, &Place::of(&wish.path), &wish.query).await;
+        shared.get_or_try_init(|| self.write_parts(wish)).await.cloned()
+    }
+
+    async fn write_parts(&self, wish: &Wish) -> Result<Arc<Parts>, Refusal> {
+        let place = Place::of(&wish.path);
+        let model = self.model_for(&place).await?;
+        let extras = extras(self, &model, &place, &wish.query).await;
         let (site, wish) = (self.clone(), wish.clone());
         let write = move || match wish.reply(&site, &model, &extras) {
             Reply::Page(_, html) => site::parts(&html).into_iter().map(part).collect(),
             Reply::Elsewhere(_) => Vec::new(),
         };
-        let parts = Arc::new(view::place().await.work(write).await?);
-        self.live
-            .written
-            .lock()
-            .await
-            .insert(key, (Instant::now(), parts.clone()));
-        Ok(parts)
+        Ok(Arc::new(view::place().await.work(write).await?))
     }
 }
 

@@ -11,6 +11,7 @@ mod live;
 pub(super) mod login;
 mod model;
 mod page;
+mod turn;
 mod usage;
 
 use std::sync::Arc;

@@ -1,33 +1,35 @@
 //! What pages are made of: asked of the core at most once a second, however many read, and not at all while nobody does.
 
+use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use proffer_http::Refusal;
 use proffer_master_core::Answer;
+use proffer_master_core::view::View;
 use proffer_pages::Model;
 use proffer_pages::deeds::{Deed, rehearsed};
 use proffer_pages::model::{Millis, SERVICE, Subject};
+use proffer_pages::place::Place;
 use proffer_pages::query::Query;
 use proffer_pages::reading::Answers;
+use proffer_pages::task_source::{Active, TaskSource};
 use proffer_pages::watch::Watch;
 use proffer_proto::masters::MastersList;
 use proffer_proto::utc;
 use proffer_proto::v1::master::call::{self, Type};
-use proffer_proto::v1::master::response::{Explain, get_events};
+use proffer_proto::v1::master::response::{Explain, GetState, get_events};
 use proffer_proto::v1::master::{Call, Response};
-use proffer_proto::v1::{DurationInfo, FrameworkId};
+use proffer_proto::v1::{DurationInfo, FrameworkId, Task};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::Site;
+use super::turn::Turn;
 use crate::driver::MastersCall;
 use crate::transport::masters;
 use crate::transport::operator_http::{ask, own};
 use crate::view::place;
 
-/// For so long readers share what was read.
-const FRESH: Duration = Duration::from_millis(900);
 /// A page does not wait longer for a scheduler.
 const SCHEDULER_ANSWERS_WITHIN: DurationInfo = DurationInfo {
     nanoseconds: 2_000_000_000,
@@ -41,10 +43,31 @@ pub(super) struct Latest(Mutex<Read>);
 
 #[derive(Debug, Default)]
 struct Read {
-    model: Option<(Instant, Arc<Model>)>,
+    model: Option<(Turn, Arc<Model>)>,
     watch: Watch,
     events: Vec<get_events::Event>,
     last_event: u64,
+}
+
+struct TasksOf(Arc<View>);
+
+impl TaskSource for TasksOf {
+    fn active(&self) -> impl Iterator<Item = Active<'_>> {
+        self.0
+            .tasks()
+            .filter(|task| !task.state().is_terminal())
+            .map(|task| Active {
+                agent_id: &task.agent().id().value,
+                framework_id: &task.framework().id().value,
+                role: task.role(),
+            })
+    }
+
+    fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {
+        let known = self.0.frameworks().flat_map(|framework| framework.tasks());
+        let ended = self.0.frameworks().flat_map(|framework| framework.ended_tasks());
+        known.map(|task| task.message()).chain(ended).map(Cow::Owned)
+    }
 }
 
 /// Milliseconds since 1970.
@@ -55,16 +78,43 @@ pub(super) fn now() -> Millis {
 impl Site {
     /// The cluster as it was within the last second.
     pub(super) async fn model(&self) -> Result<Arc<Model>, Refusal> {
+        let model = self.model_without_tasks().await?;
+        // Here, or the first look at a task would hold up a thread that serves agents.
+        let read = move || {
+            model.tasks.rows();
+            model
+        };
+        place().await.work(read).await
+    }
+
+    /// The same for a page, which may need no tasks.
+    pub(super) async fn model_for(&self, page: &Place) -> Result<Arc<Model>, Refusal> {
+        match page {
+            Place::Overview | Place::Agents | Place::Frameworks | Place::Roles | Place::Offers | Place::Masters => {
+                self.model_without_tasks().await
+            }
+            _ => self.model().await,
+        }
+    }
+
+    async fn model_without_tasks(&self) -> Result<Arc<Model>, Refusal> {
+        let turn = Turn::now();
         let mut latest = self.latest.0.lock().await;
         if let Some((read, model)) = &latest.model
-            && read.elapsed() < FRESH
+            && *read >= turn
         {
             return Ok(model.clone());
         }
         let mut model = self.read(&mut latest).await?;
         latest.watch.look(&mut model);
         let model = Arc::new(model);
-        latest.model = Some((Instant::now(), model.clone()));
+        latest.model = Some((turn, model.clone()));
+        // That of a large cluster is not kept for readers who may never come.
+        let latest = Arc::clone(&self.latest);
+        tokio::spawn(async move {
+            Turn::now().over().await;
+            latest.0.lock().await.model.take_if(|(read, _)| *read == turn);
+        });
         Ok(model)
     }
 
@@ -108,8 +158,12 @@ impl Site {
                 events,
                 metrics,
             };
-            let state = read(Type::GetState).get_state.unwrap_or_default();
-            Model::read(now(), &state, &answers)
+            let state = GetState {
+                get_agents: read(Type::GetAgents).get_agents,
+                get_frameworks: read(Type::GetFrameworks).get_frameworks,
+                ..GetState::default()
+            };
+            Model::read(now(), &state, TasksOf(view), &answers)
         };
         place().await.work(write).await
     }

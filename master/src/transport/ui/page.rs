@@ -96,7 +96,7 @@ impl Wish {
 pub(super) async fn page(State(site): State<Site>, request: Request) -> Response {
     let wish = Wish::of(&site, &request);
     let place = Place::of(&wish.path);
-    let model = match site.model().await {
+    let model = match site.model_for(&place).await {
         Ok(model) => model,
         Err(_) => return leaderless(&site, &wish).await,
     };

@@ -33,3 +33,27 @@ async fn silent_connections_are_closed_while_others_are_served() -> anyhow::Resu
     cluster.group().await?;
     cluster.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stranger_is_refused_before_its_body_has_come() -> anyhow::Result<()> {
+    let cluster = Cluster::builder("long-body").agents(0).start().await?;
+    let master = cluster.addresses();
+    for path in ["/api/v1", "/api/v1/scheduler"] {
+        let mut stream = TcpStream::connect(&master).await?;
+        let headers = format!(
+            "host: {master}\r\ncontent-type: application/json\r\ncontent-length: {}",
+            16 << 20
+        );
+        stream
+            .write_all(format!("POST {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
+            .await?;
+        let mut status = [0; 12];
+        tokio::time::timeout(DEADLINE, stream.read_exact(&mut status)).await??;
+        ensure!(
+            &status == b"HTTP/1.1 401",
+            "{path}: {}",
+            String::from_utf8_lossy(&status)
+        );
+    }
+    cluster.stop().await
+}

@@ -44,7 +44,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
         .run("getSelection().selectAllChildren(document.querySelector('tbody td:nth-child(2)'))")
         .await?;
     served.change(|model| {
-        for task in &mut model.tasks {
+        for task in model.tasks.iter_mut() {
             task.state = TaskState::TaskKilling;
         }
     });

@@ -4,6 +4,8 @@
 
 mod axe;
 mod changes;
+mod output;
+mod proxy;
 mod readers;
 mod real;
 mod sample;

@@ -262,6 +262,34 @@ async fn pages_are_guarded() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_only_pages_change_nothing_and_a_wrong_clock_does_not_age_them() -> anyhow::Result<()> {
+    require_browser!();
+    let builder = Cluster::builder("pages-read-only").agents(0);
+    let mut cluster = builder.master_arg("--pages=read-only").start().await?;
+    let framework = cluster.framework("kept").await?;
+    let browser = Browser::start().await?;
+    let ahead = serde_json::json!({"source": "{ const now = Date.now; Date.now = () => now() + 10000; }"});
+    browser.devtools("Page.addScriptToEvaluateOnNewDocument", ahead).await?;
+    browser
+        .enter(&mut cluster, 0, &links::framework(&framework.id().value))
+        .await?;
+    browser.until_text("kept").await?;
+    browser.until_text("Live").await?;
+    ensure!(
+        browser
+            .run("return document.querySelector('a[href^=\"/ui/do/\"]')")
+            .await?
+            .is_null()
+    );
+    let post = "const post = new XMLHttpRequest(); post.open('POST', '/ui/do/kill', false);
+        post.setRequestHeader('content-type', 'application/x-www-form-urlencoded');
+        post.send('framework=f&task=t'); return post.status";
+    ensure!(browser.run(post).await? == 403);
+    browser.stop().await?;
+    cluster.stop().await
+}
+
 /// What the pages say is there for terminals, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_lead_to_the_pages_and_say_the_same() -> anyhow::Result<()> {

@@ -1,7 +1,8 @@
 //! The page of a service follows it, and changes it.
 
 use anyhow::ensure;
-use proffer_tests::{Cluster, require_isolation};
+use proffer_pages::links;
+use proffer_tests::{Cluster, require_isolation, until};
 
 use super::browser::{Browser, require_browser};
 use crate::services::{AGENTS, Services, kill_instance};
@@ -54,6 +55,22 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     browser.click_text("Scale web").await?;
     browser.until_text("somebody else").await?;
     services.running(1).await?;
+
+    // From the output of one instance to that of the other.
+    services.scale(2).await?;
+    let last = services.running(2).await?;
+    let frameworks = cluster.operator().get_frameworks().await?.frameworks;
+    let framework = frameworks[0].framework_info.id.clone().unwrap_or_default().value;
+    let [one, other] = [0, 1].map(|index| links::file(&framework, &last[&index], "stdout"));
+    until("a link to the other instance", async || {
+        browser.enter(&mut cluster, 0, &one).await?;
+        Ok(browser
+            .run("return document.querySelector('#others a')?.getAttribute('href')")
+            .await?
+            == other)
+    })
+    .await?;
+    browser.keep("real-instance-output-light-1440").await?;
     browser.stop().await?;
     services.stop().await?;
     cluster.stop().await

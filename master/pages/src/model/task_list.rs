@@ -1,0 +1,50 @@
+//! The tasks of a model. They are most of a large cluster and most pages only count them, so they are read when somebody looks.
+
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, OnceLock};
+
+use super::Task;
+
+/// A list that is made at its first use.
+#[derive(Clone, Default)]
+pub struct TaskList {
+    rows: OnceLock<Vec<Task>>,
+    read: Option<Arc<dyn Fn() -> Vec<Task> + Send + Sync>>,
+}
+
+impl TaskList {
+    pub(crate) fn later(read: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
+        Self {
+            rows: OnceLock::new(),
+            read: Some(Arc::new(read)),
+        }
+    }
+
+    /// Makes it now, unless that is done.
+    pub fn rows(&self) -> &Vec<Task> {
+        self.rows
+            .get_or_init(|| self.read.as_ref().map_or_else(Vec::new, |read| read()))
+    }
+}
+
+impl Deref for TaskList {
+    type Target = Vec<Task>;
+
+    fn deref(&self) -> &Vec<Task> {
+        self.rows()
+    }
+}
+
+impl DerefMut for TaskList {
+    fn deref_mut(&mut self) -> &mut Vec<Task> {
+        self.rows();
+        self.rows.get_mut().expect("it was just made")
+    }
+}
+
+impl fmt::Debug for TaskList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.rows.fmt(f)
+    }
+}
