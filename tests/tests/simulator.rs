@@ -45,6 +45,7 @@ fn every_invariant_holds_under_seeded_faults() {
     assert!(report.grouped > SEEDS, "{report}");
     assert!(report.entrusted > SEEDS / 2, "{report}");
     assert!(report.damaged > SEEDS / 100, "{report}");
+    assert!(report.granted > SEEDS / 20, "{report}");
     assert!(report.quotas > SEEDS / 20, "{report}");
     assert!(report.refused > SEEDS, "{report}");
     assert!(report.behind > SEEDS / 20, "{report}");

@@ -15,6 +15,8 @@ pub(crate) struct Features {
     pub(crate) gangs: bool,
     /// Frameworks also make calls that make no sense.
     pub(crate) nonsense: bool,
+    /// A principal calls, whose rights come and go.
+    pub(crate) guest: bool,
     /// Whoever has many events to read is behind.
     pub(crate) slow_readers: bool,
 }
@@ -27,6 +29,7 @@ impl Features {
             executors: rng.one_in(2),
             gangs: rng.one_in(2),
             nonsense: rng.one_in(2),
+            guest: rng.one_in(3),
             slow_readers: rng.one_in(2),
         }
     }

@@ -49,6 +49,8 @@ pub struct Report {
     pub entrusted: u64,
     /// Journals of agents that were damaged.
     pub damaged: u64,
+    /// Calls of a principal that were carried out.
+    pub granted: u64,
     /// Changes of quota that were asked for.
     pub quotas: u64,
     /// Calls that made no sense and were refused.
@@ -90,6 +92,7 @@ impl Report {
             (&mut self.grouped, other.grouped),
             (&mut self.entrusted, other.entrusted),
             (&mut self.damaged, other.damaged),
+            (&mut self.granted, other.granted),
             (&mut self.quotas, other.quotas),
             (&mut self.refused, other.refused),
             (&mut self.behind, other.behind),
@@ -138,9 +141,16 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "also: {} gangs, {} tasks of groups, {} of executors, {} damaged journals, \
+            "also: {} gangs, {} tasks of groups, {} of executors, {} damaged journals, {} calls by a grant, \
              {} quotas, {} calls without sense, {} times that a reader was behind",
-            self.gangs, self.grouped, self.entrusted, self.damaged, self.quotas, self.refused, self.behind
+            self.gangs,
+            self.grouped,
+            self.entrusted,
+            self.damaged,
+            self.granted,
+            self.quotas,
+            self.refused,
+            self.behind
         )
     }
 }

@@ -89,6 +89,7 @@ impl World {
     }
 
     fn answer(&mut self, request: RequestId, answer: Answer) -> Step {
+        self.report.granted += u64::from(self.grants.answered(request, &answer)?);
         if let Some(call) = self.nonsense.remove(&request) {
             if answer == Answer::Accepted {
                 return Err(Violation::new("nonsense_refused", format!("a master accepts {call:?}")));

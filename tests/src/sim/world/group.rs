@@ -20,6 +20,9 @@ impl World {
         let Some(leader) = self.rng.pick(&leaders) else {
             return Ok(());
         };
+        if self.features.guest && !self.healed && self.rng.one_in(2) {
+            return self.guest_calls(leader);
+        }
         self.newcomers_ask(leader)?;
         let status = self.process(leader).status();
         let joining = self.newcomers().next().is_some();

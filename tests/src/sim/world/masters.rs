@@ -223,6 +223,7 @@ impl World {
             crate::sim::brief::brief_change(&change)
         ));
         self.durable.committed(&change);
+        self.grants.committed(index, &change);
         self.kept.committed(&change)?;
         let input = Input::Committed {
             index,

@@ -7,6 +7,7 @@ mod faults;
 mod finish;
 mod frameworks;
 mod group;
+mod guest;
 mod links;
 mod masters;
 mod orders;
@@ -26,9 +27,9 @@ use proffer_proto::v1::scheduler::Call;
 
 use super::agent::{Agent, AgentEvent};
 use super::checkers::{
-    CommittedNeverLost, ConfigurationsEqual, DurableBeforeVisible, FrameworksKept, GangsWhole, NoRemovedLeader,
-    NoTaskLost, NoTaskTwice, OffersExclusive, OneLeaderATerm, Operation, StatesEqual, UpdatesNotLost, Violation,
-    VolumesKept,
+    CommittedNeverLost, ConfigurationsEqual, DurableBeforeVisible, FrameworksKept, GangsWhole, GrantsHeeded,
+    NoRemovedLeader, NoTaskLost, NoTaskTwice, OffersExclusive, OneLeaderATerm, Operation, StatesEqual, UpdatesNotLost,
+    Violation, VolumesKept,
 };
 use super::features::Features;
 use super::framework::ModelFramework;
@@ -133,6 +134,7 @@ struct World {
     configurations: ConfigurationsEqual,
     leaders: OneLeaderATerm,
     states: StatesEqual,
+    grants: GrantsHeeded,
     durable: DurableBeforeVisible,
     gangs: GangsWhole,
     kept: FrameworksKept,

@@ -85,6 +85,7 @@ impl World {
             configurations: ConfigurationsEqual::default(),
             leaders: OneLeaderATerm::default(),
             states: StatesEqual::default(),
+            grants: GrantsHeeded::default(),
             durable: DurableBeforeVisible::default(),
             gangs: GangsWhole::default(),
             kept: FrameworksKept::default(),

@@ -1,0 +1,74 @@
+//! A principal's call is carried out only if the log granted it, somewhere between the call and its answer. The same holds for a refusal.
+
+use std::collections::BTreeMap;
+
+use proffer_master_core::{Answer, RequestId};
+use proffer_proto::registry::Change;
+use proffer_proto::registry::change::Body;
+
+use super::Violation;
+
+/// There is one principal, which has all the rights that it needs, or none.
+#[derive(Debug, Default)]
+pub(crate) struct GrantsHeeded {
+    /// Whether it has them, from each of these entries on.
+    granted: BTreeMap<u64, bool>,
+    /// Its open calls, each with the last entry that its master had applied.
+    open: BTreeMap<RequestId, u64>,
+}
+
+impl GrantsHeeded {
+    pub(crate) fn committed(&mut self, index: u64, change: &Change) {
+        if let Some(Body::SetPrincipals(set)) = &change.body {
+            let has_rights = set
+                .principals
+                .iter()
+                .any(|principal| !principal.grants.rights.is_empty());
+            self.granted.insert(index, has_rights);
+        }
+    }
+
+    pub(crate) fn called(&mut self, request: RequestId, applied: u64) {
+        self.open.insert(request, applied);
+    }
+
+    /// A master answers anybody. True if it has carried out a call of the principal.
+    pub(crate) fn answered(&mut self, request: RequestId, answer: &Answer) -> Result<bool, Violation> {
+        let Some(applied) = self.open.remove(&request) else {
+            return Ok(false);
+        };
+        let is_done = match answer {
+            Answer::Accepted => true,
+            Answer::Forbidden(_) | Answer::Unidentified => false,
+            _ => return Ok(false),
+        };
+        let at_call = self
+            .granted
+            .range(..=applied)
+            .next_back()
+            .is_some_and(|(_, granted)| *granted);
+        if at_call == is_done || self.granted.range(applied..).any(|(_, granted)| *granted == is_done) {
+            return Ok(is_done);
+        }
+        let what = format!(
+            "a call after entry {applied} gets {answer:?}, and the grants are {:?}",
+            self.granted
+        );
+        Err(Violation::new("grants_heeded", what))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_that_is_carried_out_after_a_revocation_is_seen() {
+        let mut checker = GrantsHeeded::default();
+        checker.granted.extend([(3, true), (7, false)]);
+        for (applied, is_right) in [(6, true), (7, false)] {
+            checker.called(RequestId(1), applied);
+            assert_eq!(checker.answered(RequestId(1), &Answer::Accepted).is_ok(), is_right);
+        }
+    }
+}
