@@ -83,7 +83,9 @@ def tansu():
         admin = AdminClient(options)
         admin.list_topics(timeout=60)
         print(servers, flush=True)
-        obey(Producer(options), servers, create=lambda topic: admin.create_topics([NewTopic(topic, 4, 1)])[topic].result())
+        # As the end of a partition Tansu names the second offset of its last batch, so each batch has one record.
+        producer = Producer({**options, "batch.num.messages": 1})
+        obey(producer, servers, create=lambda topic: admin.create_topics([NewTopic(topic, 4, 1)])[topic].result())
     finally:
         broker.kill()
 

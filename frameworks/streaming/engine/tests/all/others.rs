@@ -81,11 +81,11 @@ fn topics_of_tansu_are_read() {
     check_read("tansu");
 }
 
+/// It does not offer `EndTxn`.
 #[test]
 #[ignore = "Tansu takes minutes to build"]
-fn rows_are_written_to_tansu_with_transactions_and_without() {
+fn rows_are_written_to_tansu_without_transactions() {
     check_written("tansu", "at-least-once");
-    check_written("tansu", "exactly-once");
 }
 
 /// A job reads what librdkafka has written.
