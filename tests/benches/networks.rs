@@ -46,7 +46,10 @@ fn measure(hosts: &Hosts, directory: &Path) -> anyhow::Result<()> {
         ..Settings::default()
     });
     throughput(hosts, &networks)?;
-    many(&networks, if bench::is_quick() { 200 } else { 1_000 })
+    // The server stays meanwhile: its link would go a moment after it, and be missed.
+    let counted = many(&networks, if bench::is_quick() { 200 } else { 1_000 });
+    networks.disconnect("server");
+    counted
 }
 
 /// One task after the other, each in another network than the one before.
@@ -162,7 +165,6 @@ fn throughput(hosts: &Hosts, networks: &Networks) -> anyhow::Result<()> {
     for ((name, ..), figures) in servers.iter().zip(&mut figures) {
         bench::print_percentiles(BENCH, &format!("stream_{name}"), "Gbit/s", figures);
     }
-    networks.disconnect("server");
     Ok(())
 }
 
