@@ -78,7 +78,7 @@ fn check_copied(kafka: &Kafka, options: &[(&str, &str)]) {
 /// Why a source with these options is not opened.
 fn refusal(kafka: &Kafka, options: &[(&str, &str)]) -> String {
     let opened = open(kafka, &[options, &[("topic", "in")]].concat());
-    with_causes(&opened.err().expect("it is refused"))
+    with_causes(&opened.expect_err("it is refused"))
 }
 
 #[test]
