@@ -812,6 +812,23 @@ mod tests {
     }
 
     #[test]
+    fn what_is_given_as_nothing_is_not_detected() {
+        let json = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":0}}]"#;
+        for (given, name) in [
+            ("cpus:1;disk:0", "disk"),
+            ("mem:0MiB", "mem"),
+            ("cpus:0", "cpus"),
+            (json, "disk"),
+        ] {
+            let shown = text::show_resources(&resolve(&["--resources", given]).unwrap().resources);
+            assert!(
+                shown.split(';').any(|part| part == format!("{name}:0")),
+                "{given}: {shown}"
+            );
+        }
+    }
+
+    #[test]
     fn a_directory_that_no_task_would_see_is_refused() {
         let below_tmp = tempfile::tempdir_in("/tmp").unwrap();
         let elsewhere = tempfile::tempdir_in("/var/tmp").unwrap();

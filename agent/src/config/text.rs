@@ -36,7 +36,13 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         let problem = format!("{} is made by operations, not here", resources.converted());
         return Err(bad(problem));
     }
-    let resources = resources.to_wire();
+    let mut resources = resources.to_wire();
+    // Resources of nothing are none, but `disk:0` also says that the disk is not to be detected.
+    for name in named(text) {
+        if name != "ports" && resources.iter().all(|resource| resource.name != name) {
+            resources.push(scalar(&name, 0.0));
+        }
+    }
     let ports = resources.iter().filter(|resource| resource.name == "ports");
     let mut ranges = ports
         .filter_map(|ports| ports.ranges.as_ref())
@@ -45,6 +51,15 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
         Some(range) => Err(bad(format!("ports: {} is no port; up to 65535 is accepted", range.end))),
         None => Ok(resources),
     }
+}
+
+/// The names in a valid text of resources, whatever their amounts.
+fn named(text: &str) -> Vec<String> {
+    if let Ok(list) = serde_json::from_str::<Vec<v1::Resource>>(text) {
+        return list.into_iter().map(|resource| resource.name).collect();
+    }
+    let parts = text.split(';').filter_map(|part| part.split_once([':', '(']));
+    parts.map(|(name, _)| name.trim().to_owned()).collect()
 }
 
 /// `mem:8GiB` as `mem:8192`.
