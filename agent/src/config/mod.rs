@@ -821,10 +821,7 @@ mod tests {
             (json, "disk"),
         ] {
             let shown = text::show_resources(&resolve(&["--resources", given]).unwrap().resources);
-            assert!(
-                shown.split(';').any(|part| part == format!("{name}:0")),
-                "{given}: {shown}"
-            );
+            assert!(!shown.contains(name) && shown.contains("ports"), "{given}: {shown}");
         }
     }
 
