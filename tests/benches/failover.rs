@@ -221,7 +221,7 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
     ensure!(lost == 0, "{lost} tasks are not running after a failover");
     ensure!(unheard == 0, "{unheard} updates are lost");
     cluster.stop().await?;
-    Ok(bench::median(&mut back_ms))
+    Ok(bench::median(&back_ms))
 }
 
 /// Says again and again how many tasks run.

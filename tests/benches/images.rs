@@ -96,10 +96,7 @@ impl Bench {
             rustix::fs::sync();
             theirs.push(self.run_podman().await?);
         }
-        let (ours, theirs) = (
-            print_median("pulled", &mut ours),
-            print_median("pulled_podman", &mut theirs),
-        );
+        let (ours, theirs) = (print_median("pulled", &ours), print_median("pulled_podman", &theirs));
         bench::print(BENCH, "pulled_podman_ratio", theirs / ours, "x", rounds);
         Ok(())
     }
@@ -118,10 +115,10 @@ impl Bench {
                 theirs.push(self.run_podman().await?);
             }
         }
-        let ours = print_median("cached", &mut with);
-        let added = ours - print_median("without_image", &mut without);
+        let ours = print_median("cached", &with);
+        let added = ours - print_median("without_image", &without);
         bench::print(BENCH, "cached_adds_ms", added, "ms", rounds);
-        let ratio = print_median("cached_podman", &mut theirs) / ours;
+        let ratio = print_median("cached_podman", &theirs) / ours;
         bench::print(BENCH, "cached_podman_ratio", ratio, "x", theirs.len());
         cluster.stop().await
     }
@@ -203,7 +200,7 @@ async fn start() -> anyhow::Result<(Cluster, TestFramework, Offer)> {
     Ok((cluster, framework, offer))
 }
 
-fn print_median(figure: &str, samples: &mut [f64]) -> f64 {
+fn print_median(figure: &str, samples: &[f64]) -> f64 {
     let median = bench::median(samples);
     bench::print(BENCH, &format!("{figure}_p50_ms"), median, "ms", samples.len());
     median

@@ -11,7 +11,7 @@ use proffer_proto::v1::volume::source::{HostPath, SandboxPath, Type};
 use proffer_proto::v1::volume::{Mode, Source};
 use proffer_proto::v1::{self, agent::call};
 
-use crate::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 /// `nobody`.
 const UID: u32 = 65534;
@@ -67,15 +67,6 @@ fn secret(data: &[u8]) -> Source {
     }
 }
 
-async fn output(agent: &AgentProcess, task: &str) -> anyhow::Result<String> {
-    let file = agent
-        .call(read_file(task, "stdout"))
-        .await?
-        .read_file
-        .unwrap_or_default();
-    Ok(String::from_utf8_lossy(&file.data).into_owned())
-}
-
 /// An agent that lends a directory of its test's.
 fn lend(master: &FakeMaster) -> anyhow::Result<(AgentProcess, tempfile::TempDir)> {
     let lent = tempfile::Builder::new()
@@ -111,7 +102,7 @@ async fn a_task_has_its_volumes() -> anyhow::Result<()> {
     ];
     master.launch(with_volumes("all", command, volumes)).await?;
     master.update("all", TaskFinished).await?;
-    let text = output(&agent, "all").await?;
+    let text = agent.output("all").await?;
     ensure!(text == "lent\nlent\ndeep\n", "{text}");
     ensure!(std::fs::read_to_string(data.join("yes"))? == "yes\n");
     ensure!(std::fs::read_to_string(data.join("far"))? == "far\n");
@@ -132,7 +123,7 @@ async fn a_task_has_its_volumes() -> anyhow::Result<()> {
         ))
         .await?;
     master.update("options", TaskFinished).await?;
-    ensure!(output(&agent, "options").await? == "1\n");
+    ensure!(agent.output("options").await? == "1\n");
     Ok(())
 }
 
@@ -211,7 +202,7 @@ async fn no_link_leads_out_of_what_is_lent() -> anyhow::Result<()> {
     let inside = vec![volume("v", Mode::Ro, host(&data.join("link")))];
     master.launch(with_volumes("link", "cat v/file", inside)).await?;
     master.update("link", TaskFinished).await?;
-    ensure!(output(&agent, "link").await? == "inside\n");
+    ensure!(agent.output("link").await? == "inside\n");
 
     // What was fetched brings a link along, in the way of where a volume comes from or goes to.
     let archive = lent.path().join("links.tar");
@@ -309,7 +300,7 @@ async fn a_secret_is_its_task_s_alone() -> anyhow::Result<()> {
         text.contains("swordfish").then_some(())
     })
     .await?;
-    let text = output(&agent, "knows").await?;
+    let text = agent.output("knows").await?;
     ensure!(text == "s3cret\n400 nobody\nkept\nswordfish\n", "{text}");
     // Neither the sandbox, nor who looks at the agent, nor another user of the host sees it.
     ensure!(

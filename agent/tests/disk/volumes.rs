@@ -16,7 +16,7 @@ use proffer_proto::v1::{self};
 use rustix::mount::UnmountFlags;
 
 use super::back_ends::{Host, MIB, UID, assert_exact, write};
-use super::support::{AgentProcess, FakeMaster, can_contain, read_file, shell, until};
+use super::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 
 /// None where this kernel does not allow it.
 fn open(host: &Host, name: &str) -> Option<Disk> {
@@ -254,11 +254,6 @@ fn place(agent: &AgentProcess, id: &str) -> anyhow::Result<PathBuf> {
     Ok(entry?.path())
 }
 
-async fn said(agent: &AgentProcess, task: &str) -> anyhow::Result<String> {
-    let data = agent.call(read_file(task, "stdout")).await?.read_file;
-    Ok(String::from_utf8(data.context("its output")?.data)?)
-}
-
 /// Fills the volume, says how much that was, and makes it empty again.
 const FILL: &str = "dd if=/dev/zero of=data/big bs=65536 2>/dev/null; stat -c %s data/big; rm data/big; sync data";
 
@@ -294,7 +289,7 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
         |id: &str, command: String, size: f64| master.launch(with_volume(id, &command, volume("v", size, Mode::Rw)));
     run("write", format!("echo kept > data/file; {command}"), 8.0).await?;
     master.update("write", TaskFinished).await?;
-    fits(&said(&agent, "write").await?, 8)?;
+    fits(&agent.output("write").await?, 8)?;
 
     // A task goes on with its volume while the agent is away, and the agent finds what it had.
     let wait = "while [ ! -e go ]; do sleep 0.05; done; echo more >> data/file";
@@ -323,7 +318,7 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
         let id = format!("resized-{size}");
         run(&id, format!("grep -q kept data/file && {command}"), size as f64).await?;
         master.update(&id, TaskFinished).await?;
-        fits(&said(&agent, &id).await?, size)?;
+        fits(&agent.output(&id).await?, size)?;
     }
 
     // Only what is destroyed goes, and a volume of the same name is another one.
@@ -336,9 +331,9 @@ async fn an_agent_makes_grows_shrinks_and_destroys_volumes_and_their_data_outliv
     run("new", "ls data/file 2>&1; ls -A data | wc -l".into(), 4.0).await?;
     master.update("new", TaskFinished).await?;
     ensure!(
-        said(&agent, "new").await?.ends_with("\n0\n"),
+        agent.output("new").await?.ends_with("\n0\n"),
         "{}",
-        said(&agent, "new").await?
+        agent.output("new").await?
     );
     let applied = master.lay_out(layout(5, &[("other", 2.0)], &[("v", 5)])).await?;
     ensure!(applied.failures.is_empty(), "{applied:?}");

@@ -399,16 +399,17 @@ impl AgentProcess {
         .await
     }
 
+    /// What a task has printed so far.
+    pub async fn output(&self, task: &str) -> anyhow::Result<String> {
+        let data = self.call(read_file(task, "stdout")).await?.read_file;
+        Ok(String::from_utf8(data.context("its output")?.data)?)
+    }
+
     /// Waits until a task has printed this text.
     pub async fn printed(&self, task: &str, text: &str) -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let file = self
-                .call(read_file(task, "stdout"))
-                .await?
-                .read_file
-                .unwrap_or_default();
-            if String::from_utf8_lossy(&file.data).contains(text) {
+            if self.output(task).await?.contains(text) {
                 return Ok(());
             }
             anyhow::ensure!(Instant::now() < deadline, "{task} does not print {text:?}");

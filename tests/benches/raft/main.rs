@@ -165,7 +165,7 @@ fn print_rates(in_flight: usize, rates: &mut Rates) {
         }
     }
     let figure = format!("records_a_sync_{in_flight}_in_flight");
-    print(&figure, median(&rates.batches), "1", samples);
+    print(&figure, bench::median(&rates.batches), "1", samples);
     let processor = [
         ("masters", &rates.our_processor_us),
         ("masters_alone", &rates.alone_processor_us),
@@ -174,15 +174,15 @@ fn print_rates(in_flight: usize, rates: &mut Rates) {
     for (name, values) in processor {
         if !values.is_empty() {
             let figure = format!("{name}_processor_us_a_put_{in_flight}_in_flight");
-            print(&figure, median(values), "us", samples);
+            print(&figure, bench::median(values), "us", samples);
         }
     }
-    let ours = median(&rates.ours);
+    let ours = bench::median(&rates.ours);
     for (name, values) in &sides[1..] {
         if !values.is_empty() {
             print(
                 &format!("ratio_to_{name}_{in_flight}_in_flight"),
-                ours / median(values),
+                ours / bench::median(values),
                 "1",
                 samples,
             );
@@ -202,12 +202,6 @@ fn print_rates(in_flight: usize, rates: &mut Rates) {
 
 fn print(figure: &str, value: f64, unit: &str, samples: usize) {
     bench::print(BENCH, figure, value, unit, samples);
-}
-
-fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    bench::percentile(&sorted, 0.5)
 }
 
 fn last(values: &[f64]) -> f64 {

@@ -28,7 +28,7 @@ pub(crate) fn compare(rounds: usize, rows: u64, directory: &Path) -> anyhow::Res
         }
     }
     std::fs::remove_dir_all(lines)?;
-    let median = bench::median(&mut costs);
+    let median = bench::median(&costs);
     let print =
         |figure: &str, value, unit| bench::print(BENCH, &format!("parquet_window_{figure}"), value, unit, rounds);
     print("processor_seconds_per_million", median, "s");

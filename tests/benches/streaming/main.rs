@@ -76,7 +76,7 @@ fn compare(job: &Compared, rounds: usize, quick: bool, flink: Option<&Flink>, di
             best = warm.iter().map(Cost::per_million).fold(best, f64::min);
         }
     }
-    let median = bench::median(&mut costs);
+    let median = bench::median(&costs);
     let name = job.name.replace('-', "_");
     bench::print(
         BENCH,

@@ -145,6 +145,6 @@ fn ratio(
             side.push(measure(&trial.run(directory)?));
         }
     }
-    let [above, below] = sides.map(|mut side| bench::median(&mut side));
+    let [above, below] = sides.map(|side| bench::median(&side));
     Ok(above / below)
 }
