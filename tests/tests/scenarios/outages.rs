@@ -22,6 +22,7 @@ use proffer_tests::http::{ask, request};
 use proffer_tests::{DEADLINE, cluster, require_isolation};
 use rustix::process::Signal;
 use serde_json::Value;
+use tokio::net::TcpStream;
 
 use crate::{proffer, succeed, until};
 
@@ -236,6 +237,8 @@ impl Centre {
         let made = at.join("services.conf");
         until("nginx's configuration", async || Ok(made.is_file())).await?;
         self.shell("nginx", format!("exec {nginx}"))?;
+        let proxy = self.address("proxy", 8080);
+        until("nginx to listen", async || Ok(TcpStream::connect(&proxy).await.is_ok())).await?;
 
         let out = self.directory.join("numbers");
         let script = format!(
@@ -371,11 +374,12 @@ impl Centre {
 }
 
 /// One request.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Sample {
     began: Instant,
     took: Duration,
-    is_good: bool,
+    /// Why it failed.
+    failure: Option<String>,
 }
 
 /// Somebody who asks again and again, each time on a new connection.
@@ -402,7 +406,12 @@ impl Client {
                     let sample = Sample {
                         began,
                         took: began.elapsed(),
-                        is_good: matches!(answer, Ok(Ok((200, _)))),
+                        failure: match answer {
+                            Ok(Ok((200, _))) => None,
+                            Ok(Ok((status, _))) => Some(format!("status {status}")),
+                            Ok(Err(error)) => Some(format!("{error:#}")),
+                            Err(_) => Some("no answer".to_owned()),
+                        },
                     };
                     samples.lock().unwrap_or_else(PoisonError::into_inner).push(sample);
                 });
@@ -420,7 +429,7 @@ impl Client {
     }
 
     fn answered(&self) -> usize {
-        self.samples().iter().filter(|sample| sample.is_good).count()
+        self.samples().iter().filter(|sample| sample.failure.is_none()).count()
     }
 
     /// Lets something fail, and remembers when.
@@ -446,14 +455,15 @@ impl Client {
             };
             faults.iter().any(under_way)
         };
-        let is_wrong = |sample: &&Sample| (!sample.is_good || sample.took > REQUEST_MAX) && !was_there(sample);
+        let is_wrong = |sample: &&Sample| (sample.failure.is_some() || sample.took > REQUEST_MAX) && !was_there(sample);
         let wrong: Vec<String> = samples
             .iter()
             .filter(is_wrong)
             .map(|sample| {
                 let before = faults.iter().rev().find(|(_, began, _)| *began <= sample.began);
                 let since = before.map(|(what, began, _)| (*what, sample.began - *began));
-                format!("good: {}, took {:?}, since {since:?}", sample.is_good, sample.took)
+                let outcome = sample.failure.as_deref().unwrap_or("answered");
+                format!("{outcome}, took {:?}, since {since:?}", sample.took)
             })
             .collect();
         let slowest = samples.iter().map(|sample| sample.took).max().unwrap_or_default();
