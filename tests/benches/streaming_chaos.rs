@@ -1,12 +1,12 @@
 //! Streaming jobs while workers, agents, schedulers and masters are killed, workers are stopped and cut off, the disk of the
 //! snapshots is full or slow, and jobs are rescaled: whether the output is that of a computation over the whole input.
 //!
-//! `cargo bench -p proffer-tests --bench streaming-chaos [-- --quick | --kills=N --seed=N]`
+//! `cargo bench -p proffer-tests --bench streaming-chaos [-- --quick | --kills=N --seed=N] [--updating]`
 //!
 //! Three masters, three agents and two schedulers are processes. Jobs of one to four workers follow each other, each with up to
-//! twenty of these blows.
+//! twenty of these blows. They compute windows, or with `--updating` totals without windows that are joined with a changing table.
 
-use proffer_tests::streams::chaos::{self, Campaign};
+use proffer_tests::streams::chaos::{self, Campaign, Query};
 use proffer_tests::{Cluster, bench};
 
 const BENCH: &str = "streaming-chaos";
@@ -21,6 +21,10 @@ async fn main() -> anyhow::Result<()> {
         blows_per_job: 20,
         masters: 3,
         agents: 3,
+        query: match bench::has_flag("--updating") {
+            true => Query::Updating,
+            false => Query::Windows,
+        },
     };
     let (cluster, mut outcome) = chaos::run(Cluster::builder(BENCH), campaign).await?;
     for (blow, count) in &outcome.blows {

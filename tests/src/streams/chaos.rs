@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pid
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{SETTLE_DEADLINE, Streams, bid, expected, generator, seen, totals};
+use super::{SETTLE_DEADLINE, Streams, bid, expected, generator, seen, totals, updating};
 use crate::Cluster;
 use crate::chaos::Chance;
 use crate::cluster::Builder;
@@ -31,6 +32,10 @@ const RATE: u64 = 20_000;
 const BIDS_PER_BLOW: u64 = 10_000;
 /// In so many files.
 const INPUT_FILES: u64 = 5;
+/// How many bids there are for each row of the table of an updating query.
+const BIDS_PER_LOT: u64 = 50;
+/// The file of that table.
+const LOTS: &str = "lots";
 /// How much room the snapshots and the output have.
 const DISK: &str = "size=48m";
 
@@ -47,6 +52,17 @@ pub struct Campaign {
     pub masters: usize,
     /// How many agents there are.
     pub agents: usize,
+    /// What the jobs compute.
+    pub query: Query,
+}
+
+/// What a job computes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Query {
+    /// Totals by windows, whose rows stay as they are.
+    Windows,
+    /// Totals without windows, joined with a table. What is left of all changes counts.
+    Updating,
 }
 
 /// What became of it.
@@ -138,9 +154,22 @@ impl World {
                 input.display()
             ),
         };
+        let sql = match self.campaign.query {
+            Query::Windows => totals(&source, &out),
+            Query::Updating => {
+                let lots = input.join(LOTS);
+                if !reads_files {
+                    fs::create_dir_all(&input)?;
+                    fs::write(&lots, lot_lines(0..bids))?;
+                }
+                let (path, bounded) = (lots.display(), !reads_files);
+                let lots = format!("connector = 'files', path = '{path}', format = 'csv', bounded = {bounded}");
+                updating::script(&source, &lots, &out)
+            }
+        };
         let epoch_ms = [50, 100, 200, 500][self.chance.below(4) as usize];
         let spec = json!({
-            "name": name, "sql": totals(&source, &out), "workers": 1 + self.chance.below(3), "epoch_ms": epoch_ms,
+            "name": name, "sql": sql, "workers": 1 + self.chance.below(3), "epoch_ms": epoch_ms,
             "cpus": 0.1, "mem": 128, "env": {"PROFFER_FAULTS": self.slow_disk()},
         });
         let writing = reads_files.then(|| tokio::spawn(write_bids(input.clone(), bids)));
@@ -164,7 +193,7 @@ impl World {
         self.compare(&name, bids, &out)?;
         self.streams.ask("DELETE", &path, "").await?;
         fs::remove_dir_all(&out)?;
-        if reads_files {
+        if input.exists() {
             fs::remove_dir_all(&input)?;
         }
         Ok(())
@@ -310,9 +339,19 @@ impl World {
     }
 
     fn compare(&mut self, name: &str, bids: u64, out: &Path) -> anyhow::Result<()> {
-        let (seen, expected) = (seen(out)?, expected(bids));
+        let seen = seen(out)?;
+        let expected = match self.campaign.query {
+            Query::Windows => expected(bids),
+            Query::Updating => updating::expected(bids, bids / BIDS_PER_LOT),
+        };
         let mut balance: BTreeMap<&str, i64> = BTreeMap::new();
-        seen.iter().for_each(|line| *balance.entry(line).or_default() += 1);
+        for line in &seen {
+            let (row, count) = match self.campaign.query {
+                Query::Windows => (line.as_str(), 1),
+                Query::Updating => updating::change(line)?,
+            };
+            *balance.entry(row).or_default() += count;
+        }
         expected.iter().for_each(|line| *balance.entry(line).or_default() -= 1);
         for (line, count) in balance.into_iter().filter(|(_, count)| *count != 0) {
             eprintln!("{name}: {count:+} {line}");
@@ -326,13 +365,21 @@ impl World {
     }
 }
 
-/// Writes the bids that a generator would make into files, at the same rate.
+/// The rows of the table that come with these bids.
+fn lot_lines(bids: Range<u64>) -> String {
+    let lots = (bids.start / BIDS_PER_LOT..bids.end / BIDS_PER_LOT).map(updating::lot);
+    lots.map(|(auction, category)| format!("{auction},{category}\n"))
+        .collect()
+}
+
+/// Writes the bids that a generator would make into files, at the same rate, and the table beside them.
 async fn write_bids(input: PathBuf, bids: u64) -> anyhow::Result<()> {
     fs::create_dir_all(&input)?;
     let name = |file| input.join(format!("{file}.csv"));
     let mut files = (0..INPUT_FILES)
         .map(|file| File::create(name(file)))
         .collect::<io::Result<Vec<_>>>()?;
+    let mut lots = File::create(input.join(LOTS))?;
     let began = Instant::now();
     let mut written = 0;
     while written < bids {
@@ -346,6 +393,7 @@ async fn write_bids(input: PathBuf, bids: u64) -> anyhow::Result<()> {
         for (file, lines) in files.iter_mut().zip(lines) {
             file.write_all(lines.as_bytes())?;
         }
+        lots.write_all(lot_lines(written..due).as_bytes())?;
         written = due;
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! A cluster with schedulers of streaming jobs: what the campaign against them and the measurement of recoveries share.
 
 pub mod chaos;
+mod updating;
 
 use std::collections::BTreeMap;
 use std::path::Path;
