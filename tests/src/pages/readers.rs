@@ -31,12 +31,7 @@ impl Readers {
         let mut reading = JoinSet::new();
         for _ in 0..readers {
             let mut stream = TcpStream::connect(master).await?;
-            let request = format!(
-                "GET /ui/live?page={} HTTP/1.1\r\nhost: {master}\r\nauthorization: Bearer {}\r\n\r\n",
-                encoded(page, "/"),
-                credential::token(master).unwrap_or_default()
-            );
-            stream.write_all(request.as_bytes()).await?;
+            stream.write_all(Self::request(master, page).as_bytes()).await?;
             let mut read = vec![0; READ_BYTES];
             let first = stream.read(&mut read).await?;
             ensure!(read.starts_with(b"HTTP/1.1 200"), "the page was refused");
@@ -52,6 +47,15 @@ impl Readers {
             bytes,
             _reading: reading,
         })
+    }
+
+    /// The request for the changes of a page.
+    pub fn request(master: &str, page: &str) -> String {
+        format!(
+            "GET /ui/live?page={} HTTP/1.1\r\nhost: {master}\r\nauthorization: Bearer {}\r\n\r\n",
+            encoded(page, "/"),
+            credential::token(master).unwrap_or_default()
+        )
     }
 
     /// How much they were sent so far.

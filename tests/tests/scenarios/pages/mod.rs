@@ -10,6 +10,7 @@ mod readers;
 mod real;
 mod sample;
 mod services;
+mod stalled;
 mod tasks;
 
 use proffer_tests::pages::browser;
