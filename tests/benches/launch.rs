@@ -1,7 +1,7 @@
 //! ACCEPT sent -> the payload has run its first instruction; task ended -> its resources are offered again; and how many
 //! tasks a second one agent launches. One agent, default isolation, fsync on.
 //!
-//! `cargo bench -p proffer-tests --bench launch [-- --quick]`
+//! `cargo bench -p proffer-tests --bench launch [-- --quick] [--program=PATH]`
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,7 @@ async fn main() -> anyhow::Result<()> {
         .cpus(1_000.0)
         .mem(64_000)
         .disk(0)
+        .program(bench::program())
         .start()
         .await?;
     let directory = cluster.local().directory().to_owned();

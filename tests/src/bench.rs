@@ -91,6 +91,11 @@ pub fn wants(part: &str) -> bool {
     only.is_none_or(|only| only == part)
 }
 
+/// The other build of `proffer` that `--program=PATH` names, to be compared with this one in turn.
+pub fn program() -> Option<PathBuf> {
+    std::env::args().find_map(|arg| arg.strip_prefix("--program=").map(PathBuf::from))
+}
+
 /// The number of an option such as `--puts=N`, if it was given.
 ///
 /// # Errors

@@ -20,7 +20,6 @@
 //! seen what they cost: in launches, and in the time that a freed share waits. In the end twenty ask at once, which tells how much
 //! memory that takes. Browsers have the overview of the web pages open, and are compared in the same way. A `--rate` that leaves some of the processors free tells what readers cost the master itself.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -119,7 +118,7 @@ impl Shape {
         let mut cluster = Cluster::builder("bench-cluster-scale")
             .masters(1)
             .agents(0)
-            .program(program())
+            .program(bench::program())
             .start()
             .await?;
         let master = cluster.master().pid().context("the master runs")?;
@@ -313,10 +312,6 @@ impl Window {
         self.offered_ms.extend(churn.take_offered_ms());
         Ok(())
     }
-}
-
-fn program() -> Option<PathBuf> {
-    std::env::args().find_map(|arg| arg.strip_prefix("--program=").map(PathBuf::from))
 }
 
 fn mark(master: u32, churn: &Churn) -> anyhow::Result<Mark> {
