@@ -164,6 +164,27 @@ fn shape(class: &str, (x, y): (u32, u32), size: u32) -> String {
     }
 }
 
+/// The small tiles of one colour. Each is placed from the one before it, so that the text repeats itself and packs well.
+#[derive(Default)]
+struct Outline {
+    shapes: String,
+    /// Where the last square began.
+    pen: (u32, u32),
+}
+
+impl Outline {
+    fn add(&mut self, class: &str, at: (u32, u32), size: u32) {
+        if matches!(class, "lbad" | "lwarn" | "loff") {
+            self.shapes += &shape(class, at, size);
+            return;
+        }
+        let from = std::mem::replace(&mut self.pen, at);
+        let (right, down) = (i64::from(at.0) - i64::from(from.0), i64::from(at.1) - i64::from(from.1));
+        // Writing into a text cannot fail.
+        let _ = write!(self.shapes, "m{right} {down}h{size}v{size}h-{size}z");
+    }
+}
+
 impl Map {
     /// The agents of a model that are wanted, coloured by one kind of resource; the others are pale.
     pub fn of(model: &Model, kind: &str, wanted: impl Fn(&Agent) -> bool) -> Self {
@@ -257,7 +278,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         let rows = u32::try_from(largest).unwrap_or(1).div_ceil(columns);
         let (rack_width, rack_height) = (columns * pitch - gap, rows * pitch - gap);
         let beside = ((self.width + rack_gap) / (rack_width + rack_gap)).max(1);
-        let mut paths: BTreeMap<&'static str, String> = BTreeMap::new();
+        let mut paths: BTreeMap<&'static str, Outline> = BTreeMap::new();
         let mut narrow: BTreeMap<&'static str, String> = BTreeMap::new();
         let mut tiles = Vec::new();
         for (index, (rack, agents)) in (0_u32..).zip(racks) {
@@ -270,16 +291,15 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                 } else {
                     "lpale"
                 };
-                let shape = shape(class, at, tile);
                 if self.is_linked {
                     tiles.push(Tile {
                         href: links::agent(&agent.id),
                         title: self.title(agent),
                         class,
-                        shape,
+                        shape: shape(class, at, tile),
                     });
                 } else {
-                    *paths.entry(class).or_default() += &shape;
+                    paths.entry(class).or_default().add(class, at, tile);
                 }
             }
             if !self.is_linked {
@@ -320,7 +340,9 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
                 number.min(beside) * (rack_width + rack_gap) - rack_gap,
                 number.div_ceil(beside) * (rack_height + rack_gap) - rack_gap,
             ),
-            paths: paths.into_iter().map(path).collect(),
+            paths: (paths.into_iter())
+                .map(|(class, outline)| path((class, outline.shapes)))
+                .collect(),
             tiles,
             racks: narrow.into_iter().map(path).collect(),
             narrow_size: (NARROW_WIDTH, number.div_ceil(narrow_beside) * (NARROW.0 + NARROW.1)),
@@ -445,6 +467,15 @@ mod tests {
         for zone in &many.zones {
             assert!(zone.size.0 <= WIDTH / 3 && zone.size.1 < 800, "{:?}", zone.size);
         }
+    }
+
+    #[test]
+    fn a_small_tile_is_placed_from_the_one_before_it() {
+        let mut outline = Outline::default();
+        for at in [(10, 5), (15, 5), (0, 10)] {
+            outline.add("l2", at, 4);
+        }
+        assert_eq!(outline.shapes, "m10 5h4v4h-4zm5 0h4v4h-4zm-15 5h4v4h-4z");
     }
 
     #[test]

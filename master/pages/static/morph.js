@@ -1,10 +1,14 @@
 // Changes a part of the page into another, and leaves alone what is the same: selected text, focus and scrolling stay.
 
+const SVG = "http://www.w3.org/2000/svg";
+
 const same = (one, other) =>
   one.nodeType === other.nodeType && one.nodeName === other.nodeName && one.id === other.id && one.dataset?.key === other.dataset?.key;
 
 /** Makes one element like another. */
 export function morph(old, next) {
+  // The browser compares far faster than a script walks. Rows may have changes that wait.
+  if (old.namespaceURI === SVG && old.isEqualNode(next)) return;
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   if (old.nodeName === "TBODY" && rests(old) && differs(old, next)) return wait(old, next);
