@@ -297,7 +297,7 @@ impl Registry {
         // Many agents are not to come back in the same moment.
         let chance = Duration::from_millis(u64::from(std::process::id()) % 250);
         let pause = named.unwrap_or_else(|| BUSY_PAUSE * 4_u32.pow((*failures - 1).min(6)) + chance);
-        if began.elapsed() + pause > self.patience {
+        if began.elapsed().saturating_add(pause) > self.patience {
             let again = named.map_or_else(String::new, |pause| format!(", again in {} s", pause.as_secs()));
             return Err(Problem::Busy(format!("{}{again}", status.as_u16())));
         }

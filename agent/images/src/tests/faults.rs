@@ -129,12 +129,17 @@ fn a_busy_registry_is_waited_for_as_long_as_it_says() {
         });
         Place::new().get(&format!("{}/test:1", server.address)).unwrap();
     }
-    let server = Server::start(Content::default(), |_, _, _| {
-        reply("429 Too Many Requests\r\nRetry-After: 340", b"")
-    });
-    let error = Place::new().get(&format!("{}/test:1", server.address)).unwrap_err();
-    let expected = format!("{} allows no more pulls for now (429, again in 340 s)", server.address);
-    assert_eq!(error, expected);
+    for seconds in [340, u64::MAX] {
+        let server = Server::start(Content::default(), move |_, _, _| {
+            reply(&format!("429 Too Many Requests\r\nRetry-After: {seconds}"), b"")
+        });
+        let error = Place::new().get(&format!("{}/test:1", server.address)).unwrap_err();
+        let expected = format!(
+            "{} allows no more pulls for now (429, again in {seconds} s)",
+            server.address
+        );
+        assert_eq!(error, expected);
+    }
 }
 
 #[test]
