@@ -819,9 +819,13 @@ mod tests {
             ("mem:0MiB", "mem"),
             ("cpus:0", "cpus"),
             (json, "disk"),
+            ("ports:[]", "ports"),
         ] {
             let shown = text::show_resources(&resolve(&["--resources", given]).unwrap().resources);
-            assert!(!shown.contains(name) && shown.contains("ports"), "{given}: {shown}");
+            assert!(
+                !shown.contains(name) && shown.split(';').count() == 3,
+                "{given}: {shown}"
+            );
         }
     }
 

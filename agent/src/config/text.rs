@@ -39,8 +39,14 @@ pub(super) fn resources(text: &str) -> Result<Vec<v1::Resource>, Error> {
     let mut resources = resources.to_wire();
     // Resources of nothing are none, but `disk:0` also says that the disk is not to be detected.
     for name in named(text) {
-        if name != "ports" && resources.iter().all(|resource| resource.name != name) {
-            resources.push(scalar(&name, 0.0));
+        if resources.iter().all(|resource| resource.name != name) {
+            resources.push(match name.as_str() {
+                "ports" => v1::Resource {
+                    ranges: Some(Ranges::default()),
+                    ..range(&name, 0, 0)
+                },
+                _ => scalar(&name, 0.0),
+            });
         }
     }
     let ports = resources.iter().filter(|resource| resource.name == "ports");
