@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use proffer_proto::api::scheduler_client::SchedulerClient;
 use proffer_proto::v1::FrameworkInfo;
 use proffer_proto::v1::scheduler::event::{self, Subscribed};
@@ -93,28 +94,34 @@ impl Connector {
     }
 
     /// Safe to cancel: the next attempt goes on where this one stopped.
-    pub(crate) async fn connect(&mut self, subscribe: call::Subscribe) -> Result<(Events, Calls), SubscribeRejected> {
-        let call = Call {
-            framework_id: subscribe.framework_info.id.clone(),
-            r#type: Some(call::Type::Subscribe.into()),
-            subscribe: Some(Box::new(subscribe)),
-            ..Default::default()
-        };
-        loop {
-            let address = self.finder.candidate();
-            let failed = match self.subscribe_at(&address, call.clone()).await {
-                Ok(subscription) => {
-                    self.finder.found(&address);
-                    return Ok(subscription);
-                }
-                Err(Failure::Rejected(text)) => return Err(SubscribeRejected(text)),
-                Err(Failure::Useless(failed, why)) => {
-                    tracing::debug!(master = address, ?failed, why, "cannot subscribe there");
-                    failed
-                }
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    pub(crate) fn connect(
+        &mut self,
+        subscribe: call::Subscribe,
+    ) -> BoxFuture<'_, Result<(Events, Calls), SubscribeRejected>> {
+        Box::pin(async move {
+            let call = Call {
+                framework_id: subscribe.framework_info.id.clone(),
+                r#type: Some(call::Type::Subscribe.into()),
+                subscribe: Some(Box::new(subscribe)),
+                ..Default::default()
             };
-            tokio::time::sleep(self.finder.failed(failed)).await;
-        }
+            loop {
+                let address = self.finder.candidate();
+                let failed = match self.subscribe_at(&address, call.clone()).await {
+                    Ok(subscription) => {
+                        self.finder.found(&address);
+                        return Ok(subscription);
+                    }
+                    Err(Failure::Rejected(text)) => return Err(SubscribeRejected(text)),
+                    Err(Failure::Useless(failed, why)) => {
+                        tracing::debug!(master = address, ?failed, why, "cannot subscribe there");
+                        failed
+                    }
+                };
+                tokio::time::sleep(self.finder.failed(failed)).await;
+            }
+        })
     }
 
     async fn subscribe_at(&self, address: &str, call: Call) -> Result<(Events, Calls), Failure> {

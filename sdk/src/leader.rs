@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -59,31 +60,34 @@ impl Leader {
     }
 
     /// The present connection, or one to the next candidate, waiting for one for as long as it takes. Safe to cancel.
-    pub(crate) async fn connection(&self) -> Connection {
-        let mut search = self.0.lock().await;
-        if let Some(present) = &search.present {
-            return present.clone();
-        }
-        loop {
-            tokio::time::sleep_until(search.not_before).await;
-            let address = search.finder.candidate();
-            match search.finder.line(&address).await {
-                Ok(line) => {
-                    search.opened += 1;
-                    let connection = Connection {
-                        number: search.opened,
-                        address,
-                        calls: Arc::new(CallStream::new(StateCalls(line.clone()))),
-                        line,
-                        confirmed: false,
-                        answer_timeout: search.finder.answer_timeout(),
-                    };
-                    search.present = Some(connection.clone());
-                    return connection;
-                }
-                Err(why) => search.failed(&address, Failed::Unreachable, &why),
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    pub(crate) fn connection(&self) -> BoxFuture<'_, Connection> {
+        Box::pin(async move {
+            let mut search = self.0.lock().await;
+            if let Some(present) = &search.present {
+                return present.clone();
             }
-        }
+            loop {
+                tokio::time::sleep_until(search.not_before).await;
+                let address = search.finder.candidate();
+                match search.finder.line(&address).await {
+                    Ok(line) => {
+                        search.opened += 1;
+                        let connection = Connection {
+                            number: search.opened,
+                            address,
+                            calls: Arc::new(CallStream::new(StateCalls(line.clone()))),
+                            line,
+                            confirmed: false,
+                            answer_timeout: search.finder.answer_timeout(),
+                        };
+                        search.present = Some(connection.clone());
+                        return connection;
+                    }
+                    Err(why) => search.failed(&address, Failed::Unreachable, &why),
+                }
+            }
+        })
     }
 
     /// The master has answered as the leader.

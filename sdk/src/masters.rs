@@ -264,10 +264,7 @@ pub(crate) async fn open(
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let connecting = async {
-        let Some(connector) = connector else {
-            return endpoint.connect().await.map_err(failed);
-        };
-        let connected = endpoint.connect_with_connector(connector).await;
+        let connected = proffer_http::channel::open(endpoint, connector).await;
         connected.map_err(|error| match is_other_cluster(&error) {
             true => NotOpened {
                 is_foreign: true,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use proffer_proto::access::Right;
 use proffer_proto::agent_rights::right_for;
 use proffer_proto::api::agent_operator_client::AgentOperatorClient;
@@ -199,25 +200,28 @@ async fn attempt(connection: &Connection, call: master::Call) -> Result<master::
     attempt_within(connection, call, connection.answer_timeout).await
 }
 
-async fn attempt_within(
+// Boxed, so that it is compiled here and not in each crate that awaits it.
+fn attempt_within(
     connection: &Connection,
     call: master::Call,
     timeout: Duration,
-) -> Result<master::Response, (CallError, Failed)> {
-    let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    match tokio::time::timeout(timeout, client.submit(call)).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        // An operator has no subscription: what fails a precondition cannot be done as things are.
-        Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
-            CallError::Rejected(status.message().to_owned()),
-            Failed::NotLeading(None),
-        )),
-        Ok(Err(status)) => Err((CallError::from_status(&status), Failed::NotLeading(leader_of(&status)))),
-        Err(_) => {
-            let error = CallError::Disconnected(format!("{} does not answer", connection.address));
-            Err((error, Failed::Silent))
+) -> BoxFuture<'_, Result<master::Response, (CallError, Failed)>> {
+    Box::pin(async move {
+        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        match tokio::time::timeout(timeout, client.submit(call)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            // An operator has no subscription: what fails a precondition cannot be done as things are.
+            Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((
+                CallError::Rejected(status.message().to_owned()),
+                Failed::NotLeading(None),
+            )),
+            Ok(Err(status)) => Err((CallError::from_status(&status), Failed::NotLeading(leader_of(&status)))),
+            Err(_) => {
+                let error = CallError::Disconnected(format!("{} does not answer", connection.address));
+                Err((error, Failed::Silent))
+            }
         }
-    }
+    })
 }
 
 /// Asks one agent.

@@ -35,13 +35,13 @@ pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hie
     let address = SocketAddr::from(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     // There is one connection: a channel that loses it would make others by itself.
-    let connector = tower::service_fn(move |_| {
+    let dial = move |_| {
         let stream = stream
             .take()
             .ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset));
         std::future::ready(stream)
-    });
-    let channel = endpoint.connect_with_connector(connector).await;
+    };
+    let channel = proffer_http::channel::open_by(endpoint, dial).await;
     let channel = channel.map_err(|error| format!("{address}: {}", cause(&error)))?;
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(|error| format!("{address}: {error}"))?;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
+use proffer_http::channel::{Duplex, open_by};
 use proffer_http::tls::Connector;
 use proffer_identity::client;
 use proffer_proto::api::joining_client::JoiningClient;
@@ -27,11 +27,6 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// Why nothing is said to a master whose certificate is not of this cluster.
 pub(super) const OTHER_CLUSTER: &str =
     "it has another `cluster.key`, or another server answers there: all masters of a cluster need the same file";
-
-/// An open connection.
-pub trait Duplex: Read + Write + Send + Unpin {}
-
-impl<T: Read + Write + Send + Unpin> Duplex for T {}
 
 type Stream = Box<dyn Duplex>;
 type Opening = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
@@ -121,10 +116,10 @@ impl Dial {
     /// What is wrong with the address, or why the master cannot be reached, for people.
     pub async fn connect(&self, address: &str) -> Result<RaftClient<Channel>, String> {
         let dial = self.clone();
-        let connector = tower::service_fn(move |uri| {
+        let connector = move |uri| {
             let dial = dial.clone();
             async move { dial.stream(uri).await }
-        });
+        };
         channel(address, connector).await.map(RaftClient::new)
     }
 
@@ -135,21 +130,20 @@ impl Dial {
     /// As those of [`Dial::connect`].
     pub async fn connect_to_join(&self, address: &str) -> Result<JoiningClient<Channel>, String> {
         let dial = self.clone();
-        let connector = tower::service_fn(move |uri| {
+        let connector = move |uri| {
             let dial = dial.clone();
             async move {
                 let connector = dial.tls.ok_or_else(|| io::Error::other("there is no token"))?;
                 shake_hands((dial.open)(uri).await?, &connector).await
             }
-        });
+        };
         channel(address, connector).await.map(JoiningClient::new)
     }
 }
 
-async fn channel<C>(address: &str, connector: C) -> Result<Channel, String>
+async fn channel<F>(address: &str, connector: impl FnMut(Uri) -> F + Send + 'static) -> Result<Channel, String>
 where
-    C: tower::Service<Uri, Response = Stream, Error = io::Error> + Send + 'static,
-    C::Future: Send,
+    F: Future<Output = io::Result<Stream>> + Send + 'static,
 {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| with_causes(&error))?
@@ -158,7 +152,7 @@ where
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
     // A host may resolve slowly, or answer without speaking HTTP/2.
-    let connecting = tokio::time::timeout(2 * CONNECT_WITHIN, endpoint.connect_with_connector(connector));
+    let connecting = tokio::time::timeout(2 * CONNECT_WITHIN, open_by(endpoint, connector));
     match connecting.await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(reason(&error)),

@@ -29,8 +29,8 @@ use addresses::Book;
 use send_queue::{Bounds, Queue};
 
 pub(crate) use backoff::Pause;
+pub use dial::Dial;
 pub(crate) use dial::reason_of;
-pub use dial::{Dial, Duplex};
 pub use incoming::Incoming;
 
 /// The version of the protocol among masters.

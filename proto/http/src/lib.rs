@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`client`] | makes requests |
+//! | [`channel`] | opens gRPC channels |
 //! | [`body`] | reads requests |
 //! | [`Encoding`] | reads and writes the messages of the v1 API as JSON or protobuf |
 //! | [`guard`] | refuses requests that a foreign web page makes a browser send |
@@ -12,6 +13,7 @@
 //! | [`first_byte`], [`newcomers`] | take encrypted connections beside others, and never too many |
 
 pub mod body;
+pub mod channel;
 pub mod client;
 mod encoding;
 pub mod first_byte;

@@ -5,10 +5,8 @@
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use http::Uri;
-use hyper_util::rt::TokioIo;
 use proffer_identity::{Pin, client};
 use proffer_proto::causes::with_causes;
 use rustls::ClientConfig;
@@ -17,14 +15,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tower_service::Service;
 
 /// The port of a master where an address does not name one.
 const MASTER_PORT: u16 = 5050;
 
 /// Opens connections to machines of one cluster.
-///
-/// It is a service that takes an address, as gRPC channels want it.
 #[derive(Debug, Clone)]
 pub struct Connector {
     settings: Arc<ClientConfig>,
@@ -65,23 +60,6 @@ impl Connector {
         let stream = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT))).await?;
         stream.set_nodelay(true)?;
         self.shake_hands(stream).await
-    }
-}
-
-type Opening = std::pin::Pin<Box<dyn Future<Output = io::Result<TokioIo<TlsStream<TcpStream>>>> + Send>>;
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<TlsStream<TcpStream>>;
-    type Error = io::Error;
-    type Future = Opening;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, address: Uri) -> Opening {
-        let connector = self.clone();
-        Box::pin(async move { connector.open(&address).await.map(TokioIo::new) })
     }
 }
 

@@ -89,13 +89,13 @@ async fn channel(options: &Options) -> Result<Channel, Failure> {
 async fn unix_channel(path: &Path) -> Result<Channel, String> {
     let failed = |error: tonic::transport::Error| format!("{}: {}", path.display(), masters::cause_of(&error));
     let own = path.to_owned();
-    let connector = tower::service_fn(move |_| {
+    let dial = move |_| {
         let path = own.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
-    });
+    };
     // The address is only a name.
     let endpoint = Endpoint::from_static("http://agent");
-    endpoint.connect_with_connector(connector).await.map_err(failed)
+    proffer_http::channel::open_by(endpoint, dial).await.map_err(failed)
 }
 
 impl Calls {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use proffer_identity::{Kind, Pin, Secret, Token, random};
 use proffer_proto::access::answer::Body as Answered;
 use proffer_proto::access::call::Body;
@@ -212,31 +213,34 @@ impl AccessClient {
         Ok((Token::new(Kind::Principal, pin, id, secret).to_string(), token))
     }
 
-    async fn submit(&mut self, body: Body) -> Result<Answered, CallError> {
-        let call = Call { body: Some(body) };
-        let tried = tokio::time::timeout(self.timeout, async {
-            loop {
-                let connection = self.leader.connection().await;
-                match attempt(&connection, call.clone()).await {
-                    Ok(answer) => {
-                        self.leader.confirm(&connection).await;
-                        self.address = Some(connection.address);
-                        let missing = || CallError::Disconnected("the answer is empty".to_owned());
-                        return answer.body.ok_or_else(missing);
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    fn submit(&mut self, body: Body) -> BoxFuture<'_, Result<Answered, CallError>> {
+        Box::pin(async move {
+            let call = Call { body: Some(body) };
+            let tried = tokio::time::timeout(self.timeout, async {
+                loop {
+                    let connection = self.leader.connection().await;
+                    match attempt(&connection, call.clone()).await {
+                        Ok(answer) => {
+                            self.leader.confirm(&connection).await;
+                            self.address = Some(connection.address);
+                            let missing = || CallError::Disconnected("the answer is empty".to_owned());
+                            return answer.body.ok_or_else(missing);
+                        }
+                        Err((error, _)) if error.is_rejection() => {
+                            self.leader.confirm(&connection).await;
+                            return Err(error);
+                        }
+                        Err((error, failed)) => self.leader.failed(&connection, failed, error.to_string()).await,
                     }
-                    Err((error, _)) if error.is_rejection() => {
-                        self.leader.confirm(&connection).await;
-                        return Err(error);
-                    }
-                    Err((error, failed)) => self.leader.failed(&connection, failed, error.to_string()).await,
                 }
+            })
+            .await;
+            match tried {
+                Ok(answer) => answer,
+                Err(_) => Err(CallError::Disconnected(self.leader.why().await)),
             }
         })
-        .await;
-        match tried {
-            Ok(answer) => answer,
-            Err(_) => Err(CallError::Disconnected(self.leader.why().await)),
-        }
     }
 }
 

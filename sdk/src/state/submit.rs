@@ -1,5 +1,6 @@
 //! Makes a call until it is answered, and keeps account of what earlier attempts may have done.
 
+use futures_util::future::BoxFuture;
 use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Call, answer, call};
 use tonic::{Code, Status};
@@ -39,54 +40,59 @@ enum Attempt {
 }
 
 impl State {
-    pub(super) async fn read(&self, body: call::Body) -> Result<answer::Body, StateError> {
-        let call = self.call(body);
-        let reading = async {
-            loop {
-                let connection = self.leader.connection().await;
-                if let Attempt::Answered(answer) = self.attempt(&connection, &call).await? {
-                    return Ok(answer);
+    // Boxed, so that it is compiled here and not in each crate that awaits it.
+    pub(super) fn read(&self, body: call::Body) -> BoxFuture<'_, Result<answer::Body, StateError>> {
+        Box::pin(async move {
+            let call = self.call(body);
+            let reading = async {
+                loop {
+                    let connection = self.leader.connection().await;
+                    if let Attempt::Answered(answer) = self.attempt(&connection, &call).await? {
+                        return Ok(answer);
+                    }
                 }
+            };
+            match tokio::time::timeout(self.timeout, reading).await {
+                Ok(answer) => answer,
+                Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
             }
-        };
-        match tokio::time::timeout(self.timeout, reading).await {
-            Ok(answer) => answer,
-            Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
-        }
+        })
     }
 
     /// A write is sent only to a master that has answered a read as the leader. A master that never led refuses with the same
     /// words as one that lost the leadership with the write in hand; so the refusals that say nothing are taken by the read.
-    pub(super) async fn write(&self, body: call::Body) -> Result<Answered, StateError> {
-        let call = self.call(body);
-        let probe = self.call(probe(&call));
-        let mut in_doubt = false;
-        let writing = async {
-            loop {
-                let connection = self.leader.connection().await;
-                if !connection.confirmed {
-                    self.attempt(&connection, &probe).await?;
-                    continue;
+    pub(super) fn write(&self, body: call::Body) -> BoxFuture<'_, Result<Answered, StateError>> {
+        Box::pin(async move {
+            let call = self.call(body);
+            let probe = self.call(probe(&call));
+            let mut in_doubt = false;
+            let writing = async {
+                loop {
+                    let connection = self.leader.connection().await;
+                    if !connection.confirmed {
+                        self.attempt(&connection, &probe).await?;
+                        continue;
+                    }
+                    // Where this is dropped before the answer comes, the attempt counts.
+                    let doubt_before = std::mem::replace(&mut in_doubt, true);
+                    let attempt = self.attempt(&connection, &call).await;
+                    in_doubt = doubt_before || matches!(attempt, Ok(Attempt::Unanswered));
+                    if let Attempt::Answered(body) = attempt? {
+                        return Ok((body, doubt_before));
+                    }
                 }
-                // Where this is dropped before the answer comes, the attempt counts.
-                let doubt_before = std::mem::replace(&mut in_doubt, true);
-                let attempt = self.attempt(&connection, &call).await;
-                in_doubt = doubt_before || matches!(attempt, Ok(Attempt::Unanswered));
-                if let Attempt::Answered(body) = attempt? {
-                    return Ok((body, doubt_before));
-                }
+            };
+            let written = tokio::time::timeout(self.timeout, writing).await;
+            match written {
+                Ok(Ok((body, in_doubt))) => Ok(Answered { body, in_doubt }),
+                // What is rejected now was rejected before.
+                Ok(Err(error @ StateError::Rejected(_))) => Err(error),
+                Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
+                Ok(Err(error)) => Err(error),
+                Err(_) if in_doubt => Err(StateError::Unknown(self.leader.why().await)),
+                Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
             }
-        };
-        let written = tokio::time::timeout(self.timeout, writing).await;
-        match written {
-            Ok(Ok((body, in_doubt))) => Ok(Answered { body, in_doubt }),
-            // What is rejected now was rejected before.
-            Ok(Err(error @ StateError::Rejected(_))) => Err(error),
-            Ok(Err(error)) if in_doubt => Err(StateError::Unknown(error.to_string())),
-            Ok(Err(error)) => Err(error),
-            Err(_) if in_doubt => Err(StateError::Unknown(self.leader.why().await)),
-            Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
-        }
+        })
     }
 
     /// One attempt at one master. Where it is not answered, another one may have an answer.

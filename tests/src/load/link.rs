@@ -68,7 +68,14 @@ impl Lines {
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         let channel = match &self.tls {
-            Some(tls) => unshown(endpoint.connect_with_connector_lazy(tls.clone())),
+            Some(tls) => {
+                let tls = tls.clone();
+                let dial = move |address| {
+                    let tls = tls.clone();
+                    async move { tls.open(&address).await.map(TokioIo::new) }
+                };
+                unshown(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
+            }
             None => shown(endpoint.connect_with_connector_lazy(tower::service_fn(connect)), master),
         };
         channels.insert(master.to_owned(), channel.clone());

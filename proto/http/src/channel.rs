@@ -1,0 +1,53 @@
+//! Opens gRPC channels.
+//!
+//! The compiler writes a whole HTTP/2 client for each type of connector, and again in each crate that awaits one. These functions return
+//! boxed futures and know one type of connector, so the client is compiled here alone.
+
+use std::io;
+use std::pin::Pin;
+
+use http::Uri;
+use hyper::rt::{Read, Write};
+use hyper_util::rt::TokioIo;
+use tonic::transport::{Channel, Endpoint, Error};
+
+use crate::tls::Connector;
+
+/// An open connection of any kind.
+pub trait Duplex: Read + Write + Send + Unpin {}
+
+impl<T: Read + Write + Send + Unpin> Duplex for T {}
+
+type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Dial = Box<dyn FnMut(Uri) -> Pending<io::Result<Box<dyn Duplex>>> + Send>;
+
+/// Opens a channel over TCP, with TLS if there is a connector.
+pub fn open(endpoint: Endpoint, tls: Option<Connector>) -> Pending<Result<Channel, Error>> {
+    let Some(tls) = tls else {
+        return Box::pin(async move { endpoint.connect().await });
+    };
+    open_by(endpoint, move |address| {
+        let tls = tls.clone();
+        async move { tls.open(&address).await.map(TokioIo::new) }
+    })
+}
+
+/// Opens a channel whose connections `dial` makes.
+pub fn open_by<F, S>(
+    endpoint: Endpoint,
+    mut dial: impl FnMut(Uri) -> F + Send + 'static,
+) -> Pending<Result<Channel, Error>>
+where
+    F: Future<Output = io::Result<S>> + Send + 'static,
+    S: Duplex + 'static,
+{
+    let dial: Dial = Box::new(move |address| {
+        let opening = dial(address);
+        Box::pin(async move { Ok(Box::new(opening.await?) as Box<dyn Duplex>) })
+    });
+    open_dialled(endpoint, dial)
+}
+
+fn open_dialled(endpoint: Endpoint, dial: Dial) -> Pending<Result<Channel, Error>> {
+    Box::pin(async move { endpoint.connect_with_connector(tower::service_fn(dial)).await })
+}
