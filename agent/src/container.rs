@@ -215,6 +215,13 @@ impl ImageRoot {
         Upper::new(&sandbox.join(Self::OWN), layers, self.ids)
     }
 
+    /// Makes the writable layer, with the places that the image lacks.
+    pub(crate) fn make_upper(&self, sandbox: &Path) -> std::io::Result<()> {
+        let upper = self.upper(sandbox);
+        upper.make()?;
+        upper.make_places(&self.working_directory)
+    }
+
     /// The number that one of the host's has in the image; the same where it is none of the image's.
     pub(crate) fn inner_id(&self, id: u32) -> u32 {
         let inner = self

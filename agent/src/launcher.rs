@@ -178,11 +178,16 @@ impl Launcher {
     fn begin_at_once(self: &Arc<Self>, order: &Arc<LaunchOrder>) -> Result<(Arc<ContainerSpec>, Begun), LaunchFailure> {
         let spec = Arc::new(self.specify(order)?);
         let (this, order, of_thread) = (Arc::clone(self), Arc::clone(order), Arc::clone(&spec));
-        let making = tokio::task::spawn_blocking(move || this.make_sandbox(&order, &of_thread));
+        let making = tokio::task::spawn_blocking(move || {
+            this.make_sandbox(&order, &of_thread)?;
+            let Some(image) = &of_thread.image else { return Ok(()) };
+            let made = image.make_upper(&of_thread.sandbox);
+            made.map_err(|error| failed(format!("the writable layer of the image cannot be made: {error}")))
+        });
         let begun = self.containerizer.begin_blocking(&spec);
         let made = Handle::current().block_on(making);
         made.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
-        Ok((spec, begun.map_err(not_launched)?))
+        Ok((spec, begun.map_err(not_launched)?.with_upper()))
     }
 
     /// What is needed to launch a container, with its sandbox.

@@ -7,6 +7,7 @@
 //!   layers/chain-HEX/       one that depends on those below it, under the ChainID of the image-spec
 //!   layers/NAME.written     says that the layer is on the disk, and not only in memory
 //!   layers/*.making         removed at start, as is *.going
+//!   places/                 the lowest layer of every container, with the places where it mounts something
 //!   short/N                 links to layers: the options of a mount have to fit a page
 //!   images/HEX.json         an image, under the digest of its manifest; its time is that of its last use
 //!   names.json              which image a name stood for
@@ -26,11 +27,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::checksum::Checksum;
 use crate::config::Config;
+use crate::layer::Ids;
 use crate::stack::Stack;
+use crate::upper::make_layer_of_places;
 
 const MAKING: &str = ".making";
 const GOING: &str = ".going";
 const WRITTEN: &str = ".written";
+/// The short name of the layer of places.
+const PLACES: &str = "_";
 /// The longest file of an image that is read, such as its `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -116,6 +121,11 @@ impl Image {
         (&self.short, self.layers.iter().map(|layer| layer.short.as_str()))
     }
 
+    /// The name of the layer that goes below them in a container.
+    pub fn places(&self) -> &str {
+        PLACES
+    }
+
     /// Whether it has something at a path, whatever that is.
     ///
     /// # Errors
@@ -161,7 +171,7 @@ impl Image {
 
 impl Shelf {
     /// Opens the directory, and keeps what is whole in it.
-    pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path, prefix: &str, boot_id: &str, ids: Option<Ids>) -> io::Result<Self> {
         let short = directory.join("short");
         match fs::remove_dir_all(&short) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -172,6 +182,12 @@ impl Shelf {
                 .recursive(true)
                 .mode(0o700)
                 .create(directory.join(part))?;
+        }
+        symlink("../places", short.join(PLACES))?;
+        // An agent that may not give files away can run no image, but it can run.
+        match make_layer_of_places(&directory.join("places"), ids) {
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
+            _ => {}
         }
         let shelf = Shelf {
             directory: directory.to_owned(),

@@ -479,7 +479,7 @@ fn open_shelf(settings: &Settings, name: &str) -> io::Result<Arc<Shelf>> {
         "" => (settings.directory.clone(), String::new()),
         name => (settings.directory.join(PRIVATE).join(name), format!("{name}/")),
     };
-    Shelf::open(&directory, &prefix, &settings.boot_id).map(Arc::new)
+    Shelf::open(&directory, &prefix, &settings.boot_id, settings.ids).map(Arc::new)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

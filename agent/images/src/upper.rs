@@ -20,6 +20,34 @@ pub enum Place {
     File,
 }
 
+/// What every container mounts something on, or expects.
+const USUAL: [(&str, Place); 8] = [
+    ("proc", Place::Directory(0o555)),
+    ("sys", Place::Directory(0o555)),
+    ("dev", Place::Directory(0o755)),
+    ("tmp", Place::Directory(0o1777)),
+    ("mnt/mesos/sandbox", Place::Directory(0o755)),
+    ("etc/hosts", Place::File),
+    ("etc/hostname", Place::File),
+    ("etc/resolv.conf", Place::File),
+];
+
+/// Makes a layer with the usual places, unless it is there. Below an image it saves each container from making those that the image lacks.
+pub(crate) fn make_layer_of_places(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
+    let making = layer.with_extension("making");
+    if making.exists() {
+        fs::remove_dir_all(&making)?;
+    }
+    if layer.exists() {
+        return Ok(());
+    }
+    let upper = Upper::new(&making, std::iter::empty(), ids);
+    upper.make()?;
+    upper.make_places(Path::new("/"))?;
+    fs::rename(making.join("upper"), layer)?;
+    fs::remove_dir_all(making)
+}
+
 /// A writable layer on those of an image.
 #[derive(Debug)]
 pub struct Upper {
@@ -49,6 +77,19 @@ impl Upper {
             DirBuilder::new().mode(0o755).create(self.directory.join(name))?;
         }
         self.own(&self.directory.join("upper"), 0o755)
+    }
+
+    /// Makes the usual places and the working directory, where the image has none.
+    ///
+    /// # Errors
+    /// As [`Upper::make_place`], with the path.
+    pub fn make_places(&self, working_directory: &Path) -> io::Result<()> {
+        let usual = USUAL.iter().map(|(path, place)| (Path::new("/").join(path), *place));
+        for (path, place) in usual.chain([(working_directory.to_owned(), Place::Directory(0o755))]) {
+            let made = self.make_place(&path, place);
+            made.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;
+        }
+        Ok(())
     }
 
     /// Makes a place where the image has none. Links are followed within the image.

@@ -58,6 +58,12 @@ impl Begun {
         Ok(begun)
     }
 
+    /// The writable layer of its image, if it has one, was made meanwhile.
+    pub(crate) fn with_upper(mut self) -> Self {
+        self.plan.has_upper = true;
+        self
+    }
+
     /// Starts the program of the specification that the container was begun with, whose sandbox is there now. `ready` is called when
     /// all is prepared; nothing is started when it returns false.
     ///

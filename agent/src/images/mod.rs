@@ -106,7 +106,10 @@ impl Running {
         let (directory, layers) = match &self.image {
             Some(image) => {
                 let (directory, layers) = image.layers();
-                (directory.to_owned(), layers.map(str::to_owned).collect())
+                (
+                    directory.to_owned(),
+                    layers.chain([image.places()]).map(str::to_owned).collect(),
+                )
             }
             None => Default::default(),
         };

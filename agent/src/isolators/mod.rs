@@ -85,6 +85,8 @@ pub struct LaunchPlan {
     pub watched: Watched,
     /// The devices that were given to the container, for its `/dev`.
     pub devices: Vec<DeviceNode>,
+    /// The writable layer of its image was made with the sandbox.
+    pub has_upper: bool,
     /// Takes what is mounted later in hand, while all is where the host has it.
     pub holds: Steps,
     /// Prepares the mounts.

@@ -3,10 +3,8 @@
 //! What the container has of the host is taken in hand before, and attached after: `/sys` and the host's names read-only, and the
 //! sandbox. Paths are then resolved within the image, so none of its links leads out.
 
-use std::io;
 use std::path::Path;
 
-use proffer_images::Place;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::NO_SUID;
@@ -17,41 +15,20 @@ use crate::isolators::{Error, LaunchPlan, text};
 const NO_MAGIC_LINKS: u64 = 0x02;
 const IN_ROOT: u64 = 0x10;
 
-/// What is made where the image has none.
-const PLACES: [(&str, Place); 5] = [
-    ("proc", Place::Directory(0o555)),
-    ("sys", Place::Directory(0o555)),
-    ("dev", Place::Directory(0o755)),
-    ("tmp", Place::Directory(0o1777)),
-    ("mnt/mesos/sandbox", Place::Directory(0o755)),
-];
 /// By which programs find other hosts, and their own.
 const NAMES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
 /// Makes the writable layer, and adds the steps to stand on it.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
-    let attempted = |what: String| {
-        move |source: io::Error| Error::System {
-            attempted: what,
+    if !plan.has_upper {
+        image.make_upper(&container.sandbox).map_err(|source| Error::System {
+            attempted: "make the writable layer of the image".into(),
             source,
-        }
-    };
-    let upper = image.upper(&container.sandbox);
-    upper
-        .make()
-        .map_err(attempted("make the writable layer of the image".into()))?;
-    let working_directory = (image.working_directory.as_path(), Place::Directory(0o755));
-    let places = PLACES.iter().map(|(path, place)| (Path::new(*path), *place));
-    for (path, place) in places.chain([working_directory]) {
-        let made = upper.make_place(path, place);
-        made.map_err(attempted(format!("make a place for /{} in the image", path.display())))?;
+        })?;
     }
     let mut attached = vec![("sys", "sys", true)];
-    for name in NAMES.into_iter().filter(|name| Path::new("/").join(name).is_file()) {
-        let made = upper.make_place(Path::new(name), Place::File);
-        made.map_err(attempted(format!("make a place for /{name} in the image")))?;
-        attached.push((name, name, true));
-    }
+    let names = NAMES.into_iter().filter(|name| Path::new("/").join(name).is_file());
+    attached.extend(names.map(|name| (name, name, true)));
     let sandbox = container.sandbox.display().to_string();
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
