@@ -3,8 +3,8 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use bytes::{Buf as _, Bytes};
-use prost::{DecodeError, EncodeError, Message, Name};
+use bytes::{Buf as _, BufMut as _};
+use prost::{DecodeError, Message, Name};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstCodec;
@@ -14,27 +14,24 @@ use crate::required::{self, Required};
 /// A message that the services of this crate take or give. What encodes and decodes it is compiled here, and not once more in
 /// each crate that calls them.
 pub trait Compiled: Message + Name + Default {
-    /// As [`Message::encode`].
-    ///
-    /// # Errors
-    /// The buffer is full.
-    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), EncodeError>;
+    /// As [`Message::encode_to_vec`].
+    fn encoded(&self) -> Vec<u8>;
 
     /// As [`Message::decode`].
     ///
     /// # Errors
     /// The bytes are no such message.
-    fn decode_from(bytes: Bytes) -> Result<Self, DecodeError>;
+    fn decode_from(bytes: &[u8]) -> Result<Self, DecodeError>;
 }
 
 macro_rules! compiled {
     ($($path:path,)*) => {$(
         impl Compiled for $path {
-            fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), EncodeError> {
-                self.encode(buffer)
+            fn encoded(&self) -> Vec<u8> {
+                self.encode_to_vec()
             }
 
-            fn decode_from(bytes: Bytes) -> Result<Self, DecodeError> {
+            fn decode_from(bytes: &[u8]) -> Result<Self, DecodeError> {
                 Self::decode(bytes)
             }
         }
@@ -95,9 +92,9 @@ impl<T: Compiled> Encoder for CompiledEncoder<T> {
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message
-            .encode_into(buffer)
-            .map_err(|error| Status::internal(error.to_string()))
+        // Tonic's buffer would copy each byte of a tag or a number with a call of its own.
+        buffer.put_slice(&message.encoded());
+        Ok(())
     }
 
     fn buffer_settings(&self) -> BufferSettings {
@@ -149,14 +146,14 @@ where
 #[derive(Debug)]
 pub struct CheckedDecoder<U> {
     required: Option<Required>,
-    decode: fn(Bytes) -> Result<U, DecodeError>,
+    decode: fn(&[u8]) -> Result<U, DecodeError>,
 }
 
 impl<U: Message + Default + Name> Default for CheckedDecoder<U> {
     fn default() -> Self {
         Self {
             required: Required::of::<U>(),
-            decode: U::decode,
+            decode: |bytes| U::decode(bytes),
         }
     }
 }
@@ -166,9 +163,10 @@ impl<U: Message + Default + Name> Decoder for CheckedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, source: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        // The buffer is one piece, so this copies nothing.
-        let bytes = source.copy_to_bytes(source.remaining());
-        required::checked(self.required, bytes, self.decode)
+        // The buffer is one piece.
+        let decoded = required::checked(self.required, source.chunk(), self.decode);
+        source.advance(source.remaining());
+        decoded
             .map(Some)
             .map_err(|rejection| Status::invalid_argument(rejection.to_string()))
     }

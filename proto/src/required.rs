@@ -112,17 +112,17 @@ impl Required {
 /// # Errors
 /// A missing required field by its path, or bytes that are no such message.
 pub fn decode<T: Message + Default + Name>(bytes: impl Into<Bytes>) -> Result<T, Rejection> {
-    checked(Required::of::<T>(), bytes.into(), T::decode)
+    checked(Required::of::<T>(), &bytes.into(), |bytes| T::decode(bytes))
 }
 
 /// Checks a message, and decodes it with `decode`.
 pub(crate) fn checked<T: Name>(
     required: Option<Required>,
-    bytes: Bytes,
-    decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    bytes: &[u8],
+    decode: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
 ) -> Result<T, Rejection> {
     if let Some(required) = required {
-        required.check(&bytes)?;
+        required.check(bytes)?;
     }
     decode(bytes).map_err(|error| {
         let accepted = format!("an encoded {}", T::full_name());

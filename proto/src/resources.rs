@@ -207,13 +207,27 @@ impl Entry {
 
     /// What is left; `Some(None)` where that is nothing.
     fn checked_sub(&self, other: &Self) -> Option<Option<Self>> {
-        let mut left = self.clone();
+        let (quantity, copies) = match self.key.whole() {
+            Some(_) => (self.quantity.clone(), self.copies.checked_sub(other.copies)?),
+            None => (self.quantity.checked_sub(&other.quantity)?, self.copies),
+        };
+        Some((copies > 0 && !quantity.is_empty()).then(|| Self {
+            key: self.key.clone(),
+            quantity,
+            copies,
+        }))
+    }
+
+    /// Takes away what this contains, and says whether something is left.
+    fn subtract(&mut self, other: &Self) -> bool {
         if self.key.whole().is_some() {
-            left.copies = self.copies.checked_sub(other.copies)?;
-            return Some((left.copies > 0).then_some(left));
+            self.copies -= other.copies;
+            return self.copies > 0;
         }
-        left.quantity = self.quantity.checked_sub(&other.quantity)?;
-        Some((!left.quantity.is_empty()).then_some(left))
+        if let Some(left) = self.quantity.checked_sub(&other.quantity) {
+            self.quantity = left;
+        }
+        !self.quantity.is_empty()
     }
 }
 
@@ -530,12 +544,17 @@ impl Resources {
     /// What is left without `other`; `None` where not all of it is here.
     #[must_use]
     pub fn checked_sub(&self, other: &Self) -> Option<Self> {
-        let mut entries = Vec::with_capacity(self.entries.len());
+        let mut entries = Vec::new();
         let mut taken = other.entries.iter().peekable();
         for entry in &self.entries {
-            match taken.next_if(|next| next.key == entry.key) {
-                Some(next) => entries.extend(entry.checked_sub(next)?),
-                None => entries.push(entry.clone()),
+            let left = match taken.next_if(|next| next.key == entry.key) {
+                Some(next) => entry.checked_sub(next)?,
+                None => Some(entry.clone()),
+            };
+            // Of a full agent nothing is left, which needs no memory.
+            if let Some(left) = left {
+                entries.reserve_exact(self.entries.len() - entries.len());
+                entries.push(left);
             }
         }
         taken.next().is_none().then_some(Self { entries })
@@ -544,13 +563,15 @@ impl Resources {
     /// Takes `other` away, and says whether all of it was here; if not, nothing changes.
     #[must_use]
     pub fn try_subtract(&mut self, other: &Self) -> bool {
-        match self.checked_sub(other) {
-            Some(left) => {
-                *self = left;
-                true
-            }
-            None => false,
+        if !self.contains(other) {
+            return false;
         }
+        let mut taken = other.entries.iter().peekable();
+        self.entries.retain_mut(|entry| {
+            let taken = taken.next_if(|next| next.key == entry.key);
+            taken.is_none_or(|taken| entry.subtract(taken))
+        });
+        true
     }
 
     fn position(&self, key: &Key) -> Result<usize, usize> {

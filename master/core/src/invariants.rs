@@ -321,7 +321,7 @@ fn streams(leading: &Leading) -> Result<(), String> {
             return Err(format!("the stream of framework {} is forgotten", framework.id));
         }
     }
-    for (connection, slot) in &leading.connections {
+    for (connection, slot) in leading.connections.sorted() {
         if let Some(slot) = slot
             && leading.agents.get(*slot).and_then(|agent| agent.connection()) != Some(*connection)
         {

@@ -242,7 +242,7 @@ impl Master {
         for request in pending::waiting(&leading) {
             effects.answer(request, Answer::NotLeader);
         }
-        for connection in leading.connections.keys().copied() {
+        for connection in leading.connections.sorted().into_keys().copied() {
             effects.push(Effect::CloseAgent { connection });
         }
         for (stream, state) in &leading.streams {

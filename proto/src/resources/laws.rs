@@ -141,6 +141,16 @@ proptest! {
     }
 
     #[test]
+    fn subtracting_in_place_gives_the_same(a in resources(), b in resources()) {
+        for whole in [a.clone() + &b, a] {
+            let mut left = whole.clone();
+            let expected = whole.checked_sub(&b);
+            prop_assert_eq!(left.try_subtract(&b), expected.is_some());
+            prop_assert_eq!(left, expected.unwrap_or(whole));
+        }
+    }
+
+    #[test]
     fn the_wire_carries_everything(a in resources()) {
         let wire = a.to_wire();
         let back = Resources::from_wire(&wire).unwrap();

@@ -9,7 +9,13 @@ use crate::ground::step::Step;
 
 /// Ends the streams that their readers may not have any more. `removed` are principals.
 pub(crate) fn review(leading: &mut Leading, step: &mut Step<'_>, removed: &[String]) {
-    let attached = leading.connections.values().flatten().copied().collect::<Vec<_>>();
+    let attached = leading
+        .connections
+        .sorted()
+        .into_values()
+        .flatten()
+        .copied()
+        .collect::<Vec<_>>();
     for agent in attached {
         agents::tell_of_callers(leading, step, agent, removed);
     }

@@ -10,6 +10,7 @@ use proffer_proto::link;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
+use prost::Message as _;
 
 use crate::cluster::{Cluster, orphans};
 use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
@@ -250,6 +251,7 @@ fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
 pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, slot: TaskSlot) {
     let task = &cluster.tasks[slot];
     if let Some(status) = &task.pending {
-        send::event(cluster, step, task.framework, events::update(TaskStatus::clone(status)));
+        let status = TaskStatus::decode(&status[..]).expect("what was encoded here can be decoded");
+        send::event(cluster, step, task.framework, events::update(status));
     }
 }

@@ -7,6 +7,7 @@ use proffer_proto::Rejection;
 use proffer_proto::link::{self, master_message};
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus, scheduler};
+use prost::Message as _;
 
 use crate::cluster::{Cluster, orphans, tasks};
 use crate::ground::config::PlantedBug;
@@ -48,7 +49,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
     task.record.tell(Some(status.state), status.uuid.clone());
-    task.pending = Some(Box::new(status.clone()));
+    task.pending = Some(status.encode_to_vec().into());
     cluster.record(slot, &status);
     if latest.is_terminal() {
         holding::release(cluster, slot);

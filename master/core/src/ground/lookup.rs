@@ -1,6 +1,6 @@
 //! A map that is only looked into.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
 #[allow(
@@ -35,6 +35,14 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.0.contains_key(key)
+    }
+
+    /// All entries, in the order of their keys.
+    pub(crate) fn sorted(&self) -> BTreeMap<&K, &V>
+    where
+        K: Ord,
+    {
+        self.0.iter().collect()
     }
 
     /// All that is found here.

@@ -51,7 +51,7 @@ pub(crate) struct Ground {
     pub(crate) agents: Slots<AgentSlot, Agent>,
     pub(crate) agent_ids: Lookup<v1::AgentId, AgentSlot>,
     /// The open link streams; `None` for one whose registration is still under way.
-    pub(crate) connections: BTreeMap<ConnectionId, Option<AgentSlot>>,
+    pub(crate) connections: Lookup<ConnectionId, Option<AgentSlot>>,
     pub(crate) frameworks: Slots<FrameworkSlot, Framework>,
     pub(crate) framework_ids: Lookup<v1::FrameworkId, FrameworkSlot>,
     pub(crate) claims: Slots<ClaimSlot, Claim>,
@@ -81,7 +81,7 @@ impl Ground {
             made,
             agents: Slots::default(),
             agent_ids: Lookup::default(),
-            connections: BTreeMap::new(),
+            connections: Lookup::default(),
             frameworks: Slots::default(),
             framework_ids: Lookup::default(),
             claims: Slots::default(),

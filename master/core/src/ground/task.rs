@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::resources::Resources;
-use proffer_proto::v1::{self, KillPolicy, TaskState, TaskStatus};
+use proffer_proto::v1::{self, KillPolicy, TaskState};
 
 use crate::ground::numbers::GangNumber;
 use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot};
@@ -23,8 +23,8 @@ pub(crate) struct Task {
     pub(crate) record: Record,
     /// The agent has told of it.
     pub(crate) reported: bool,
-    /// The update that waits for its acknowledgement.
-    pub(crate) pending: Option<Box<TaskStatus>>,
+    /// The update that waits for its acknowledgement, encoded: one allocation instead of one for each text.
+    pub(crate) pending: Option<Box<[u8]>>,
     /// The uuid that was acknowledged last.
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// It was to be killed while its agent was away.

@@ -41,11 +41,22 @@ pub(crate) enum Timer {
     Asks,
 }
 
+impl Timer {
+    /// Those that each step asks for are kept apart from the thousands of agents and frameworks.
+    fn table(self) -> usize {
+        usize::from(matches!(
+            self,
+            Timer::Offers | Timer::GangLook | Timer::Revocable | Timer::Filters | Timer::Asks
+        ))
+    }
+}
+
 /// The timers that are set.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     due: BTreeSet<(Timestamp, Timer)>,
-    set: BTreeMap<Timer, Timestamp>,
+    /// By [`Timer::table`].
+    set: [BTreeMap<Timer, Timestamp>; 2],
     /// What the driver's timer is set to.
     armed: Option<Timestamp>,
 }
@@ -53,14 +64,14 @@ pub(crate) struct Timers {
 impl Timers {
     /// Sets a timer, or moves it.
     pub(crate) fn set(&mut self, timer: Timer, at: Timestamp) {
-        if let Some(before) = self.set.insert(timer, at) {
+        if let Some(before) = self.set[timer.table()].insert(timer, at) {
             self.due.remove(&(before, timer));
         }
         self.due.insert((at, timer));
     }
 
     pub(crate) fn cancel(&mut self, timer: Timer) {
-        if let Some(at) = self.set.remove(&timer) {
+        if let Some(at) = self.set[timer.table()].remove(&timer) {
             self.due.remove(&(at, timer));
         }
     }
@@ -87,7 +98,7 @@ impl Timers {
 
     /// When a timer is due, if it is set.
     pub(crate) fn at(&self, timer: Timer) -> Option<Timestamp> {
-        self.set.get(&timer).copied()
+        self.set[timer.table()].get(&timer).copied()
     }
 
     /// Takes out the first timer that is due.
@@ -97,7 +108,7 @@ impl Timers {
             return None;
         }
         self.due.pop_first();
-        self.set.remove(&timer);
+        self.set[timer.table()].remove(&timer);
         Some(timer)
     }
 }

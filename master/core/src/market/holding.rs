@@ -9,16 +9,15 @@ use crate::ground::task::{Lent, Task};
 use crate::ground::task_record::Record;
 use crate::market::{Market, demand, in_use, leaving, wishes};
 
-/// A task is launched on an agent. Its resources are no longer the offer's.
+/// A task is launched on an agent. Its resources, which have no allocation role here, are no longer the offer's.
 pub(crate) fn launch(
     market: &mut Market,
     slot: FrameworkSlot,
     agent: AgentSlot,
     claim: ClaimSlot,
-    wire: v1::Task,
+    (wire, resources): (v1::Task, Resources),
     lent: Option<Lent>,
 ) {
-    let resources = Resources::from_wire(&wire.resources).unwrap_or_default().unallocate();
     demand::met(market, claim, agent, &resources);
     let task = insert(market, slot, agent, claim, resources, wire, false);
     market.tasks[task].lent = lent;
@@ -84,9 +83,10 @@ pub(crate) fn release(market: &mut Market, slot: TaskSlot) {
         return;
     }
     task.held = false;
-    let (agent, resources) = (task.agent, task.resources.clone());
+    let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
     market.allocator.credit(task.claim, &resources);
     in_use::unhold(market, agent, &resources);
+    market.tasks[slot].resources = resources;
     leaving::touch(market, agent);
 }
 

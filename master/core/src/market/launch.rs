@@ -70,8 +70,11 @@ impl Launcher {
         resources: Resources,
         executor_id: Option<v1::ExecutorId>,
     ) -> v1::TaskInfo {
-        self.left = self.left.checked_sub(&resources).unwrap_or_default();
-        info.resources = resources.allocate(&self.role).to_wire();
+        if !self.left.try_subtract(&resources) {
+            self.left = Resources::new();
+        }
+        let resources = resources.allocate(&self.role);
+        info.resources = resources.to_wire();
         let framework = &market.frameworks[self.framework];
         let command_user = info.command.as_ref().and_then(|command| command.user.clone());
         let task = v1::Task {
@@ -92,7 +95,14 @@ impl Launcher {
             ..v1::Task::default()
         };
         let lent = self.loan.map(|_| Lent::Out);
-        holding::launch(market, self.framework, self.agent, self.claim, task, lent);
+        holding::launch(
+            market,
+            self.framework,
+            self.agent,
+            self.claim,
+            (task, resources.unallocate()),
+            lent,
+        );
         info
     }
 

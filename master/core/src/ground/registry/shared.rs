@@ -14,6 +14,8 @@ const CHUNK_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub(crate) struct SharedMap<K, V> {
     chunks: Vec<Arc<Vec<(K, V)>>>,
+    /// For each chunk behind the first: none of its keys is less, and all earlier ones are. A search reads no chunk but its own.
+    bounds: Vec<K>,
     len: usize,
 }
 
@@ -21,6 +23,7 @@ impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
         SharedMap {
             chunks: Vec::new(),
+            bounds: Vec::new(),
             len: 0,
         }
     }
@@ -35,13 +38,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len == 0
     }
 
-    /// The last chunk that begins with the key or before it; the first one where there is none.
+    /// The chunk that a key belongs to.
     fn chunk<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
     {
-        let after = self.chunks.partition_point(|chunk| chunk[0].0.borrow() <= key);
-        after.saturating_sub(1)
+        self.bounds.partition_point(|bound| bound.borrow() <= key)
     }
 
     fn place<Q: Ord + ?Sized>(chunk: &[(K, V)], key: &Q) -> Result<usize, usize>
@@ -101,6 +103,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
                 entries.len() / 2
             };
             let rest = entries.split_off(at);
+            self.bounds.insert(index, rest[0].0.clone());
             self.chunks.insert(index + 1, Arc::new(rest));
         }
         None
@@ -116,6 +119,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len -= 1;
         if chunk.len() == 1 {
             let chunk = self.chunks.remove(index);
+            if !self.bounds.is_empty() {
+                self.bounds.remove(index.saturating_sub(1));
+            }
             return Some(chunk[0].1.clone());
         }
         Some(Arc::make_mut(chunk).remove(at).1)
