@@ -237,10 +237,8 @@ enum Command {
         /// Shell to complete for.
         shell: clap_complete::Shell,
     },
-    /// Run a master.
-    Master(Box<proffer_master::Args>),
-    /// Run an agent.
-    Agent(Box<proffer_agent::Args>),
+    #[command(flatten)]
+    Daemon(Daemon),
     /// Run the scheduler of services.
     Services(proffer_services::Args),
     /// Run the scheduler of streaming jobs.
@@ -256,6 +254,15 @@ enum Command {
     ExamplePrimes(proffer_examples::primes::Args),
 }
 
+/// The programs that run on every machine. They start without the tables of all other commands, whose memory they would keep.
+#[derive(Debug, Subcommand)]
+enum Daemon {
+    /// Run a master.
+    Master(Box<proffer_master::Args>),
+    /// Run an agent.
+    Agent(Box<proffer_agent::Args>),
+}
+
 /// Runs the command that the arguments name.
 pub fn main() -> ExitCode {
     // The allocator switches transparent huge pages off for the whole process, and so for the tasks that an agent starts. A kernel
@@ -269,8 +276,10 @@ pub fn main() -> ExitCode {
         return exit(watch::run(std::time::Duration::from_secs(seconds)));
     }
     match cli.command {
-        Command::Master(args) => program(proffer_master::main_with(proffer_master::Args { origins, ..*args })),
-        Command::Agent(args) => proffer_agent::main_with(proffer_agent::Args { origins, ..*args }),
+        Command::Daemon(Daemon::Master(args)) => {
+            program(proffer_master::main_with(proffer_master::Args { origins, ..*args }))
+        }
+        Command::Daemon(Daemon::Agent(args)) => proffer_agent::main_with(proffer_agent::Args { origins, ..*args }),
         Command::Services(args) => program(proffer_services::main_with(args)),
         Command::Streaming(args) => program(proffer_streaming::scheduler::main_with(args)),
         Command::StreamWorker(args) => proffer_streaming::worker::main(args),

@@ -2,11 +2,11 @@
 
 use std::ffi::OsString;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand as _};
 use proffer_settings::{Origins, PROGRAMS};
 
-use crate::Cli;
 use crate::exit::FailureKind;
+use crate::{Cli, Daemon};
 
 /// The command with all that it takes.
 pub(crate) fn command() -> Command {
@@ -14,6 +14,17 @@ pub(crate) fn command() -> Command {
     programs.fold(Cli::command(), |command, name| {
         command.mut_subcommand(name, proffer_settings::with_config)
     })
+}
+
+/// The command, as far as it is needed for a subcommand.
+fn command_for(name: Option<&str>) -> Command {
+    let Some(name) = name.filter(|name| Daemon::has_subcommand(name)) else {
+        return command();
+    };
+    let command = Command::new("proffer")
+        .version(env!("CARGO_PKG_VERSION"))
+        .propagate_version(true);
+    Daemon::augment_subcommands(command).mut_subcommand(name, proffer_settings::with_config)
 }
 
 /// The command of a program.
@@ -43,9 +54,9 @@ fn watch(matches: &ArgMatches) -> Option<u64> {
 /// Parses the arguments of the process. Ends it if something is wrong.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let mut command = command();
     let mut origins = Origins::default();
     let name = arguments.get(1).and_then(|name| name.to_str());
+    let mut command = command_for(name);
     if let Some(name) = name.filter(|name| PROGRAMS.contains(name)) {
         let program = command.find_subcommand(name).cloned().unwrap_or_default();
         match proffer_settings::with_file(program, &arguments[1..]) {
@@ -139,6 +150,21 @@ mod tests {
                 .collect();
             format!("{before}{begin}| setting | default | meaning |\n|---|---|---|\n{rows}<!-- end -->{after}")
         })
+    }
+
+    #[test]
+    fn a_daemon_has_the_same_command_without_the_others() {
+        for name in ["master", "agent"] {
+            for flag in ["--help", "--version", "--nonsense"] {
+                let said = |command: Command| {
+                    command
+                        .try_get_matches_from(["proffer", name, flag])
+                        .unwrap_err()
+                        .to_string()
+                };
+                assert_eq!(said(command_for(Some(name))), said(command()));
+            }
+        }
     }
 
     #[test]
