@@ -18,6 +18,7 @@ extern crate self as proffer_stream_engine;
 pub mod batch;
 mod calendar;
 pub mod changes;
+mod compare;
 pub mod connect;
 pub mod dataflow;
 pub mod expr;

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use arrow_arith::boolean::{and_kleene, is_not_null, is_null, not, or, or_kleene};
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
     Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, TimestampMillisecondType,
 };
-use arrow_array::{Array, ArrayRef, BooleanArray, Datum, new_null_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
-use arrow_ord::cmp;
 use arrow_schema::ArrowError;
 use arrow_select::nullif::nullif;
 use arrow_select::zip::zip;
 
+use super::truth::{and, is, is_known, not, or};
 use super::{Operand, Values};
 use crate::batch::DataType;
+use crate::compare;
 use crate::expr::Value;
 use crate::expr::call::float_bits;
 use crate::expr::function::{Comparison, Function, Keys, Set};
@@ -24,11 +24,11 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
     let result = match function {
         Function::Compare(comparison) => truths(compare(*comparison, &operands[0], &operands[1], rows)),
         Function::Distinct { not } => truths(distinct(*not, &operands[0], &operands[1], rows)),
-        Function::And => truths(and_kleene(&operands[0].truths(rows), &operands[1].truths(rows))),
-        Function::Or => truths(or_kleene(&operands[0].truths(rows), &operands[1].truths(rows))),
-        Function::Not => truths(not(&operands[0].truths(rows))),
-        Function::IsNull => truths(is_null(&operands[0].array)),
-        Function::Is(truth) => Ok(Arc::new(is(&operands[0].truths(rows), *truth)) as ArrayRef),
+        Function::And => truths(Ok(and(&operands[0].truths(rows), &operands[1].truths(rows)))),
+        Function::Or => truths(Ok(or(&operands[0].truths(rows), &operands[1].truths(rows)))),
+        Function::Not => truths(Ok(not(&operands[0].truths(rows)))),
+        Function::IsNull => truths(Ok((!&is_known(&operands[0].array)).into())),
+        Function::Is(truth) => truths(Ok(is(&operands[0].truths(rows), *truth).into())),
         Function::In(set) => Ok(Arc::new(within(set, &operands[0], rows)) as ArrayRef),
         Function::Case => case(operands, rows),
         Function::Coalesce => coalesce(operands, rows),
@@ -52,15 +52,14 @@ fn compare(comparison: Comparison, left: &Operand, right: &Operand, rows: usize)
     }
     let (left, right) = (left.datum(), right.datum());
     let (left, right) = (left.as_ref(), right.as_ref());
-    let of: fn(&dyn Datum, &dyn Datum) -> Result<BooleanArray, ArrowError> = match comparison {
-        Comparison::Equal => cmp::eq,
-        Comparison::NotEqual => cmp::neq,
-        Comparison::Less => cmp::lt,
-        Comparison::LessEqual => cmp::lt_eq,
-        Comparison::Greater => cmp::gt,
-        Comparison::GreaterEqual => cmp::gt_eq,
-    };
-    of(left, right)
+    match comparison {
+        Comparison::Equal => compare::equal(left, right),
+        Comparison::NotEqual => Ok(not(&compare::equal(left, right)?)),
+        Comparison::Less => compare::less(left, right),
+        Comparison::LessEqual => Ok(not(&compare::less(right, left)?)),
+        Comparison::Greater => compare::less(right, left),
+        Comparison::GreaterEqual => Ok(not(&compare::less(left, right)?)),
+    }
 }
 
 /// What is no number is equal to itself and greater than all others; zero has no sign.
@@ -102,22 +101,8 @@ fn distinct(not: bool, left: &Operand, right: &Operand, rows: usize) -> Result<B
         ));
     }
     let (left, right) = (left.datum(), right.datum());
-    match not {
-        true => cmp::not_distinct(left.as_ref(), right.as_ref()),
-        false => cmp::distinct(left.as_ref(), right.as_ref()),
-    }
-}
-
-fn is(condition: &BooleanArray, truth: bool) -> BooleanArray {
-    let values = match truth {
-        true => condition.values().clone(),
-        false => !condition.values(),
-    };
-    let values = match condition.nulls() {
-        Some(nulls) => &values & nulls.inner(),
-        None => values,
-    };
-    BooleanArray::new(values, None)
+    let differ = compare::distinct(left.as_ref(), right.as_ref())?;
+    Ok(if not { (!differ.values()).into() } else { differ })
 }
 
 fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
@@ -173,7 +158,7 @@ fn case(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
     };
     let mut result = otherwise.clone();
     for branch in branches.rchunks_exact(2) {
-        let chosen = is(&branch[0].truths(rows), true);
+        let chosen = is(&branch[0].truths(rows), true).into();
         result = Operand::rows(zip(&chosen, branch[1].datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.spread(rows))
@@ -189,7 +174,7 @@ fn coalesce(operands: &[Operand], rows: usize) -> Result<ArrayRef, ArrowError> {
             result = operand.clone();
             continue;
         }
-        let there = is_not_null(&operand.spread(rows))?;
+        let there = is_known(&operand.spread(rows)).into();
         result = Operand::rows(zip(&there, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.spread(rows))
@@ -204,7 +189,7 @@ fn greatest(greatest: bool, operands: &[Operand], rows: usize) -> Result<ArrayRe
     let mut result = Operand::rows(operands[0].spread(rows));
     for operand in &operands[1..] {
         let beyond = is(&compare(comparison, operand, &result, rows)?, true);
-        let taken = or(&beyond, &is_null(&result.array)?)?;
+        let taken = (&beyond | &!&is_known(&result.array)).into();
         result = Operand::rows(zip(&taken, operand.datum().as_ref(), result.datum().as_ref())?);
     }
     Ok(result.array)

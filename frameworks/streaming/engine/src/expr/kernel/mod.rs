@@ -6,6 +6,7 @@ mod nested;
 mod number;
 mod text;
 pub(super) mod time;
+mod truth;
 
 use std::sync::Arc;
 

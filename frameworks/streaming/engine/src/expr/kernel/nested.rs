@@ -153,7 +153,7 @@ fn of_list(function: Nested, operands: &[Operand], rows: usize, data_type: &Data
             let elements = take(values, &places.collect::<UInt32Array>(), None)?;
             let wanted = operands[1].spread(rows);
             let of_owner = take(&wanted, &UInt32Array::from(owners.clone()), None)?;
-            let equal = arrow_ord::cmp::eq(&elements, &of_owner)?;
+            let equal = crate::compare::equal(&elements, &of_owner)?;
             let mut found = vec![false; rows];
             for (place, owner) in owners.iter().enumerate() {
                 found[*owner as usize] |= equal.is_valid(place) && equal.value(place);

@@ -11,7 +11,6 @@ use std::ops::Range;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Int8Type, Int64Type};
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch};
-use arrow_ord::cmp::distinct;
 use arrow_select::interleave::interleave;
 
 use super::combine::Combine;
@@ -19,6 +18,7 @@ use super::pane::{Input, Pane, Shape};
 use super::{COMBINED, broken};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
+use crate::compare::distinct;
 use crate::key;
 use crate::operator::{Combiner, Fault, Operator, Output};
 use crate::operators::expiry::{Expiry, GONE, UNKNOWN};

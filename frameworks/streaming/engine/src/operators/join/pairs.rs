@@ -7,12 +7,12 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Float64Type;
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
-use arrow_ord::cmp;
 use arrow_select::filter::{filter_record_batch, prep_null_mask_filter};
 use arrow_select::take::take;
 
 use super::kept::Kept;
 use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef};
+use crate::compare;
 use crate::expr::Expr;
 use crate::operator::{Fault, Output};
 
@@ -226,7 +226,7 @@ fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, Fault> {
         };
         return Ok(BooleanBuffer::collect_bool(one.len(), equal).into());
     }
-    cmp::eq(one, other).map_err(defect)
+    compare::equal(one, other).map_err(defect)
 }
 
 /// Splits rows with a NULL in one of some columns off: returns the others, and them.

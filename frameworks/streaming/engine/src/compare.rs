@@ -1,0 +1,219 @@
+//! Compares columns row by row, with the results of `arrow_ord::cmp`.
+//!
+//! That crate also sorts every type of Arrow, and optimising it takes a tenth of a release build. So it is built without optimisation, and
+//! the types of SQL are compared here. Other types are still left to it.
+
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, BooleanArray, Datum};
+use arrow_buffer::{ArrowNativeType, BooleanBuffer, Buffer, NullBuffer};
+use arrow_ord::cmp;
+use arrow_schema::{ArrowError, DataType};
+
+type Compared = Result<BooleanArray, ArrowError>;
+
+/// NULL where either value is.
+pub(crate) fn equal(left: &dyn Datum, right: &dyn Datum) -> Compared {
+    match Pair::of(left, right).and_then(|pair| pair.known(Test::Equal)) {
+        Some(found) => Ok(found),
+        None => cmp::eq(left, right),
+    }
+}
+
+/// NULL where either value is.
+pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> Compared {
+    match Pair::of(left, right).and_then(|pair| pair.known(Test::Less)) {
+        Some(found) => Ok(found),
+        None => cmp::lt(left, right),
+    }
+}
+
+/// Never NULL: two NULLs are the same, and differ from every value.
+pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> Compared {
+    let found = Pair::of(left, right).and_then(|pair| {
+        let differ = !&pair.test(Test::Equal)?;
+        let (left, right) = (pair.left.nulls(pair.rows), pair.right.nulls(pair.rows));
+        if left.is_none() && right.is_none() {
+            return Some(differ);
+        }
+        let valid =
+            |nulls: Option<NullBuffer>| nulls.map_or_else(|| BooleanBuffer::new_set(pair.rows), NullBuffer::into_inner);
+        let (left, right) = (valid(left), valid(right));
+        Some(&(&left ^ &right) | &(&differ & &left))
+    });
+    found.map_or_else(|| cmp::distinct(left, right), |found| Ok(found.into()))
+}
+
+#[derive(Clone, Copy)]
+enum Test {
+    Equal,
+    Less,
+}
+
+#[derive(Clone, Copy)]
+struct Side<'a> {
+    array: &'a dyn Array,
+    /// Whether its one value stands for all rows.
+    is_one: bool,
+}
+
+impl Side<'_> {
+    fn nulls(self, rows: usize) -> Option<NullBuffer> {
+        match self.is_one {
+            true => self.array.is_null(0).then(|| NullBuffer::new_null(rows)),
+            false => self.array.nulls().cloned(),
+        }
+    }
+
+    fn place(self, row: usize) -> usize {
+        if self.is_one { 0 } else { row }
+    }
+}
+
+/// Two sides of one type, with values for the same rows.
+struct Pair<'a> {
+    left: Side<'a>,
+    right: Side<'a>,
+    rows: usize,
+}
+
+impl<'a> Pair<'a> {
+    fn of(left: &'a dyn Datum, right: &'a dyn Datum) -> Option<Self> {
+        let [left, right] = [left.get(), right.get()].map(|(array, is_one)| Side { array, is_one });
+        let rows = if left.is_one { right } else { left }.array.len();
+        let fit = left.array.data_type() == right.array.data_type() && (right.is_one || right.array.len() == rows);
+        fit.then_some(Pair { left, right, rows })
+    }
+
+    fn known(&self, test: Test) -> Option<BooleanArray> {
+        let (left, right) = (self.left.nulls(self.rows), self.right.nulls(self.rows));
+        Some(BooleanArray::new(
+            self.test(test)?,
+            NullBuffer::union(left.as_ref(), right.as_ref()),
+        ))
+    }
+
+    /// Anything where a value is NULL. None for a type that is not compared here.
+    fn test(&self, test: Test) -> Option<BooleanBuffer> {
+        let (left, right) = (self.left.array, self.right.array);
+        Some(match (left.data_type(), test) {
+            (DataType::Int32 | DataType::Date32, _) => self.numbers::<i32>(test),
+            (DataType::Int64 | DataType::Timestamp(..) | DataType::Duration(_), _) => self.numbers::<i64>(test),
+            // Arrow takes floats for equal if their bits are.
+            (DataType::Float64, Test::Equal) => self.numbers::<i64>(test),
+            (DataType::Decimal128(..), _) => self.numbers::<i128>(test),
+            (DataType::Boolean, _) => {
+                let (left, right) = (left.as_boolean(), right.as_boolean());
+                self.each(test, |row| left.value(row), |row| right.value(row))
+            }
+            (DataType::Utf8, _) => {
+                let (left, right) = (left.as_string::<i32>(), right.as_string::<i32>());
+                self.each(test, |row| left.value(row), |row| right.value(row))
+            }
+            (DataType::Binary, _) => {
+                let (left, right) = (left.as_binary::<i32>(), right.as_binary::<i32>());
+                self.each(test, |row| left.value(row), |row| right.value(row))
+            }
+            _ => return None,
+        })
+    }
+
+    fn each<T: Ord>(&self, test: Test, left: impl Fn(usize) -> T, right: impl Fn(usize) -> T) -> BooleanBuffer {
+        let values = |row| (left(self.left.place(row)), right(self.right.place(row)));
+        match test {
+            Test::Equal => {
+                BooleanBuffer::collect_bool(self.rows, |row| matches!(values(row), (left, right) if left == right))
+            }
+            Test::Less => {
+                BooleanBuffer::collect_bool(self.rows, |row| matches!(values(row), (left, right) if left < right))
+            }
+        }
+    }
+
+    fn numbers<T: ArrowNativeType + Ord>(&self, test: Test) -> BooleanBuffer {
+        match test {
+            Test::Equal => self.words(|left: T, right| left == right),
+            Test::Less => self.words(|left: T, right| left < right),
+        }
+    }
+
+    /// Tests 64 rows at a time, in a loop without branches.
+    fn words<T: ArrowNativeType>(&self, test: impl Fn(T, T) -> bool) -> BooleanBuffer {
+        let (left, right) = (self.left.array.to_data(), self.right.array.to_data());
+        let (left, right) = (left.buffer::<T>(0), right.buffer::<T>(0));
+        let repeated = |side: Side<'_>, values: &[T]| side.is_one.then(|| [values[0]; 64]);
+        let (all_left, all_right) = (repeated(self.left, left), repeated(self.right, right));
+        let word = |begin: usize| {
+            let rows = begin..self.rows.min(begin + 64);
+            let left = all_left
+                .as_ref()
+                .map_or_else(|| &left[rows.clone()], |all| &all[..rows.len()]);
+            let right = all_right
+                .as_ref()
+                .map_or_else(|| &right[rows.clone()], |all| &all[..rows.len()]);
+            let bit = |word: u64, (left, right): (&T, &T)| word << 1 | u64::from(test(*left, *right));
+            left.iter().zip(right).rev().fold(0, bit).to_le()
+        };
+        let words: Vec<u64> = (0..self.rows).step_by(64).map(word).collect();
+        BooleanBuffer::new(Buffer::from_vec(words), 0, self.rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{ArrayRef, Int32Array, Int64Array, Scalar};
+    use arrow_schema::TimeUnit;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TYPES: [DataType; 11] = [
+        DataType::Int32,
+        DataType::Int64,
+        DataType::Date32,
+        DataType::Timestamp(TimeUnit::Millisecond, None),
+        DataType::Duration(TimeUnit::Millisecond),
+        DataType::Float64,
+        DataType::Decimal128(20, 2),
+        DataType::Boolean,
+        DataType::Utf8,
+        DataType::Binary,
+        DataType::Int16,
+    ];
+
+    /// The values behind the first as a column, or the first as a constant.
+    fn side(values: &[Option<i32>], data_type: &DataType, is_one: bool) -> Box<dyn Datum> {
+        let wide = arrow_cast::cast(&Int32Array::from(values.to_vec()), &DataType::Int64).unwrap();
+        let array = arrow_cast::cast(&wide, data_type).unwrap();
+        match is_one {
+            true => Box::new(Scalar::new(array.slice(0, 1))),
+            false => Box::new(array.slice(1, values.len() - 1)),
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn results_are_those_of_arrow(
+            rows in prop::collection::vec((prop::option::weighted(0.9, -2..3), prop::option::weighted(0.9, -2..3)), 1..200),
+            (left_is_one, right_is_one, has_nulls) in any::<(bool, bool, bool)>(),
+        ) {
+            let fill = |value: Option<i32>| value.or((!has_nulls).then_some(0));
+            let (left, right): (Vec<_>, Vec<_>) = rows.into_iter().map(|(left, right)| (fill(left), fill(right))).unzip();
+            for data_type in &TYPES {
+                let (left, right) = (side(&left, data_type, left_is_one), side(&right, data_type, right_is_one));
+                let (left, right) = (left.as_ref(), right.as_ref());
+                prop_assert_eq!(equal(left, right).unwrap(), cmp::eq(left, right).unwrap());
+                prop_assert_eq!(less(left, right).unwrap(), cmp::lt(left, right).unwrap());
+                prop_assert_eq!(distinct(left, right).unwrap(), cmp::distinct(left, right).unwrap());
+            }
+        }
+    }
+
+    #[test]
+    fn columns_that_do_not_fit_are_refused() {
+        let two: ArrayRef = Arc::new(Int64Array::from(vec![1, 2]));
+        assert!(equal(&two, &two.slice(0, 1)).is_err());
+        assert!(less(&two, &Int32Array::from(vec![1, 2])).is_err());
+    }
+}

@@ -1,0 +1,62 @@
+//! Conditions with three values: true, false and NULL, which stands for either.
+
+use arrow_array::{Array, BooleanArray};
+use arrow_buffer::{BooleanBuffer, NullBuffer};
+
+/// Where a condition has this value; NULL has neither.
+pub(super) fn is(condition: &BooleanArray, truth: bool) -> BooleanBuffer {
+    let values = match truth {
+        true => condition.values().clone(),
+        false => !condition.values(),
+    };
+    match condition.nulls() {
+        Some(nulls) => &values & nulls.inner(),
+        None => values,
+    }
+}
+
+/// Where there is a value.
+pub(super) fn is_known(array: &dyn Array) -> BooleanBuffer {
+    let nulls = array.logical_nulls();
+    nulls.map_or_else(|| BooleanBuffer::new_set(array.len()), NullBuffer::into_inner)
+}
+
+pub(super) fn not(condition: &BooleanArray) -> BooleanArray {
+    BooleanArray::new(!condition.values(), condition.nulls().cloned())
+}
+
+pub(super) fn and(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
+    BooleanArray::new(left.values() & right.values(), unknown(left, right, false))
+}
+
+pub(super) fn or(left: &BooleanArray, right: &BooleanArray) -> BooleanArray {
+    BooleanArray::new(left.values() | right.values(), unknown(left, right, true))
+}
+
+/// A result is known where both sides are, or where one has the value that decides.
+fn unknown(left: &BooleanArray, right: &BooleanArray, decides: bool) -> Option<NullBuffer> {
+    let both = NullBuffer::union(left.nulls(), right.nulls())?;
+    Some(NullBuffer::new(
+        both.inner() | &(&is(left, decides) | &is(right, decides)),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `t` and `f`, and NULLs that hide true (`T`) or false (`F`).
+    fn truths(letters: &str) -> BooleanArray {
+        let values = letters.chars().map(|letter| letter.eq_ignore_ascii_case(&'t'));
+        let known = letters.chars().map(char::is_lowercase);
+        BooleanArray::new(values.collect(), Some(known.collect()))
+    }
+
+    #[test]
+    fn null_counts_only_where_the_other_side_does_not_decide() {
+        let (left, right) = (truths("ttttffffTTTTFFFF"), truths("tfTFtfTFtfTFtfTF"));
+        assert_eq!(and(&left, &right), truths("tfFFffffFfFFFfFF"));
+        assert_eq!(or(&left, &right), truths("tttttfFFtFFFtFFF"));
+        assert_eq!(not(&right.slice(0, 4)), truths("ftFF"));
+    }
+}
