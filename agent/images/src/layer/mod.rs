@@ -13,7 +13,8 @@ use std::ffi::OsStr;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustix::fs::{FileType, Timespec, Timestamps};
 
@@ -51,7 +52,8 @@ impl Ids {
 pub(crate) struct Budget {
     pub(crate) bytes_max: u64,
     taken: AtomicU64,
-    stopped: AtomicBool,
+    /// Why no more is unpacked.
+    stopped: OnceLock<String>,
 }
 
 impl Budget {
@@ -59,30 +61,33 @@ impl Budget {
         Budget {
             bytes_max,
             taken: AtomicU64::new(0),
-            stopped: AtomicBool::new(false),
+            stopped: OnceLock::new(),
         }
     }
 
     pub(crate) fn stop(&self) {
-        self.stopped.store(true, Relaxed);
+        self.stop_because("is not wanted any more".to_owned());
+    }
+
+    /// All layers fail with this cause, so that it is told whichever fails first.
+    pub(crate) fn stop_because(&self, cause: String) {
+        self.stopped.get_or_init(|| cause);
+    }
+
+    pub(crate) fn cause(&self) -> Option<&str> {
+        self.stopped.get().map(String::as_str)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.load(Relaxed)
+        self.cause().is_some()
     }
 
     pub(crate) fn take(&self, bytes: u64) -> io::Result<()> {
-        if self.is_stopped() {
-            return Err(io::Error::other("is not wanted any more"));
-        }
         if self.taken.fetch_add(bytes, Relaxed).saturating_add(bytes) > self.bytes_max {
-            self.stop();
-            return Err(io::Error::other(format!(
-                "the image holds more than {} MiB (--image-bytes-max)",
-                self.bytes_max >> 20
-            )));
+            let mib = self.bytes_max >> 20;
+            self.stop_because(format!("the image holds more than {mib} MiB (--image-bytes-max)"));
         }
-        Ok(())
+        self.cause().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
     }
 }
 

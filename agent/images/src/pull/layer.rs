@@ -106,7 +106,7 @@ impl Pull {
                     self.progress.note(&format!("a layer {problem}; it is fetched again"));
                 }
                 Err(Fault::Spoilt(problem) | Fault::Failed(problem)) => return Err(problem),
-                Err(Fault::Unwanted) => return Err("is not wanted any more".into()),
+                Err(Fault::Unwanted) => return Err(self.budget.cause().unwrap_or_default().to_owned()),
             }
         }
     }
@@ -284,7 +284,7 @@ impl Order {
             && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         {
             // There is no use in the other layers.
-            self.budget.stop();
+            self.budget.stop_because(error.to_string());
         }
         (self.making, unpacked)
     }

@@ -1,6 +1,7 @@
 //! Images as people build them, bad ones, and registries at fault.
 
 mod archives;
+mod disks;
 mod faults;
 mod fixture;
 mod layers;

@@ -189,3 +189,25 @@ fn a_restart_keeps_what_is_whole() {
     assert_eq!(place.store.find(&id).map(|image| image.id().to_owned()), None);
     place.get(&name).unwrap();
 }
+
+#[test]
+fn a_container_makes_only_the_places_that_its_image_hides() {
+    if !is_root() {
+        return;
+    }
+    let mut content = Content::default();
+    content.image("1", &[tar(&[file("a", "a")]), tar(&[file(".wh.tmp", "")])], "{}");
+    let (server, place) = (Server::of(content), Place::new());
+    let image = place.get(&format!("{}/test:1", server.address)).unwrap().image;
+    let (directory, layers) = image.layers();
+    let layers = layers.chain([image.places()]).map(|name| directory.join(name));
+    let own = place.settings.directory.with_file_name("own");
+    let upper = crate::Upper::new(&own, layers, place.settings.ids);
+    upper.make().unwrap();
+    upper.make_places("/".as_ref()).unwrap();
+    let made = std::fs::read_dir(own.join("upper")).unwrap();
+    assert_eq!(
+        made.map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(),
+        ["tmp"]
+    );
+}

@@ -1,0 +1,116 @@
+//! Disks that are full, or lose their power.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::mount::{UnmountFlags, unmount};
+
+use super::fixture::*;
+
+const DISK_BYTES: u64 = 16 << 20;
+
+/// A small ext4 in a file.
+struct Disk {
+    directory: tempfile::TempDir,
+}
+
+impl Disk {
+    /// None if this machine cannot have one.
+    fn new() -> Option<Self> {
+        let can = is_root() && Path::new("/dev/loop-control").exists();
+        if !can
+            || ["mkfs.ext4", "xfs_io"]
+                .iter()
+                .any(|tool| Command::new(tool).arg("-V").output().is_err())
+        {
+            proffer_skip::skip!("no loop devices, mkfs.ext4 or xfs_io");
+            return None;
+        }
+        Some(Disk::of(|file| {
+            std::fs::File::create(file).unwrap().set_len(DISK_BYTES).unwrap();
+            run(Command::new("mkfs.ext4").args(["-q", "-m0"]).arg(file));
+        }))
+    }
+
+    fn of(make: impl FnOnce(&Path)) -> Self {
+        let disk = Disk {
+            directory: tempfile::tempdir().unwrap(),
+        };
+        make(&disk.file());
+        std::fs::create_dir(disk.root()).unwrap();
+        run(Command::new("mount").arg("-oloop").arg(disk.file()).arg(disk.root()));
+        disk
+    }
+
+    fn file(&self) -> PathBuf {
+        self.directory.path().join("file")
+    }
+
+    fn root(&self) -> PathBuf {
+        self.directory.path().join("root")
+    }
+
+    fn store(&self, boot: &str) -> Place {
+        Place::with(|settings| (settings.directory, settings.boot_id) = (self.root().join("store"), boot.into()))
+    }
+
+    /// What is left when the power fails: the journal has all names, and what files hold may be lost.
+    fn after_power_cut(&self) -> Self {
+        run(Command::new("xfs_io")
+            .args(["-x", "-c", "shutdown -f"])
+            .arg(self.root()));
+        Disk::of(|file| run(Command::new("cp").arg(self.file()).arg(file)))
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = unmount(self.root(), UnmountFlags::DETACH);
+    }
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+/// An image of two layers whose file `data` has so many bytes, and which is small while it is packed.
+fn image(content: &mut Content, tag: &str, bytes: u64) {
+    let data = Entry {
+        content: vec![b'x'; bytes as usize],
+        ..file("data", "")
+    };
+    content.image(tag, &[tar(&[file("tag", tag)]), tar(&[data])], "{}");
+}
+
+#[test]
+fn a_pull_that_fills_the_disk_fails_and_leaves_the_room_to_others() {
+    let Some(disk) = Disk::new() else { return };
+    let mut content = Content::default();
+    image(&mut content, "large", 2 * DISK_BYTES);
+    image(&mut content, "half", DISK_BYTES / 2);
+    let (server, place) = (Server::of(content), disk.store("boot"));
+    let error = place.get(&format!("{}/test:large", server.address)).unwrap_err();
+    assert!(error.contains("No space left"), "{error}");
+    // The file system gives blocks out again when their removal is in its journal.
+    rustix::fs::syncfs(std::fs::File::open(disk.root()).unwrap()).unwrap();
+    let half = place.get(&format!("{}/test:half", server.address)).unwrap();
+    assert_eq!(Mounted::new(&half.image).read("data").len() as u64, DISK_BYTES / 2);
+}
+
+#[test]
+fn no_file_of_an_image_is_empty_after_a_power_cut() {
+    let Some(disk) = Disk::new() else { return };
+    let mut content = Content::default();
+    image(&mut content, "1", 1 << 20);
+    let (server, place) = (Server::of(content), disk.store("boot"));
+    let name = format!("{}/test:1", server.address);
+    place.get(&name).unwrap();
+    let disk = disk.after_power_cut();
+    let pulled = disk.store("the next boot").get(&name).unwrap();
+    let files = Mounted::new(&pulled.image);
+    assert_eq!(
+        (files.read("tag"), files.read("data")),
+        ("1".into(), "x".repeat(1 << 20))
+    );
+}
