@@ -84,7 +84,10 @@ async fn borrower(cluster: &mut Cluster) -> anyhow::Result<(TestFramework, TaskI
     let lent = backfill
         .until("what is lent", |backfill| backfill.take_offer(is_lent))
         .await?;
-    let short = shell("sleep 1000").max_completion_time(Duration::from_secs(300));
+    // So much that the rest of the agent is too little for a member: else the gang might do without calling it back.
+    let short = shell("sleep 1000")
+        .cpus(1.0)
+        .max_completion_time(Duration::from_secs(300));
     let short = backfill.launch(lent, short.with_id("short")).await?;
     backfill.wait_for(&short, TaskState::TaskRunning).await?;
     backfill.calls().suppress(Vec::new()).await?;
