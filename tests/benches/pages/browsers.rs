@@ -45,12 +45,13 @@ pub(super) async fn open() -> anyhow::Result<()> {
     let seconds = super::seconds(3600)?;
     let before = Metrics::of(&browser).await?;
     let began = Instant::now();
-    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    // A master sends what has changed once a second.
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
     let mut change = 0;
     while began.elapsed() < Duration::from_secs(seconds) {
         ticks.tick().await;
         served.change(|model| {
-            for _ in 0..CHANGES / 10 {
+            for _ in 0..CHANGES {
                 change += 1;
                 let place = (change * 7919 % model.agents.len() as u64) as usize;
                 let agent = &mut model.agents[place];
