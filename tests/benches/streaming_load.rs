@@ -290,6 +290,7 @@ async fn measure_encryption(directory: &Path) -> anyhow::Result<()> {
     for round in 0..ROUNDS {
         for (host, seconds) in HOSTS.iter().zip(&mut seconds) {
             let cluster = Cluster::builder(BENCH).agent_arg(format!("--hostname={host}"));
+            let cluster = cluster.agent_arg(format!("--writable={}", directory.display()));
             let store = directory.join(format!("{host}-{round}"));
             let streams = Streams::start(cluster.start().await?, 1, 1, &store).await?;
             begin(&streams, "exchange", format!("{EXCHANGE}{rows}"), 256).await?;
