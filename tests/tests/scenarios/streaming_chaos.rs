@@ -11,7 +11,6 @@ async fn the_output_is_that_of_the_input_after_a_few_kills() -> anyhow::Result<(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a known fault: a job with a table that is drained while its workers start may never end"]
 async fn what_is_left_of_all_changes_is_the_result_after_a_few_kills() -> anyhow::Result<()> {
     require_isolation!();
     strike("streaming-chaos-updating", Query::Updating).await

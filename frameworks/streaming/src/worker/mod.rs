@@ -184,9 +184,10 @@ async fn live(assignment: Assignment, me: Me, masters: Masters, build: Arc<Build
     let (tell, inputs) = mpsc::unbounded_channel();
     exit::install_panic_hook(tell.clone());
     let state = State::of(masters, &*assignment.namespace).timeout(MASTERS_WITHIN);
-    let mut shell = Shell::new(assignment.clone(), state, inputs, tell.clone());
-    let over = match start(&mut shell, &assignment, me, build, tell).await {
-        Ok(orders) => shell.run(orders).await,
+    let (order, orders) = blocking::channel();
+    let mut shell = Shell::new(assignment.clone(), state, inputs, tell.clone(), order);
+    let over = match start(&mut shell, &assignment, me, build, tell, orders).await {
+        Ok(()) => shell.run().await,
         Err(over) => over,
     };
     if let Some(why) = over.last_words {
@@ -206,7 +207,8 @@ async fn start(
     me: Me,
     build: Arc<Build>,
     tell: mpsc::UnboundedSender<Input>,
-) -> Result<blocking::Sender<Order>, Over> {
+    orders: blocking::Receiver<Order>,
+) -> Result<(), Over> {
     // A mistake in the program is told before anybody waits for peers.
     let graph = build().map_err(|error| Over::because(Exit::Program, error))?;
     shell.computes(&graph);
@@ -236,7 +238,7 @@ async fn start(
     let restored = restored.unwrap_or_else(|_| Err("the thread that reads it has ended".to_owned()));
     let restore = restored.map_err(|error| Over::because(Exit::Restore, error))?;
     tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "begins");
-    compute(assignment, mesh.data, restore, build, tell)
+    compute(assignment, mesh.data, restore, build, tell, orders)
 }
 
 fn restore(assignment: Assignment, deadline: Instant) -> oneshot::Receiver<Result<Restore, String>> {
@@ -261,14 +263,15 @@ fn no_mesh(error: MeshError) -> Over {
     }
 }
 
-/// Runs the dataflow on a thread of its own. Returns what gives it orders.
+/// Runs the dataflow on a thread of its own.
 fn compute(
     assignment: &Assignment,
     sockets: Vec<Option<DataStream>>,
     restore: Restore,
     build: Arc<Build>,
     tell: mpsc::UnboundedSender<Input>,
-) -> Result<blocking::Sender<Order>, Over> {
+    orders: blocking::Receiver<Order>,
+) -> Result<(), Over> {
     let defect = |error: String| Over::because(Exit::Defect, format!("cannot start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
         CommunicationConfig::Thread.try_build().map_err(defect)?
@@ -286,7 +289,6 @@ fn compute(
         credit_bytes: assignment.tuning.credit_bytes,
         ..Settings::new(&*assignment.job, assignment.attempt)
     };
-    let (order, orders) = blocking::channel();
     let written = writer(assignment, &tell);
     let once = Mutex::new(Some((restore, orders)));
     let config = timely::WorkerConfig::default();
@@ -314,7 +316,7 @@ fn compute(
     });
     // To drop them would be to wait for the threads.
     std::mem::forget(guards.map_err(defect)?);
-    Ok(order)
+    Ok(())
 }
 
 fn writer(assignment: &Assignment, tell: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {

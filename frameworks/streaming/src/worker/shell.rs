@@ -101,7 +101,10 @@ pub(super) struct Shell {
     inputs: mpsc::UnboundedReceiver<Input>,
     tell: mpsc::UnboundedSender<Input>,
     phase: Phase,
-    orders: Option<blocking::Sender<Order>>,
+    /// Orders wait here until the dataflow begins: worker 0 gives them while others still restore.
+    orders: blocking::Sender<Order>,
+    /// The job was told to end.
+    is_ending: bool,
     dataflow: Option<Thread>,
     /// When the dataflow last said something; none before it did, and when it has ended.
     dataflow_at: Option<Instant>,
@@ -128,6 +131,7 @@ impl Shell {
         state: State,
         inputs: mpsc::UnboundedReceiver<Input>,
         tell: mpsc::UnboundedSender<Input>,
+        orders: blocking::Sender<Order>,
     ) -> Shell {
         let now = Instant::now();
         Shell {
@@ -136,7 +140,8 @@ impl Shell {
             inputs,
             tell,
             phase: Phase::Starting,
-            orders: None,
+            orders,
+            is_ending: false,
             dataflow: None,
             dataflow_at: None,
             down: BTreeMap::new(),
@@ -189,10 +194,13 @@ impl Shell {
         }
     }
 
-    /// Gives orders to a dataflow from now on, and goes on until the worker is to end.
-    pub(super) async fn run(&mut self, orders: blocking::Sender<Order>) -> Over {
-        self.orders = Some(orders);
-        self.phase = Phase::Running;
+    /// The dataflow has begun. Goes on until the worker is to end.
+    pub(super) async fn run(&mut self) -> Over {
+        self.phase = if self.is_ending {
+            Phase::Draining
+        } else {
+            Phase::Running
+        };
         self.committed_at = Instant::now();
         match self.during(pending::<Infallible>()).await {
             Err(over) => over,
@@ -394,14 +402,12 @@ impl Shell {
             Down::Drain => Order::Drain,
             Down::Stop => Order::Stop,
         };
-        let ends = matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
-        if ends && self.phase == Phase::Running {
+        self.is_ending |= matches!(order, Order::StopBehind(_) | Order::Drain | Order::Stop);
+        if self.is_ending && self.phase == Phase::Running {
             self.phase = Phase::Draining;
         }
         // A dataflow that has ended needs no orders.
-        if let Some(orders) = &self.orders {
-            let _ = orders.send(order);
-        }
+        let _ = self.orders.send(order);
         self.dataflow.iter().for_each(Thread::unpark);
         Ok(())
     }

@@ -15,6 +15,7 @@ use proffer_streaming::assignment::{
     ASSIGNMENT_VARIABLE, Assignment, Current, Program, SECRET_VARIABLE, Savepoint, Tuning, snapshot_key,
 };
 use proffer_streaming::report::{Exit, LastWords, Status, last_words_key};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -163,6 +164,15 @@ impl Job {
             .stderr(log)
             .spawn()
             .unwrap()
+    }
+
+    /// Lets a worker see the job's store, where each sees another directory.
+    pub(crate) fn show_store(&self, worker: usize) {
+        let [link, seen] = ["link", "store"].map(|name| self.dir.path().join(format!("{name}-{worker}")));
+        std::os::unix::fs::symlink("store", &link).unwrap();
+        // A worker that finds no directory makes one.
+        fs::create_dir_all(&seen).unwrap();
+        renameat_with(CWD, &link, CWD, &seen, RenameFlags::EXCHANGE).unwrap();
     }
 
     pub(crate) fn signal(&self, worker: usize, signal: Signal) {

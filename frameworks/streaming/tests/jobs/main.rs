@@ -235,6 +235,28 @@ fn a_drained_job_shows_what_it_has_read() {
 }
 
 #[test]
+fn a_worker_that_still_restores_misses_no_order() {
+    for (mode, ended) in [("drain", Ended::Finished), ("savepoint", Ended::Savepoint)] {
+        let mut job = Job::new(None, Some(20_000));
+        job.begin(2);
+        job.wait_for_output();
+        job.signal(0, Signal::KILL);
+        job.exits();
+        job.stores_apart = true;
+        job.show_store(0);
+        job.begin(2);
+        job.wait("worker 0 to run", |job| {
+            job.status(0).is_some_and(|status| status.phase == Phase::Running)
+        });
+        job.tell("/v1/stop", &format!(r#"{{"mode": "{mode}"}}"#));
+        assert_eq!(job.status(1).unwrap().phase, Phase::Starting);
+        job.show_store(1);
+        assert_eq!(job.exits(), [Some(Exit::Ended); 2], "{}", job.logs());
+        assert_eq!(job.current().ended, Some(ended));
+    }
+}
+
+#[test]
 fn everybody_may_look_and_who_knows_the_token_may_stop() {
     let mut job = Job::new(None, Some(10_000));
     job.begin(2);
