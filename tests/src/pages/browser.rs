@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proffer_http::client::Request;
@@ -20,8 +20,15 @@ use crate::{Cluster, DEADLINE};
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// What the driver says before the port that it has chosen.
 const STARTED: &str = "was started successfully on port ";
-/// How the driver says that an element is not there any more.
-const MOVED: [&str; 2] = ["no such element", "stale element"];
+/// How the driver says that it did nothing, since the page is not or no longer as it was expected.
+const NOT_NOW: [&str; 6] = [
+    "no such element",
+    "stale element",
+    "not interactable",
+    "click intercepted",
+    "does not belong to the document",
+    "No node with given id",
+];
 /// Goes on with what is typed.
 pub const ENTER: &str = "\u{e007}";
 /// Leaves what is open.
@@ -262,65 +269,63 @@ impl Browser {
             .await
     }
 
-    async fn find(&self, selector: &str) -> anyhow::Result<String> {
-        let found = self
-            .ask(
-                "POST",
-                "/element",
-                json!({ "using": "css selector", "value": selector }),
-            )
-            .await?;
-        Ok(found[ELEMENT].as_str().context("an element has an id")?.to_owned())
+    /// Does something with an element, once it is there. `find` is a script that returns it.
+    ///
+    /// Pages are loaded and brought up to date at any moment, so what finds nothing is tried again.
+    async fn with(&self, what: &str, find: &str, act: impl Fn(&str) -> (String, Value)) -> anyhow::Result<()> {
+        let script = format!("if (document.readyState !== 'complete') return null; {find}");
+        let mut obstacle = String::new();
+        let done = crate::until(what, async || {
+            let found = self.run(&script).await;
+            let Some(element) = found.as_ref().ok().and_then(|found| found[ELEMENT].as_str()) else {
+                obstacle = found.map_or_else(|error| error.to_string(), |_| "it is not there".to_owned());
+                return Ok(false);
+            };
+            let (path, body) = act(element);
+            match self.ask("POST", &path, body).await {
+                Err(error) if NOT_NOW.iter().any(|words| error.to_string().contains(words)) => {
+                    obstacle = error.to_string();
+                    Ok(false)
+                }
+                acted => acted.map(|_| true),
+            }
+        });
+        done.await.with_context(|| format!("the last obstacle: {obstacle}"))
     }
 
     /// Clicks as a person does: on what can be seen and is not covered.
     ///
     /// # Errors
-    /// There is nothing to click.
+    /// Nothing comes to click.
     pub async fn click(&self, selector: &str) -> anyhow::Result<()> {
-        let element = self.find(selector).await?;
-        self.ask("POST", &format!("/element/{element}/click"), json!({}))
-            .await
-            .map(drop)
+        self.with(selector, &selected(selector), click).await
     }
 
     /// Clicks on a link or a button with this text.
     ///
     /// # Errors
-    /// Nothing says this.
+    /// Nothing comes that says this.
     pub async fn click_text(&self, text: &str) -> anyhow::Result<()> {
-        let script = format!(
-            "for (const old of document.querySelectorAll('[data-test]')) delete old.dataset.test;
-             const all = [...document.querySelectorAll('main a, main button, dialog[open] a, dialog[open] button')];
-             const found = all.find((one) => one.textContent.trim() === {});
-             if (found) found.dataset.test = '';
-             return !!found",
+        let find = format!(
+            "const all = [...document.querySelectorAll('main a, main button, dialog[open] a, dialog[open] button')];
+             return all.find((one) => one.textContent.trim() === {})",
             json!(text)
         );
-        loop {
-            if self.run(&script).await? != true {
-                bail!("nothing to click says {text:?}");
-            }
-            match self.click("[data-test]").await {
-                // The page was brought up to date meanwhile, which takes the mark away.
-                Err(error) if MOVED.iter().any(|moved| error.to_string().contains(moved)) => {}
-                clicked => return clicked,
-            }
-        }
+        self.with(text, &find, click).await
     }
 
     /// Moves the pointer onto something.
     ///
     /// # Errors
-    /// It is not there.
+    /// It does not come.
     pub async fn point(&self, selector: &str) -> anyhow::Result<()> {
-        let element = self.find(selector).await?;
-        let to = json!({ "type": "pointerMove", "duration": 0, "x": 0, "y": 0, "origin": { ELEMENT: element } });
-        let actions =
-            json!([{ "type": "pointer", "id": "mouse", "parameters": { "pointerType": "mouse" }, "actions": [to] }]);
-        self.ask("POST", "/actions", json!({ "actions": actions }))
-            .await
-            .map(drop)
+        let point = |element: &str| {
+            let to = json!({ "type": "pointerMove", "duration": 0, "x": 0, "y": 0, "origin": { ELEMENT: element } });
+            let mouse =
+                json!({ "type": "pointer", "id": "mouse", "parameters": { "pointerType": "mouse" }, "actions": [to] });
+            ("/actions".to_owned(), json!({ "actions": [mouse] }))
+        };
+        self.with(selector, &selected(selector), point).await
     }
 
     /// Opens an address in another tab, which is seen then.
@@ -336,12 +341,10 @@ impl Browser {
     /// Writes into a field.
     ///
     /// # Errors
-    /// There is no such field.
+    /// No such field comes.
     pub async fn write(&self, selector: &str, text: &str) -> anyhow::Result<()> {
-        let element = self.find(selector).await?;
-        self.ask("POST", &format!("/element/{element}/value"), json!({ "text": text }))
-            .await
-            .map(drop)
+        let write = |element: &str| (format!("/element/{element}/value"), json!({ "text": text }));
+        self.with(selector, &selected(selector), write).await
     }
 
     /// Presses keys where the focus is.
@@ -361,18 +364,17 @@ impl Browser {
     /// The text of an element, as it is seen.
     ///
     /// # Errors
-    /// There is no such element.
+    /// No such element comes.
     pub async fn text(&self, selector: &str) -> anyhow::Result<String> {
-        let text = self
-            .run(&format!(
-                "return document.querySelector({})?.innerText",
-                json!(selector)
-            ))
-            .await?;
-        Ok(text
-            .as_str()
-            .with_context(|| format!("there is no {selector}"))?
-            .to_owned())
+        let script = format!("{}?.innerText", selected(selector));
+        let mut text = None;
+        crate::until(selector, async || {
+            let seen = self.run(&script).await.unwrap_or_default();
+            text = seen.as_str().map(str::to_owned);
+            Ok(text.is_some())
+        })
+        .await?;
+        Ok(text.unwrap_or_default())
     }
 
     /// Keeps a picture of the whole page in `target/pages`.
@@ -406,6 +408,16 @@ impl Browser {
         );
         Ok(())
     }
+}
+
+/// A script that returns the first element of a selector.
+fn selected(selector: &str) -> String {
+    format!("return document.querySelector({})", json!(selector))
+}
+
+/// The request that clicks on an element.
+fn click(element: &str) -> (String, Value) {
+    (format!("/element/{element}/click"), json!({}))
 }
 
 /// Where pictures are kept.
