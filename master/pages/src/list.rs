@@ -116,6 +116,38 @@ struct Sorted<'a, T> {
     row: T,
 }
 
+impl<'a, T> Sorted<'a, T> {
+    fn place(&self) -> (&Key<'a>, &Id<'a>) {
+        (&self.key, &self.id)
+    }
+}
+
+/// The first [`ROWS`] of an order, not sorted, and how many rows there were. Few rows are kept meanwhile, so they stay in the
+/// processor's cache, and most others take one comparison.
+fn first<R>(rows: impl Iterator<Item = R>, order: impl Fn(&R, &R) -> Ordering) -> (Vec<R>, usize) {
+    const KEPT_MAX: usize = 8 * ROWS;
+    let cut = |kept: &mut Vec<R>| {
+        if kept.len() > ROWS {
+            kept.select_nth_unstable_by(ROWS - 1, &order);
+            kept.truncate(ROWS);
+        }
+    };
+    let (mut kept, mut count, mut is_cut) = (Vec::new(), 0, false);
+    for row in rows {
+        count += 1;
+        if is_cut && order(&row, &kept[ROWS - 1]).is_gt() {
+            continue;
+        }
+        kept.push(row);
+        if kept.len() == KEPT_MAX {
+            cut(&mut kept);
+            is_cut = true;
+        }
+    }
+    cut(&mut kept);
+    (kept, count)
+}
+
 impl<'a, T> List<'a, T> {
     /// The rows that the address asks for.
     pub(crate) fn table(&self, rows: Vec<T>, query: &Query) -> Table {
@@ -146,33 +178,18 @@ impl<'a, T> List<'a, T> {
             query.get("before").and_then(Key::read),
             query.get("after").and_then(Key::read),
         );
-        let (mut rows, begin): (Vec<Sorted<'a, T>>, usize) = if let Some(before) = before {
-            let is_before = |row: &Sorted<'a, T>| compare(falls, (&row.key, &row.id), (&before, &id)) == Ordering::Less;
-            let mut rows: Vec<Sorted<'a, T>> = sorted.filter(is_before).collect();
-            let begin = rows.len().saturating_sub(ROWS);
-            if begin > 0 {
-                rows.select_nth_unstable_by(begin, |row, other| {
-                    compare(falls, (&row.key, &row.id), (&other.key, &other.id))
-                });
-                rows.drain(..begin);
-            }
-            (rows, begin)
+        let in_order = |row: &Sorted<'a, T>, other: &Sorted<'a, T>| compare(falls, row.place(), other.place());
+        let (mut rows, begin) = if let Some(before) = before {
+            let earlier = sorted.filter(|row| compare(falls, row.place(), (&before, &id)).is_lt());
+            let (rows, earlier) = first(earlier, |row, other| in_order(other, row));
+            (rows, earlier.saturating_sub(ROWS))
         } else {
-            let is_after = |row: &Sorted<'a, T>| match &after {
-                Some(after) => compare(falls, (&row.key, &row.id), (after, &id)) == Ordering::Greater,
-                None => true,
-            };
-            let mut rows: Vec<Sorted<'a, T>> = sorted.filter(is_after).collect();
-            let begin = all - rows.len();
-            if rows.len() > ROWS {
-                rows.select_nth_unstable_by(ROWS, |row, other| {
-                    compare(falls, (&row.key, &row.id), (&other.key, &other.id))
-                });
-                rows.truncate(ROWS);
-            }
-            (rows, begin)
+            let is_after =
+                |row: &Sorted<'a, T>| after.is_none_or(|after| compare(falls, row.place(), (&after, &id)).is_gt());
+            let (rows, later) = first(sorted.filter(is_after), in_order);
+            (rows, all - later)
         };
-        rows.sort_unstable_by(|row, other| compare(falls, (&row.key, &row.id), (&other.key, &other.id)));
+        rows.sort_unstable_by(in_order);
         let end = begin + rows.len();
         let place_of = |row: &Sorted<'a, T>, name: &str| {
             let id = match row.id {

@@ -448,10 +448,7 @@ impl Model {
 
     /// The number of tasks that run.
     pub fn running(&self) -> u64 {
-        self.tasks
-            .iter()
-            .filter(|task| task.state == TaskState::TaskRunning)
-            .count() as u64
+        self.tasks.running()
     }
 
     /// The task with that id.

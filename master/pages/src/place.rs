@@ -74,6 +74,23 @@ pub enum Place {
 }
 
 impl Place {
+    /// Whether the page looks at single tasks. To read those of a large cluster takes longer than all else.
+    pub fn has_tasks(&self) -> bool {
+        !matches!(
+            self,
+            Self::Overview
+                | Self::Agents
+                | Self::Frameworks
+                | Self::Roles
+                | Self::Role(_)
+                | Self::Services
+                | Self::Streaming
+                | Self::Offers
+                | Self::Masters
+                | Self::Keys
+        )
+    }
+
     /// The page of a path.
     pub fn of(path: &str) -> Self {
         let Some(rest) = path.strip_prefix("/ui/") else {

@@ -371,7 +371,9 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
     let agents: HashMap<String, usize> = model.agents.iter().map(|agent| agent.id.clone()).zip(0..).collect();
     let frameworks = model.frameworks.iter().map(|framework| framework.id.clone());
     let frameworks: HashMap<String, usize> = frameworks.zip(0..).collect();
+    let mut running = 0;
     for active in source.active() {
+        running += u64::from(active.state == v1::TaskState::TaskRunning);
         if let Some(agent) = agents.get(active.agent_id) {
             model.agents[*agent].tasks += 1;
         }
@@ -382,7 +384,7 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
             role.tasks += 1;
         }
     }
-    model.tasks = TaskList::later(move || {
+    model.tasks = TaskList::later(running, move || {
         let placed = |wire: &v1::Task| Task {
             agent: agents.get(&wire.agent_id.value).copied(),
             framework: frameworks.get(&wire.framework_id.value).copied(),

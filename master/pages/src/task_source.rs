@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use proffer_proto::v1::Task;
 use proffer_proto::v1::master::response::GetTasks;
+use proffer_proto::v1::{Task, TaskState};
 
 /// The tasks of a cluster at one moment.
 pub trait TaskSource: Send + Sync + 'static {
@@ -23,6 +23,8 @@ pub struct Active<'a> {
     pub framework_id: &'a str,
     /// The role whose resources it has.
     pub role: &'a str,
+    /// Its state.
+    pub state: TaskState,
 }
 
 impl TaskSource for GetTasks {
@@ -32,6 +34,7 @@ impl TaskSource for GetTasks {
             agent_id: &task.agent_id.value,
             framework_id: &task.framework_id.value,
             role: role_of(task),
+            state: task.state(),
         })
     }
 

@@ -53,6 +53,11 @@ impl Place {
     }
 }
 
+/// Frees what is large on a thread of the readers. A million allocations would hold up one that serves agents.
+pub fn discard(large: impl Send + 'static) {
+    THREADS.spawn_blocking(move || drop(large));
+}
+
 /// Something panicked.
 pub(super) fn failed() -> Refusal {
     let text = "the master failed to write the answer; its log says more";

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
 
+use proffer_proto::v1::TaskState;
+
 use super::Task;
 
 /// A list that is made at its first use.
@@ -11,14 +13,23 @@ use super::Task;
 pub struct TaskList {
     rows: OnceLock<Vec<Task>>,
     read: Option<Arc<dyn Fn() -> Vec<Task> + Send + Sync>>,
+    /// How many of them run, where that is known without the list.
+    running: Option<u64>,
 }
 
 impl TaskList {
-    pub(crate) fn later(read: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
+    /// A list of which so many tasks run, and which `read` makes.
+    pub fn later(running: u64, read: impl Fn() -> Vec<Task> + Send + Sync + 'static) -> Self {
         Self {
             rows: OnceLock::new(),
             read: Some(Arc::new(read)),
+            running: Some(running),
         }
+    }
+
+    pub(super) fn running(&self) -> u64 {
+        let running = || self.iter().filter(|task| task.state == TaskState::TaskRunning);
+        self.running.unwrap_or_else(|| running().count() as u64)
     }
 
     /// Makes it now, unless that is done.
@@ -39,6 +50,7 @@ impl Deref for TaskList {
 impl DerefMut for TaskList {
     fn deref_mut(&mut self) -> &mut Vec<Task> {
         self.rows();
+        self.running = None;
         self.rows.get_mut().expect("it was just made")
     }
 }

@@ -41,10 +41,28 @@ const HOUR: Millis = 3_600_000;
 
 pub(super) fn list(view: &View<'_>) -> Shown {
     let (model, query) = (view.model, view.query);
-    let mut numbers = [0; STATES.len()];
+    let state = query
+        .get("state")
+        .and_then(|asked| STATES.iter().find(|(key, ..)| *key == asked));
+    let [framework, agent, role, sought] = ["framework", "agent", "role", "q"].map(|parameter| query.get(parameter));
+    let is_wanted = |task: &Task| {
+        let is = |wanted: Option<&str>, own: &str| wanted.is_none_or(|wanted| wanted == own);
+        state.is_none_or(|(.., is_in)| is_in(task.state))
+            && is(framework, &task.framework_id)
+            && is(agent, &task.agent_id)
+            && is(role, &task.role)
+            && sought.is_none_or(|wanted| has(&[&task.id, &task.name], wanted))
+    };
+    // Each pass over the tasks of a large cluster takes a millisecond.
+    let (mut numbers, mut failed) = ([0; STATES.len()], 0);
+    let mut rows = Vec::new();
     for task in model.tasks.iter() {
         if let Some(at) = STATES.iter().position(|(.., is_in)| is_in(task.state)) {
             numbers[at] += 1;
+        }
+        failed += u64::from(words::is_failed(task.state) && task.changed().is_some_and(|at| view.now - at < HOUR));
+        if is_wanted(task) {
+            rows.push(task);
         }
     }
     let kinds: Vec<(&str, &str, u64)> = STATES
@@ -52,18 +70,6 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         .zip(numbers)
         .map(|((key, text, _), number)| (*key, *text, number))
         .collect();
-    let state = query
-        .get("state")
-        .and_then(|asked| STATES.iter().find(|(key, ..)| *key == asked));
-    let wanted = |task: &&Task| {
-        let is = |parameter: &str, own: &str| query.get(parameter).is_none_or(|wanted| wanted == own);
-        state.is_none_or(|(.., is_in)| is_in(task.state))
-            && is("framework", &task.framework_id)
-            && is("agent", &task.agent_id)
-            && is("role", &task.role)
-            && query.get("q").is_none_or(|wanted| has(&[&task.id, &task.name], wanted))
-    };
-    let rows: Vec<&Task> = model.tasks.iter().filter(wanted).collect();
     let all = model.tasks.len() as u64;
     let mut shown = choices(query, "state", all, &kinds);
     shown.extend(taken_off(query, "framework", "Framework"));
@@ -86,10 +92,6 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         "No task has run yet. Run one with `proffer run -- echo hello`.",
         query,
     );
-    let failed = model.tasks.iter().filter(|task| words::is_failed(task.state));
-    let failed = failed
-        .filter(|task| task.changed().is_some_and(|at| view.now - at < HOUR))
-        .count() as u64;
     let title = match (model.running(), failed) {
         (0, 0) => "No task runs".to_owned(),
         (1, 0) => "1 task runs".to_owned(),
@@ -172,7 +174,7 @@ pub(super) fn table<'a>(view: &View<'a>, rows: Vec<&'a Task>, query: &Query, wit
     // What tasks use is known where their agent was asked.
     let usage = view.extras.usage.as_ref().and_then(|usage| usage.as_ref().ok());
     let mut uses = usage.map(Usage::by_task).unwrap_or_default();
-    if !rows.iter().any(|task| use_of(&uses, task).is_some()) {
+    if !uses.is_empty() && !rows.iter().any(|task| use_of(&uses, task).is_some()) {
         uses.clear();
     }
     let (is_measured, uses) = (!uses.is_empty(), Rc::new(uses));

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use proffer_pages::deeds::{Act, Deed};
+use proffer_pages::model::TaskList;
+use proffer_pages::place::Place;
 use proffer_pages::reader::Reader;
 use proffer_pages::sample::{NOW, extras, healthy, troubled};
 use proffer_pages::site::{self, Asked, Reply, Theme};
@@ -64,6 +66,21 @@ fn addresses(model: &Model) -> Vec<(&'static str, String)> {
         ),
         ("scale", Deed::act(Act::Scale, &model.subjects[0]).page()),
     ]
+}
+
+#[test]
+fn pages_without_tasks_read_none() {
+    for mut model in [healthy(40, 400), troubled(40, 400)] {
+        let mut addresses = addresses(&troubled(40, 400));
+        addresses.retain(|(_, address)| !Place::of(address.split('?').next().unwrap_or_default()).has_tasks());
+        let pages = |model: &Model| -> Vec<_> {
+            let written = |(_, address): &(_, String)| ask(model, address, Theme::System, &Extras::default());
+            addresses.iter().map(|page| format!("{:?}", written(page))).collect()
+        };
+        let whole = pages(&model);
+        model.tasks = TaskList::later(model.running(), || panic!("the tasks are read"));
+        assert_eq!((addresses.len(), pages(&model)), (10, whole));
+    }
 }
 
 fn folder() -> PathBuf {

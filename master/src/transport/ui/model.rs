@@ -28,7 +28,7 @@ use super::turn::Turn;
 use crate::driver::MastersCall;
 use crate::transport::masters;
 use crate::transport::operator_http::{ask, own};
-use crate::view::place;
+use crate::view::{discard, place};
 
 /// A page does not wait longer for a scheduler.
 const SCHEDULER_ANSWERS_WITHIN: DurationInfo = DurationInfo {
@@ -60,6 +60,7 @@ impl TaskSource for TasksOf {
                 agent_id: &task.agent().id().value,
                 framework_id: &task.framework().id().value,
                 role: task.role(),
+                state: task.state(),
             })
     }
 
@@ -89,11 +90,9 @@ impl Site {
 
     /// The same for a page, which may need no tasks.
     pub(super) async fn model_for(&self, page: &Place) -> Result<Arc<Model>, Refusal> {
-        match page {
-            Place::Overview | Place::Agents | Place::Frameworks | Place::Roles | Place::Offers | Place::Masters => {
-                self.model_without_tasks().await
-            }
-            _ => self.model().await,
+        match page.has_tasks() {
+            true => self.model().await,
+            false => self.model_without_tasks().await,
         }
     }
 
@@ -108,19 +107,19 @@ impl Site {
         let mut model = self.read(&mut latest).await?;
         latest.watch.look(&mut model);
         let model = Arc::new(model);
-        latest.model = Some((turn, model.clone()));
+        discard(latest.model.replace((turn, model.clone())));
         // That of a large cluster is not kept for readers who may never come.
         let latest = Arc::clone(&self.latest);
         tokio::spawn(async move {
             Turn::now().over().await;
-            latest.0.lock().await.model.take_if(|(read, _)| *read == turn);
+            discard(latest.0.lock().await.model.take_if(|(read, _)| *read == turn));
         });
         Ok(model)
     }
 
     /// Somebody changed something: the next page has to show it.
     pub(super) async fn forget(&self) {
-        self.latest.0.lock().await.model = None;
+        discard(self.latest.0.lock().await.model.take());
     }
 
     async fn read(&self, latest: &mut Read) -> Result<Model, Refusal> {
