@@ -37,4 +37,4 @@ pub use manifest::architecture;
 pub use name::Name;
 pub use shelf::Image;
 pub use store::{Figures, Order, Pulled, Settings, Source, Store};
-pub use upper::{Place, Upper};
+pub use upper::{NAMES, Place, Upper};

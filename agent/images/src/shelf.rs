@@ -93,6 +93,8 @@ pub struct Image {
     layers: Vec<Arc<Layer>>,
     short: PathBuf,
     note: PathBuf,
+    /// The short files that were read. Each container asks for the same, and images do not change.
+    read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
 }
 
 impl Layer {
@@ -138,7 +140,17 @@ impl Image {
     ///
     /// # Errors
     /// The layers cannot be read, or the file is none, or too long.
-    pub fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    pub fn read(&self, path: &Path) -> io::Result<Option<Arc<[u8]>>> {
+        let known = || self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(read) = known().get(path) {
+            return Ok(read.clone());
+        }
+        let read = self.read_anew(path)?.map(Arc::from);
+        known().insert(path.to_owned(), read.clone());
+        Ok(read)
+    }
+
+    fn read_anew(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let Some(seen) = self.stack().find(path, true)? else {
             return Ok(None);
         };
@@ -405,6 +417,7 @@ impl Shelf {
             layers,
             short: self.directory.join("short"),
             note: self.directory.join("images").join(format!("{digits}.json")),
+            read: Mutex::default(),
             record,
         }))
     }

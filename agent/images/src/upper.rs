@@ -20,16 +20,16 @@ pub enum Place {
     File,
 }
 
-/// What every container mounts something on, or expects.
-const USUAL: [(&str, Place); 8] = [
+/// The files by which programs find other hosts, and their own. Containers have the host's.
+pub const NAMES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
+
+/// What every container mounts something on, or expects, beside the [`NAMES`].
+const USUAL: [(&str, Place); 5] = [
     ("proc", Place::Directory(0o555)),
     ("sys", Place::Directory(0o555)),
     ("dev", Place::Directory(0o755)),
     ("tmp", Place::Directory(0o1777)),
     ("mnt/mesos/sandbox", Place::Directory(0o755)),
-    ("etc/hosts", Place::File),
-    ("etc/hostname", Place::File),
-    ("etc/resolv.conf", Place::File),
 ];
 
 /// Makes a layer with the usual places, unless it is there. Below an image it saves each container from making those that the image lacks.
@@ -84,7 +84,8 @@ impl Upper {
     /// # Errors
     /// As [`Upper::make_place`], with the path.
     pub fn make_places(&self, working_directory: &Path) -> io::Result<()> {
-        let usual = USUAL.iter().map(|(path, place)| (Path::new("/").join(path), *place));
+        let usual = USUAL.into_iter().chain(NAMES.map(|name| (name, Place::File)));
+        let usual = usual.map(|(path, place)| (Path::new("/").join(path), place));
         for (path, place) in usual.chain([(working_directory.to_owned(), Place::Directory(0o755))]) {
             let made = self.make_place(&path, place);
             made.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use proffer_images::NAMES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
 use super::NO_SUID;
@@ -14,9 +15,6 @@ use crate::isolators::{Error, LaunchPlan, text};
 /// `RESOLVE_*` of openat2(2).
 const NO_MAGIC_LINKS: u64 = 0x02;
 const IN_ROOT: u64 = 0x10;
-
-/// By which programs find other hosts, and their own.
-const NAMES: [&str; 3] = ["etc/hosts", "etc/hostname", "etc/resolv.conf"];
 
 /// Makes the writable layer, and adds the steps to stand on it.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
