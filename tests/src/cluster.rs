@@ -329,7 +329,7 @@ impl Cluster {
         }
         let mut all = vec![
             "master".to_owned(),
-            "--listen=127.0.0.1:0".to_owned(),
+            format!("--listen={}", kept_address()?),
             format!("--work-dir={}", directory.join("work").display()),
         ];
         all.extend_from_slice(args);
@@ -341,7 +341,6 @@ impl Cluster {
             directory,
         })?;
         let address = process.address(crate::DEADLINE).await?;
-        process.spec_mut().args[1] = format!("--listen={address}");
         Ok((process, address))
     }
 
@@ -464,6 +463,20 @@ pub fn free_port() -> anyhow::Result<u16> {
     let (begin, end) = own_ports();
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     (begin..=end).find(is_free).context("none of twenty ports is free")
+}
+
+/// An address for a master that no other test gets, also when the master has ended: its group and its agents still call it then.
+///
+/// # Errors
+/// No port is free.
+pub fn kept_address() -> anyhow::Result<String> {
+    // Linux gives a port that is bound so only to who asks for it by its number.
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let address = socket.local_addr()?.to_string();
+    std::mem::forget(socket);
+    Ok(address)
 }
 
 /// The program of the last release, where `tests/upgrade-from-release` has built it.

@@ -11,7 +11,6 @@ use proffer_sdk::Masters;
 use proffer_sdk::state::State;
 use proffer_tests::cluster::{built, group_at};
 use proffer_tests::{DEADLINE, faults};
-use tokio::net::TcpSocket;
 
 use crate::until;
 
@@ -21,15 +20,7 @@ pub(super) const PLACES: &[Place] = &[MEMBER_NAMED, BEGIN_BEFORE_LOG, BEGIN_BEFO
 async fn a_group_forms_though_every_master_ends_at_every_step() -> anyhow::Result<()> {
     let directory = format!("/var/tmp/proffer-test-{}-faults-formation", std::process::id());
     let directory = Path::new(&directory);
-    // Bound and not listened on: nobody else gets these ports.
-    let mut sockets = Vec::new();
-    for _ in 0..3 {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        socket.bind("127.0.0.1:0".parse()?)?;
-        sockets.push(socket);
-    }
-    let addresses = sockets.iter().map(|socket| Ok(socket.local_addr()?.to_string()));
+    let addresses = (0..3).map(|_| proffer_tests::cluster::kept_address());
     let addresses = addresses.collect::<anyhow::Result<Vec<_>>>()?;
     let spec = |index: usize| ProcessSpec {
         name: format!("master-{index}"),
