@@ -8,6 +8,7 @@ pub mod search;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_http::tls::HANDSHAKE_WITHIN;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
 use proffer_proto::link::{AgentMessage, MasterMessage, Ping, master_message};
 use proffer_proto::metadata::CLUSTER;
@@ -96,6 +97,7 @@ async fn connect(master: &str, identity: &mut Identity, timeout: Duration) -> Re
         JoinError::Unreached(reason) => Ended::unreached(reason),
         JoinError::Status(status) => Ended::by(&status),
     })?;
+    let timeout = timeout + HANDSHAKE_WITHIN;
     match tokio::time::timeout(timeout, identity.connect(&endpoint)).await {
         Ok(connected) => connected.map_err(Ended::unreached),
         Err(_) => Err(Ended::unreached(format!(

@@ -19,6 +19,10 @@ use proffer_tests::load::{Fleet, FleetOptions, Flood, FloodOptions};
 use proffer_tests::{Cluster, DEADLINE};
 use tonic::transport::Endpoint;
 
+/// What thousands of simulated agents spend on memory is not what is measured.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const BENCH: &str = "failover";
 /// Between attempts of a call, all masters having refused.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use hyper_util::rt::TokioIo;
 use proffer_http::channel;
-use proffer_http::tls::{self, Connector};
+use proffer_http::tls::{self, Connector, HANDSHAKE_WITHIN};
 use proffer_proto::causes::with_causes;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
@@ -15,12 +16,47 @@ pub(super) async fn connect_plainly(endpoint: &Endpoint) -> Result<Channel, Stri
         .map_err(|error| with_causes(&error))
 }
 
-/// Connects over TLS, to masters of one cluster only.
+/// Connects over TLS, to masters of one cluster only. The endpoint's limit is for reaching one; its handshake may take longer.
 pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, String> {
+    let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_WITHIN);
     let connector = Connector::to_masters(settings.clone());
-    let connected = channel::open(endpoint.clone(), Some(connector)).await;
+    let dial = move |address| {
+        let connector = connector.clone();
+        async move { connector.open_within(&address, reached_within).await.map(TokioIo::new) }
+    };
+    let patient = endpoint.clone().connect_timeout(reached_within + HANDSHAKE_WITHIN);
+    let connected = channel::open_by(patient, dial).await;
     connected.map_err(|error| {
         let address = endpoint.uri().authority().map_or("", |authority| authority.as_str());
         tls::reason(&format!("the master at {address}"), &error)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proffer_identity::{Authority, MASTER_NAME, client, server};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_busy_master_has_time_for_its_handshake() {
+        const LIMIT: Duration = Duration::from_millis(200);
+        let authority = Arc::new(Authority::generate());
+        let settings = client::settings(authority.pin(), None);
+        let master = server::Server::new(authority, 1, Vec::new()).settings(Some(MASTER_NAME));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap()));
+        let endpoint = endpoint.unwrap().connect_timeout(LIMIT);
+        let busy = async {
+            let (stream, _) = listener.accept().await?;
+            tokio::time::sleep(LIMIT * 2).await;
+            TlsAcceptor::from(master).accept(stream).await
+        };
+        let (connected, _accepted) = tokio::join!(connect(&endpoint, &settings), busy);
+        connected.unwrap();
+    }
 }

@@ -90,7 +90,7 @@ impl Search {
         self.hint.as_ref().unwrap_or_else(in_turn)
     }
 
-    /// How long a connection to it may take.
+    /// How long it may take to reach it. A handshake of TLS does not count.
     pub fn connect_timeout(&self) -> Duration {
         (CONNECT_TIMEOUT_MIN * (1 << self.deserted.min(8))).min(CONNECT_TIMEOUT_MAX)
     }

@@ -3,7 +3,8 @@
 //! They are bounded, so that nobody keeps others out by opening connections. Where there are too many, the address that has most of them
 //! loses its oldest.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -19,14 +20,20 @@ pub struct Newcomers(Arc<Mutex<Book>>);
 #[derive(Debug, Default)]
 struct Book {
     next: u64,
-    /// In the order in which they came.
-    waiting: BTreeMap<u64, (IpAddr, oneshot::Sender<()>)>,
+    count: usize,
+    /// Those of each address, in the order in which they came.
+    waiting: BTreeMap<IpAddr, Queue>,
+    /// The last is the address that has most of them; of equal ones, that which has the oldest.
+    ranks: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
+
+type Queue = BTreeMap<u64, oneshot::Sender<()>>;
 
 /// A place among them, until this is dropped.
 #[derive(Debug)]
 pub struct Place {
     all: Newcomers,
+    address: IpAddr,
     number: u64,
     lost: oneshot::Receiver<()>,
 }
@@ -36,15 +43,16 @@ impl Newcomers {
     pub fn enter(&self, address: IpAddr) -> Place {
         let (keep, lost) = oneshot::channel();
         let mut book = self.lock();
-        if book.waiting.len() >= COUNT_MAX {
+        if book.count >= COUNT_MAX {
             book.push_out();
         }
         let number = book.next;
         book.next += 1;
-        book.waiting.insert(number, (address, keep));
+        book.change(address, |queue| drop(queue.insert(number, keep)));
         drop(book);
         Place {
             all: self.clone(),
+            address,
             number,
             lost,
         }
@@ -58,13 +66,23 @@ impl Newcomers {
 
 impl Book {
     fn push_out(&mut self) {
-        let mut counts: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
-        for (number, (address, _)) in &self.waiting {
-            counts.entry(*address).or_insert((0, *number)).0 += 1;
+        if let Some(&(_, _, address)) = self.ranks.last() {
+            self.change(address, |queue| drop(queue.pop_first()));
         }
-        let most = counts.values().max_by_key(|(count, _)| *count);
-        if let Some((_, oldest)) = most {
-            self.waiting.remove(oldest);
+    }
+
+    fn change(&mut self, address: IpAddr, change: impl FnOnce(&mut Queue)) {
+        let rank = |queue: &Queue| Some((queue.len(), Reverse(*queue.keys().next()?), address));
+        let mut queue = self.waiting.remove(&address).unwrap_or_default();
+        if let Some(rank) = rank(&queue) {
+            self.ranks.remove(&rank);
+        }
+        self.count -= queue.len();
+        change(&mut queue);
+        self.count += queue.len();
+        if let Some(rank) = rank(&queue) {
+            self.ranks.insert(rank);
+            self.waiting.insert(address, queue);
         }
     }
 }
@@ -79,7 +97,8 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.all.lock().waiting.remove(&self.number);
+        let leave = |queue: &mut Queue| drop(queue.remove(&self.number));
+        self.all.lock().change(self.address, leave);
     }
 }
 
@@ -101,6 +120,20 @@ mod tests {
         assert!(!is_lost(&mut first) && !is_lost(&mut last));
         drop(others);
         drop((first, last));
-        assert!(newcomers.lock().waiting.is_empty());
+        let book = newcomers.lock();
+        assert!(book.count == 0 && book.waiting.is_empty() && book.ranks.is_empty());
+    }
+
+    #[test]
+    fn where_each_has_one_the_oldest_loses() {
+        let newcomers = Newcomers::default();
+        let address = |number: usize| IpAddr::from((number as u32).to_be_bytes());
+        let mut all: Vec<Place> = (0..COUNT_MAX + 3)
+            .map(|number| newcomers.enter(address(number)))
+            .collect();
+        let lost: Vec<usize> = (0..all.len())
+            .filter(|number| all[*number].lost().now_or_never().is_some())
+            .collect();
+        assert_eq!(lost, [0, 1, 2]);
     }
 }

@@ -5,6 +5,7 @@
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Uri;
 use proffer_identity::{Pin, client};
@@ -18,6 +19,10 @@ use tokio_rustls::client::TlsStream;
 
 /// The port of a master where an address does not name one.
 const MASTER_PORT: u16 = 5050;
+
+/// How long a master that was reached may take to shake hands. All agents come to a new leader at once, and each that gives up
+/// costs it another handshake.
+pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Opens connections to machines of one cluster.
 #[derive(Debug, Clone)]
@@ -56,8 +61,20 @@ impl Connector {
     /// # Errors
     /// Nobody answers there, or not who is meant.
     pub async fn open(&self, address: &Uri) -> io::Result<TlsStream<TcpStream>> {
+        self.open_within(address, Duration::MAX).await
+    }
+
+    /// The same, with a limit for reaching the machine. The handshake does not count.
+    ///
+    /// # Errors
+    /// Nobody answers there in time, or not who is meant.
+    pub async fn open_within(&self, address: &Uri, limit: Duration) -> io::Result<TlsStream<TcpStream>> {
         let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT))).await?;
+        let reaching = TcpStream::connect((host, address.port_u16().unwrap_or(MASTER_PORT)));
+        let stream = tokio::time::timeout(limit, reaching).await.map_err(|_| {
+            let text = format!("no connection within {} ms", limit.as_millis());
+            io::Error::new(io::ErrorKind::TimedOut, text)
+        })??;
         stream.set_nodelay(true)?;
         self.shake_hands(stream).await
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{aead, digest, hkdf, hmac};
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
@@ -13,7 +14,16 @@ use webpki::EndEntityCert;
 /// What TLS encrypts with.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    Arc::clone(PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())))
+    let fastest_first = || {
+        let mut provider = rustls::crypto::ring::default_provider();
+        // Processors have instructions for its hash, and its cipher has ten rounds instead of fourteen. The keys of certificates are
+        // no stronger than it.
+        let suites = &mut provider.cipher_suites;
+        suites.retain(|suite| *suite != TLS13_AES_128_GCM_SHA256);
+        suites.insert(0, TLS13_AES_128_GCM_SHA256);
+        Arc::new(provider)
+    };
+    Arc::clone(PROVIDER.get_or_init(fastest_first))
 }
 
 /// Bytes that nobody can guess.

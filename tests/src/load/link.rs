@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use proffer_agent::search::{End, Search};
-use proffer_http::tls::Connector;
+use proffer_http::tls::{Connector, HANDSHAKE_WITHIN};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::Gathered;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
@@ -24,6 +24,7 @@ use super::agent::{Agent, News};
 use super::fleet::{FleetOptions, Ledger};
 use crate::credential::{Shown, shown, unshown};
 
+/// Of a connection that agents share.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +55,7 @@ impl Lines {
         }
     }
 
-    fn channel(&self, master: &str) -> Result<Shown, tonic::transport::Error> {
+    fn channel(&self, master: &str, reached_within: Duration) -> Result<Shown, tonic::transport::Error> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(master) {
             return Ok(channel.clone());
@@ -63,16 +64,17 @@ impl Lines {
             channels.clear();
         }
         let endpoint = Endpoint::from_shared(format!("http://{master}"))?
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(if self.is_alone { reached_within } else { CONNECT_TIMEOUT })
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         let channel = match &self.tls {
             Some(tls) => {
                 let tls = tls.clone();
+                let endpoint = endpoint.connect_timeout(reached_within + HANDSHAKE_WITHIN);
                 let dial = move |address| {
                     let tls = tls.clone();
-                    async move { tls.open(&address).await.map(TokioIo::new) }
+                    async move { tls.open_within(&address, reached_within).await.map(TokioIo::new) }
                 };
                 unshown(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
             }
@@ -97,13 +99,13 @@ pub(super) async fn run(mut agent: Agent, lines: Arc<Lines>, masters: Vec<String
     let mut search = Search::new(masters);
     let mut round = None;
     loop {
-        let end = attach(&mut agent, &lines, search.candidate(), &ledger, &mut round).await;
+        let end = attach(&mut agent, &lines, &search, &ledger, &mut round).await;
         tokio::time::sleep(search.ended(end)).await;
     }
 }
 
-async fn attach(agent: &mut Agent, lines: &Lines, master: &str, ledger: &Ledger, round: &mut Option<u64>) -> End {
-    let Ok(channel) = lines.channel(master) else {
+async fn attach(agent: &mut Agent, lines: &Lines, search: &Search, ledger: &Ledger, round: &mut Option<u64>) -> End {
+    let Ok(channel) = lines.channel(search.candidate(), search.connect_timeout()) else {
         return End::Unreached;
     };
     let mut client = AgentLinkClient::new(channel)
