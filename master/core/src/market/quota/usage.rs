@@ -50,6 +50,9 @@ pub(crate) fn capacity(market: &Market) -> Amounts {
 
 /// What each of these roles uses, with the roles below it.
 pub(crate) fn of_roles<'a>(market: &Market, roles: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Usage> {
+    if roles.is_empty() {
+        return BTreeMap::new();
+    }
     let mut sums = Sums {
         roles,
         used: BTreeMap::new(),
