@@ -5,7 +5,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
@@ -25,7 +25,7 @@ pub(crate) struct Access(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     file: PathBuf,
-    certificate: OnceLock<Certificate>,
+    certificate: Mutex<Option<Arc<Certificate>>>,
     told: Mutex<Told>,
     removed: broadcast::Sender<Arc<[String]>>,
 }
@@ -58,7 +58,7 @@ impl Access {
         let (removed, _) = broadcast::channel(REMOVALS_MAX);
         Ok(Self(Arc::new(Inner {
             file,
-            certificate: OnceLock::new(),
+            certificate: Mutex::default(),
             told: Mutex::new(Told { access, time: None }),
             removed,
         })))
@@ -68,14 +68,13 @@ impl Access {
     pub(crate) fn certify(&self, credential: &Credential) {
         if let Some(inspector) = Inspector::new(credential) {
             let settings = server::of_agent(credential);
-            // An agent gets one certificate, and keeps it.
-            let _ = self.0.certificate.set(Certificate { settings, inspector });
+            *self.certificate() = Some(Arc::new(Certificate { settings, inspector }));
         }
     }
 
     /// The settings of TLS, as soon as there is a certificate.
     pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
-        let certificate = self.0.certificate.get();
+        let certificate = self.certificate().clone();
         certificate.map(|certificate| Arc::clone(&certificate.settings))
     }
 
@@ -121,7 +120,7 @@ impl Access {
     /// # Errors
     /// Why it allows nothing.
     pub(crate) fn pass(&self, text: &str) -> Result<Pass, PassRefusal> {
-        let certificate = self.0.certificate.get().ok_or(PassRefusal::Unknown)?;
+        let certificate = self.certificate().clone().ok_or(PassRefusal::Unknown)?;
         let now_ms = self.told().now_ms();
         certificate.inspector.check(text, now_ms)
     }
@@ -150,6 +149,10 @@ impl Access {
                 }
             }
         }
+    }
+
+    fn certificate(&self) -> MutexGuard<'_, Option<Arc<Certificate>>> {
+        self.0.certificate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Nothing panics while it holds this lock, so a poisoned one is as good as any.

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::access::Access;
 use crate::core::Input;
 use crate::event::{Event, Stream};
 use crate::identity::{Identity, JoinError};
@@ -60,7 +59,7 @@ pub(crate) async fn run(
         let Ended { end, reason } = match channel {
             Ok(channel) => {
                 kept = Some((master.clone(), channel.clone()));
-                attach(channel, session, identity.access(), &mut cluster, &events).await
+                attach(channel, session, &mut identity, &mut cluster, &events).await
             }
             Err(ended) => ended,
         };
@@ -111,7 +110,7 @@ async fn connect(master: &str, identity: &mut Identity, timeout: Duration) -> Re
 async fn attach(
     channel: Channel,
     session: u64,
-    access: &Access,
+    identity: &mut Identity,
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
 ) -> Ended {
@@ -127,7 +126,7 @@ async fn attach(
     }
     let mut registered = false;
     let ended = tokio::select! {
-        ended = receive(AgentLinkClient::new(channel), sending, (session, access), cluster, events, &mut registered) => ended,
+        ended = receive(channel, sending, (session, identity), cluster, events, &mut registered) => ended,
         _ = closed => Ended::unreached("the agent closed the stream"),
     };
     let _ = events.send(Event::Input(Input::Detached(session))).await;
@@ -142,14 +141,14 @@ async fn attach(
 
 /// Passes messages on until the stream ends.
 async fn receive(
-    client: AgentLinkClient<tonic::transport::Channel>,
+    channel: Channel,
     sending: mpsc::Receiver<AgentMessage>,
-    (session, access): (u64, &Access),
+    (session, identity): (u64, &mut Identity),
     cluster: &mut Option<String>,
     events: &mpsc::Sender<Event>,
     registered: &mut bool,
 ) -> Ended {
-    let mut client = client
+    let mut client = AgentLinkClient::new(channel.clone())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let mut request = tonic::Request::new(ReceiverStream::new(sending));
@@ -176,12 +175,16 @@ async fn receive(
         match message.body {
             // Before the next message is looked at, which may launch what strangers must not reach.
             Some(master_message::Body::Access(told)) => {
-                access.tell(told).await;
+                identity.access().tell(told).await;
+                continue;
+            }
+            Some(master_message::Body::NextKey(next)) => {
+                identity.renew(channel.clone(), &next.pin).await;
                 continue;
             }
             Some(master_message::Body::Ping(Ping {
                 now_ms: Some(now_ms), ..
-            })) => access.hear_time(now_ms),
+            })) => identity.access().hear_time(now_ms),
             _ => {}
         }
         if let Some(master_message::Body::Registered(answer)) = &message.body {

@@ -102,6 +102,18 @@ pub(crate) fn keep(masters: &Masters, token: &str, ends_ms: Option<i64>) -> Resu
     Ok(path)
 }
 
+/// Puts a token in the place of another, if that one is kept.
+pub(crate) fn replace(before: &str, after: &str) -> Result<(), Failure> {
+    let Some(path) = file().filter(|_| before != after) else {
+        return Ok(());
+    };
+    let Some(text) = read(&path).ok().flatten().filter(|text| text.contains(before)) else {
+        return Ok(());
+    };
+    let written = write_secretly(&path, text.replace(before, after));
+    written.map_err(|error| Failure::new(FailureKind::Failed, format!("cannot write {}: {error}", path.display())))
+}
+
 fn with(before: &str, masters: &Masters, token: &str, ends_ms: Option<i64>) -> String {
     let others = before
         .lines()

@@ -45,4 +45,10 @@ proffer_faults::places! {
     REPLACED_BEFORE_FORGOTTEN = "replaced-before-forgotten";
     /// A member has left raft's group, and its record is there.
     REMOVED_BEFORE_FORGOTTEN = "removed-before-forgotten";
+    /// A master keeps the next key of the cluster, and has told nobody.
+    KEY_STAGED = "key-staged";
+    /// A master is to take the next key, and still runs with the present one.
+    KEY_DECIDED = "key-decided";
+    /// `cluster.key` is the new key, and the master's identity names the earlier one.
+    KEY_REPLACED = "key-replaced";
 }

@@ -1,5 +1,7 @@
 //! Secrets of tasks: encrypted with the key of the cluster as they come in, and decrypted for the agent that launches a task.
 
+use std::sync::Arc;
+
 use proffer_identity::{Authority, Purpose};
 use proffer_master_core::Master;
 use proffer_proto::link::master_message::Body;
@@ -20,13 +22,13 @@ pub fn seal(authority: Option<&Authority>, call: &mut Call) {
 }
 
 /// Fills in the secrets that the tasks of a launch name. Where one cannot be read, the agent refuses the task.
-pub fn fill_in(authority: Option<&Authority>, master: &Master, message: &mut MasterMessage) {
+pub fn fill_in(authorities: &[Arc<Authority>], master: &Master, message: &mut MasterMessage) {
     let Some(Body::Launch(launch)) = &mut message.body else {
         return;
     };
     each(launch, &mut |secret| {
         let Some(name) = name_of(secret) else { return };
-        let value = authority.and_then(|authority| {
+        let value = authorities.iter().find_map(|authority| {
             let sealed = master.secret(name)?.strip_prefix(SEALED)?;
             authority.derive(Purpose::Secrets).open(name, sealed)
         });

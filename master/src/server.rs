@@ -25,8 +25,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::access::audit::Audit;
+use crate::access::key_files::KeyFiles;
 use crate::access::page_codes::PageCodes;
-use crate::access::{administrator, keys, rotation, welcome};
+use crate::access::rotation::{Keys, Rotation};
+use crate::access::{administrator, keys, welcome};
 use crate::config::{self, Args, Begin, Config};
 use crate::driver::{self, Request, Settings};
 use crate::formation::{self, Exchange, Forming};
@@ -47,6 +49,8 @@ pub struct Server {
     end_life: watch::Sender<bool>,
     accepting: JoinHandle<()>,
     end_accepting: watch::Sender<bool>,
+    /// Says when the cluster has another key, which this master takes by starting again.
+    restart: watch::Sender<bool>,
 }
 
 /// What a master is made of before it is of a cluster.
@@ -58,6 +62,7 @@ struct Plan {
     /// The file `cluster.key`, and what it holds.
     key_file: PathBuf,
     authority: Option<Arc<Authority>>,
+    restart: watch::Sender<bool>,
     certificates: watch::Sender<Option<Arc<tls::Server>>>,
     /// What browsers get, if it is none of the cluster's authority.
     host_certificate: Option<Arc<HostCertificate>>,
@@ -94,7 +99,9 @@ impl Server {
             host_certificate.map(|(certificate, key)| HostCertificate::open(certificate, key).map(Arc::new));
         let host_certificate = host_certificate.transpose().context("--tls-cert and --tls-key")?;
         let audit = Audit::open(config.audit_file.as_deref()).context("--audit-file")?;
+        let restart = watch::Sender::new(false);
         let plan = Plan {
+            restart: restart.clone(),
             host_certificate,
             audit,
             config,
@@ -125,6 +132,7 @@ impl Server {
             end_life,
             accepting,
             end_accepting,
+            restart,
         })
     }
 
@@ -256,7 +264,17 @@ impl Plan {
     async fn read_key(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
         let path = self.key_file.clone();
         let new_key = self.config.new_key;
+        let dial = self.dial.clone();
         let (directory, authority) = blocking(move || {
+            let files = KeyFiles::beside(&path);
+            if let Some(new) = files.take()? {
+                directory.know_key(new.pin())?;
+                files.taken()?;
+                dial.expect_other_key();
+            }
+            if files.next()?.is_some() {
+                dial.expect_other_key();
+            }
             let authority = keys::read(&path)?;
             if let Some(Standing::Formed(identity)) = directory.standing()
                 && !(new_key && authority.is_some())
@@ -410,6 +428,11 @@ impl Plan {
         let identity = home.identity.clone();
         let founders = transport::Founders::new(identity.founders.clone(), self.dial.clone());
         let level = self.level();
+        let keys = self.keys().await?;
+        let present = keys.iter().map(|keys| keys.present.clone());
+        let authorities = present
+            .chain(keys.iter().filter_map(|keys| keys.earlier.clone()))
+            .collect();
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
         let plain = config.plain;
@@ -422,21 +445,17 @@ impl Plan {
         };
         let settings = Settings {
             snapshot_entries: config.snapshot_entries,
-            advertise,
+            advertise: advertise.clone(),
             level,
             dial: self.dial.clone(),
-            authority: self.authority.clone(),
+            authorities,
             launch_log: self.audit.launches(),
         };
         let running = blocking(move || start(home, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {
-            tokio::spawn(administrator::keep(
-                administrator,
-                authority.clone(),
-                running.handle.clone(),
-            ));
-            tokio::spawn(rotation::reseal(self.key_file, authority, running.handle.clone()));
+            tokio::spawn(administrator::keep(administrator, authority, running.handle.clone()));
         }
+        let rotation = keys.map(|keys| Rotation::start(keys, advertise, running.handle.clone(), self.dial.clone()));
         let router = transport::router(
             running.handle.clone(),
             running.incoming.clone(),
@@ -446,6 +465,7 @@ impl Plan {
             self.dial,
             transport::Protection {
                 authority: self.authority,
+                rotation,
                 audit: self.audit,
                 plain,
                 codes,
@@ -461,6 +481,28 @@ impl Plan {
             }
         }
         Ok(running)
+    }
+
+    /// The key of this master, if it has one, with those before and after it.
+    async fn keys(&self) -> anyhow::Result<Option<Keys>> {
+        let Some(present) = self.authority.clone() else {
+            return Ok(None);
+        };
+        let files = KeyFiles::beside(&self.key_file);
+        let beside = files.clone();
+        let (earlier, next) = blocking(move || (beside.old(), beside.next())).await?;
+        let earlier = earlier.unwrap_or_else(|error| {
+            tracing::error!(%error, "the earlier key cannot be read");
+            None
+        });
+        Ok(Some(Keys {
+            earlier: earlier.filter(|earlier| earlier.pin() != present.pin()),
+            next: next?,
+            present,
+            files,
+            is_certified: self.config.ca_cert.is_some(),
+            restart: self.restart.clone(),
+        }))
     }
 
     /// The newest level in which this master takes part. Without a key it cannot keep what closed groups have.
@@ -656,7 +698,7 @@ fn allow_open_files() {
 
 fn run(args: Args) -> anyhow::Result<()> {
     let origins = args.origins.clone();
-    let config = Config::from_args(args)?;
+    let mut config = Config::from_args(args)?;
     logging::start(&config);
     for Effective { name, value, from } in origins.settings().iter().filter(|setting| setting.from != "default") {
         tracing::info!(name, value, from, "setting");
@@ -669,13 +711,19 @@ fn run(args: Args) -> anyhow::Result<()> {
         .context("cannot start the runtime")?;
     runtime.block_on(async {
         let mut signals = Signals::listen().context("cannot listen for signals")?;
-        let mut server = Server::start(config).await?;
-        tokio::select! {
-            result = server.failed() => result,
-            signal = signals.next() => {
-                tracing::info!(signal, "stopping");
-                server.stop().await
+        loop {
+            let mut server = Server::start(config.clone()).await?;
+            let mut restart = server.restart.subscribe();
+            tokio::select! {
+                result = server.failed() => return result,
+                signal = signals.next() => {
+                    tracing::info!(signal, "stopping");
+                    return server.stop().await;
+                }
+                () = told(&mut restart) => {}
             }
+            config.listen = server.address();
+            server.stop().await?;
         }
     })
 }

@@ -15,6 +15,7 @@ use tonic::transport::{Channel, Error};
 use tower::Service;
 
 use crate::credential::Credential;
+use crate::next_key::Listener;
 
 /// Of an answer that has no messages, which is how masters refuse.
 const STATUS_HEADER: &str = "grpc-status";
@@ -48,6 +49,8 @@ pub struct Line {
     cluster: Cluster,
     /// The caller's.
     credential: Option<Credential>,
+    /// Ends with the last clone.
+    _next_key: Option<Arc<Listener>>,
 }
 
 impl Line {
@@ -56,6 +59,17 @@ impl Line {
             channel,
             cluster,
             credential,
+            _next_key: None,
+        }
+    }
+
+    /// Lets the credential hear of the cluster's next key, if it is of any use under that.
+    pub(crate) fn hearing_keys(self) -> Self {
+        let credential = self.credential.clone().filter(Credential::outlives_key);
+        let listener = credential.map(|credential| Arc::new(Listener::start(self.clone(), credential)));
+        Line {
+            _next_key: listener,
+            ..self
         }
     }
 }

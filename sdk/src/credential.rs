@@ -6,8 +6,9 @@
 
 use std::env;
 use std::fs;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Uri};
@@ -24,24 +25,41 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
 /// A credential of a person or a program. Its debug output has no secret in it.
 #[derive(Clone)]
-pub struct Credential {
-    pin: Pin,
-    shown: Arc<Shown>,
-    masters: Connector,
-}
+pub struct Credential(Arc<Shared>);
 
-/// What the masters are shown.
-struct Shown {
-    /// The header, and when its token was read.
-    header: Mutex<(HeaderValue, Instant)>,
+struct Shared {
+    shown: Mutex<Shown>,
     /// The file that holds the token, if there is one.
     file: Option<PathBuf>,
+}
+
+/// What the masters are shown, and how they are known.
+struct Shown {
+    token: Token,
+    header: HeaderValue,
+    /// When the token was read.
+    read: Instant,
+    masters: Connector,
+    /// The pin of the key that the masters are about to take, as they have said.
+    next: Option<Pin>,
+}
+
+impl Shown {
+    fn of(token: Token) -> Self {
+        Self {
+            header: header(&token),
+            read: Instant::now(),
+            masters: connector(token.pin),
+            next: None,
+            token,
+        }
+    }
 }
 
 impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credential")
-            .field("pin", &self.pin)
+            .field("pin", &self.shown().token.pin)
             .finish_non_exhaustive()
     }
 }
@@ -72,14 +90,10 @@ impl Credential {
                 "this token is for {holders} that join, not for people and programs"
             )));
         }
-        Ok(Self {
-            pin: token.pin,
-            shown: Arc::new(Shown {
-                header: Mutex::new((header(&token), Instant::now())),
-                file: text.trim().strip_prefix('@').map(PathBuf::from),
-            }),
-            masters: Connector::to_masters(client::settings(token.pin, None)),
-        })
+        Ok(Self(Arc::new(Shared {
+            shown: Mutex::new(Shown::of(token)),
+            file: text.trim().strip_prefix('@').map(PathBuf::from),
+        })))
     }
 
     /// That of whoever administers one of these masters, where it is a master of this machine and this process may read its files.
@@ -115,32 +129,79 @@ impl Credential {
 
     /// The value of the header `Authorization`, for programs that speak HTTP themselves.
     pub fn authorization(&self) -> HeaderValue {
-        let mut present = self.shown.header.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(file) = &self.shown.file
-            && present.1.elapsed() > READ_AGAIN_AFTER
-        {
-            let token = fs::read_to_string(file)
-                .ok()
-                .and_then(|text| text.parse::<Token>().ok());
+        let mut shown = self.shown();
+        if self.0.file.is_some() && shown.read.elapsed() > READ_AGAIN_AFTER {
             // The token of another cluster would be sent to this one.
-            if let Some(token) = token.filter(|token| token.pin == self.pin) {
-                present.0 = header(&token);
+            if let Some(token) = self.in_file().filter(|token| token.pin == shown.token.pin) {
+                (shown.header, shown.token) = (header(&token), token);
             }
-            present.1 = Instant::now();
+            shown.read = Instant::now();
         }
-        present.0.clone()
+        shown.header.clone()
+    }
+
+    /// Whether it outlives the key of its cluster. That of a task is derived from the key, and ends with it.
+    pub(crate) fn outlives_key(&self) -> bool {
+        self.shown().token.kind != Kind::Task
+    }
+
+    /// Masters that were known by the present pin say which one comes next.
+    pub(crate) fn expect(&self, next: Pin) {
+        let mut shown = self.shown();
+        shown.next = Some(next).filter(|next| *next != shown.token.pin);
+    }
+
+    /// The token for the next key of the cluster, and what knows masters by it. That of an administrator is made anew by his master.
+    pub(crate) fn successor(&self) -> Option<(Token, Connector)> {
+        let shown = self.shown();
+        let next = shown.next?;
+        let mut same = shown.token.clone();
+        same.pin = next;
+        let new = self.in_file().filter(|token| token.pin == next);
+        let token = new.or((same.kind != Kind::Administrator).then_some(same))?;
+        Some((token, connector(next)))
+    }
+
+    /// A master has shown the next key: the earlier one is not trusted any more. The token's file is told so.
+    pub(crate) fn succeed(&self, token: Token) {
+        let mut shown = self.shown();
+        if shown.token.pin == token.pin {
+            return;
+        }
+        let is_kept = match (&self.0.file, self.in_file()) {
+            (Some(_), Some(there)) if there.pin == token.pin => true,
+            (Some(file), Some(there)) if there.id == token.id => rewrite(file, &token).is_ok(),
+            _ => false,
+        };
+        match is_kept {
+            true => tracing::info!("the cluster has a new key"),
+            false => tracing::warn!(
+                "the cluster has a new key, and the token cannot be changed where it is kept: before this program is started again, run \
+                 `proffer access renew` for it"
+            ),
+        }
+        *shown = Shown::of(token);
+    }
+
+    fn in_file(&self) -> Option<Token> {
+        fs::read_to_string(self.0.file.as_ref()?).ok()?.parse().ok()
+    }
+
+    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
+    fn shown(&self) -> MutexGuard<'_, Shown> {
+        self.0.shown.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens connections to masters of the credential's cluster. Any other server learns nothing.
-    pub(crate) fn to_masters(&self) -> &Connector {
-        &self.masters
+    pub(crate) fn to_masters(&self) -> Connector {
+        self.shown().masters.clone()
     }
 
     /// The certificate of the cluster's authority, as the master at an address shows it.
     pub(crate) async fn authority_at(&self, address: &str) -> Result<String, String> {
         let who = format!("the master at {address}");
         let uri: Uri = address.parse().map_err(|error| format!("{address}: {error}"))?;
-        let opened = tokio::time::timeout(CONNECT_WITHIN, self.masters.open(&uri)).await;
+        let opened = tokio::time::timeout(CONNECT_WITHIN, self.to_masters().open(&uri)).await;
         let stream = opened.map_err(|_| format!("{who} does not answer"))?;
         let stream = stream.map_err(|error| tls::reason(&who, &error))?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.last());
@@ -151,8 +212,21 @@ impl Credential {
 
     /// Opens connections to the agent of the credential's cluster that has this certificate.
     pub(crate) fn to_agent(&self, certificate: &str) -> Connector {
-        Connector::to_agent(self.pin, certificate)
+        Connector::to_agent(self.shown().token.pin, certificate)
     }
+}
+
+fn connector(pin: Pin) -> Connector {
+    Connector::to_masters(client::settings(pin, None))
+}
+
+/// Writes into the file itself, which keeps its owner, its mode and its links. The token is as long as the one before.
+fn rewrite(file: &Path, token: &Token) -> io::Result<()> {
+    let text = format!("{token}\n");
+    let mut file = fs::OpenOptions::new().write(true).open(file)?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()
 }
 
 fn header(token: &Token) -> HeaderValue {

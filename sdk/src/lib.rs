@@ -103,6 +103,7 @@ mod leader;
 pub mod leadership;
 mod master_group;
 mod masters;
+mod next_key;
 mod offer_gate;
 pub mod offers;
 pub mod operations;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub struct Masters {
     /// Shared by the clones, so that whoever learns it first learns it for all.
     cluster: Cluster,
     shown: Shown,
+    /// Whether a master has been reached with a credential.
+    was_trusted: Arc<AtomicBool>,
 }
 
 /// What masters are shown.
@@ -142,17 +145,35 @@ impl Masters {
     /// Opens a connection to one of the masters, or to one that another named; the error says which and why.
     pub(crate) async fn line(&self, address: &str, timeout: Duration) -> Result<Line, String> {
         let credential = self.credential().map_err(|error| error.to_string())?;
-        let connector = credential.as_ref().map(|credential| credential.to_masters().clone());
-        match open(address, "master", timeout, connector).await {
-            Ok(channel) => Ok(Line::new(channel, self.cluster.clone(), credential)),
-            // A master that was there before left a token, and another server has its address.
-            Err(error) if error.is_foreign && self.is_found() => {
-                let opened = open(address, "master", timeout, None).await;
-                let channel = opened.map_err(|error| error.why)?;
-                Ok(Line::new(channel, self.cluster.clone(), None))
-            }
-            Err(error) => Err(error.why),
+        let connector = credential.as_ref().map(Credential::to_masters);
+        let error = match open(address, "master", timeout, connector).await {
+            Ok(channel) => return Ok(self.line_of(channel, credential)),
+            Err(error) if error.is_foreign => error,
+            Err(error) => return Err(error.why),
+        };
+        if let Some(credential) = credential
+            && let Some((token, connector)) = credential.successor()
+        {
+            let opened = open(address, "master", timeout, Some(connector)).await;
+            let channel = opened.map_err(|error| error.why)?;
+            credential.succeed(token);
+            return Ok(self.line_of(channel, Some(credential)));
         }
+        // A master that was there before left a token, and another server has its address. Once a token has led to a master, another
+        // key there is one that is being replaced.
+        if self.is_found() && !self.was_trusted.load(Ordering::Relaxed) {
+            let opened = open(address, "master", timeout, None).await;
+            let channel = opened.map_err(|error| error.why)?;
+            return Ok(Line::new(channel, self.cluster.clone(), None));
+        }
+        Err(error.why)
+    }
+
+    fn line_of(&self, channel: Channel, credential: Option<Credential>) -> Line {
+        self.was_trusted.fetch_or(credential.is_some(), Ordering::Relaxed);
+        let line = Line::new(channel, self.cluster.clone(), credential);
+        // A token that was found is looked for again at each connection.
+        if self.is_found() { line } else { line.hearing_keys() }
     }
 
     /// Whether nobody has said what the masters are shown.
@@ -193,6 +214,7 @@ impl FromStr for Masters {
             addresses,
             cluster: Cluster::default(),
             shown: Shown::default(),
+            was_trusted: Arc::default(),
         })
     }
 }
@@ -203,6 +225,7 @@ impl From<SocketAddr> for Masters {
             addresses: vec![address.to_string()],
             cluster: Cluster::default(),
             shown: Shown::default(),
+            was_trusted: Arc::default(),
         }
     }
 }

@@ -481,7 +481,7 @@ impl Core {
                 executors::message(self, message, effects);
             }
             // The link has dealt with it.
-            Some(Body::Access(_)) => {}
+            Some(Body::Access(_) | Body::NextKey(_)) => {}
             None => tracing::debug!("a message of a kind that this version does not know"),
         }
     }

@@ -27,7 +27,7 @@ pub(crate) enum JoinError {
 /// Makes a key, has it certified, and keeps both durably.
 pub(super) async fn join(endpoint: &Endpoint, token: &Token, file: PathBuf) -> Result<Credential, JoinError> {
     let channel = tls::connect(endpoint, &client::settings(token.pin, None)).await;
-    let channel = channel.map_err(JoinError::Unreached)?;
+    let channel = channel.map_err(|refused| JoinError::Unreached(refused.reason))?;
     let key = MachineKey::generate();
     let request = JoinRequest {
         token: token.to_string(),

@@ -5,13 +5,14 @@
 //! as its cluster allows that.
 
 mod join;
+mod renewal;
 mod tls;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use proffer_identity::{Credential, CredentialError, JoinRefusal, Kind, NotACredential, Token, client};
+use proffer_identity::{Credential, CredentialError, JoinRefusal, Kind, NotACredential, Pin, Token, client};
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 
@@ -25,6 +26,8 @@ pub(crate) struct Identity {
     /// Where the certificate is kept.
     file: PathBuf,
     standing: Standing,
+    /// A certificate of the key that the cluster is about to get.
+    next: Option<Credential>,
     /// What depends on the certificate at the agent's port.
     access: Access,
 }
@@ -36,7 +39,7 @@ enum Standing {
     /// It joins as soon as it reaches a master.
     Joining(Box<Token>),
     /// It has a certificate.
-    Known(Arc<ClientConfig>),
+    Known(Pin, Arc<ClientConfig>),
 }
 
 /// Why the agent cannot say who it is.
@@ -79,7 +82,8 @@ impl Identity {
                     path: file.clone(),
                     source,
                 })?;
-                match token.and_then(|token| of_other_key(token, &credential)) {
+                let token = token.and_then(|token| of_other_key(token, &credential));
+                match token.filter(|token| !renewal::is_earlier(&file, token.pin)) {
                     Some(token) => Standing::Joining(Box::new(token)),
                     None => Standing::of(&credential, &access),
                 }
@@ -99,7 +103,13 @@ impl Identity {
             }
             Err(source) => return Err(Error::Read { path: file, source }),
         };
-        Ok(Self { file, standing, access })
+        let next = renewal::read_next(&file);
+        Ok(Self {
+            file,
+            standing,
+            next,
+            access,
+        })
     }
 
     /// Who may call the agent's port.
@@ -125,11 +135,40 @@ impl Identity {
     ///
     /// # Errors
     /// Why there is no connection, for people.
-    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, String> {
-        match &self.standing {
-            Standing::Known(settings) => tls::connect(endpoint, settings).await,
-            Standing::Unknown => tls::connect_plainly(endpoint).await,
-            Standing::Joining(_) => Err("the agent has not joined yet".to_owned()),
+    pub(crate) async fn connect(&mut self, endpoint: &Endpoint) -> Result<Channel, String> {
+        let (pin, settings) = match &self.standing {
+            Standing::Known(pin, settings) => (*pin, settings),
+            Standing::Unknown => return tls::connect_plainly(endpoint).await,
+            Standing::Joining(_) => return Err("the agent has not joined yet".to_owned()),
+        };
+        let refused = match tls::connect(endpoint, settings).await {
+            Ok(channel) => return Ok(channel),
+            Err(refused) => refused,
+        };
+        let next = self.next.as_ref().filter(|_| refused.is_other_cluster);
+        let Some((next, next_pin)) = next.and_then(|next| Some((next, next.pin()?))) else {
+            return Err(refused.reason);
+        };
+        let connected = tls::connect(endpoint, &client::settings(next_pin, Some(next))).await;
+        let channel = connected.map_err(|refused| refused.reason)?;
+        renewal::replace(&self.file, pin, next).await;
+        tracing::info!("the cluster has a new key, and the agent a certificate of it");
+        self.standing = Standing::of(next, &self.access);
+        self.next = None;
+        Ok(channel)
+    }
+
+    /// The master at the end of this channel says which key comes next: gets a certificate of it, unless there is one.
+    pub(crate) async fn renew(&mut self, channel: Channel, pin: &str) {
+        let (Standing::Known(..), Ok(pin)) = (&self.standing, pin.parse()) else {
+            return;
+        };
+        if self.next.as_ref().and_then(Credential::pin) == Some(pin) {
+            return;
+        }
+        match renewal::ask(channel, pin, &self.file).await {
+            Ok(next) => self.next = Some(next),
+            Err(reason) => tracing::warn!(reason, "the agent gets no certificate of the cluster's next key"),
         }
     }
 }
@@ -144,7 +183,7 @@ impl Standing {
     fn of(credential: &Credential, access: &Access) -> Self {
         access.certify(credential);
         let pin = credential.pin().expect("a credential that was read has a pin");
-        Standing::Known(client::settings(pin, Some(credential)))
+        Standing::Known(pin, client::settings(pin, Some(credential)))
     }
 }
 
@@ -175,7 +214,7 @@ mod tests {
         std::fs::write(&file, authority.equip(&Machine::new_agent(authority.pin())).to_pem()).unwrap();
         for token in [None, Some("@/gone"), Some(&agent[..40])] {
             let opened = open(token).unwrap();
-            assert!(matches!(opened.standing, Standing::Known(_)) && opened.access.tls().is_some());
+            assert!(matches!(opened.standing, Standing::Known(..)) && opened.access.tls().is_some());
         }
         let new_key = JoinToken::new(Kind::Agent, None, None).sign(&Authority::generate());
         assert!(matches!(

@@ -5,9 +5,19 @@ use std::sync::Arc;
 use hyper_util::rt::TokioIo;
 use proffer_http::channel;
 use proffer_http::tls::{self, Connector, HANDSHAKE_WITHIN};
+use proffer_identity::client;
 use proffer_proto::causes::with_causes;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
+
+/// Why there is no connection over TLS.
+#[derive(Debug)]
+pub(super) struct Refused {
+    /// For people.
+    pub(super) reason: String,
+    /// Who answers has another key.
+    pub(super) is_other_cluster: bool,
+}
 
 /// Connects without TLS.
 pub(super) async fn connect_plainly(endpoint: &Endpoint) -> Result<Channel, String> {
@@ -17,7 +27,7 @@ pub(super) async fn connect_plainly(endpoint: &Endpoint) -> Result<Channel, Stri
 }
 
 /// Connects over TLS, to masters of one cluster only. The endpoint's limit is for reaching one; its handshake may take longer.
-pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, String> {
+pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -> Result<Channel, Refused> {
     let reached_within = endpoint.get_connect_timeout().unwrap_or(HANDSHAKE_WITHIN);
     let connector = Connector::to_masters(settings.clone());
     let dial = move |address| {
@@ -28,7 +38,10 @@ pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -
     let connected = channel::open_by(patient, dial).await;
     connected.map_err(|error| {
         let address = endpoint.uri().authority().map_or("", |authority| authority.as_str());
-        tls::reason(&format!("the master at {address}"), &error)
+        Refused {
+            reason: tls::reason(&format!("the master at {address}"), &error),
+            is_other_cluster: client::is_other_cluster(&error),
+        }
     })
 }
 
@@ -36,7 +49,7 @@ pub(super) async fn connect(endpoint: &Endpoint, settings: &Arc<ClientConfig>) -
 mod tests {
     use std::time::Duration;
 
-    use proffer_identity::{Authority, MASTER_NAME, client, server};
+    use proffer_identity::{Authority, MASTER_NAME, server};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 

@@ -169,6 +169,11 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             master,
         } => {
             let removed = changer(&cluster, &wait).remove(&master).await;
+            if removed.is_ok() {
+                eprintln!(
+                    "the removed master keeps its cluster.key: `proffer access rotate-key` gives the cluster another"
+                );
+            }
             (cluster, output, removed)
         }
         MastersCommand::Transfer {

@@ -121,7 +121,7 @@ pub fn write(path: &Path, authority: &Authority) -> Result<(), Error> {
     write_secretly(path, authority.to_pem()).map_err(io_error("write", path))
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_path_buf();
     move |source| Error::Io { action, path, source }
 }

@@ -2,8 +2,6 @@
 //!
 //! The earlier key is in the file `cluster.key.old`, beside the new one, until a person removes it.
 
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,21 +11,13 @@ use proffer_proto::secrets::{NAMESPACE, SEALED};
 use proffer_proto::state::{Call, Entry, List, Put, answer, call};
 use tokio::sync::oneshot;
 
-use super::keys;
 use crate::driver::{Handle, Request};
 
 /// How often it is tried: this master may not lead, or not yet.
 const EVERY: Duration = Duration::from_secs(2);
 
 /// Encrypts secrets anew that only the earlier key reads, until there are none.
-pub async fn reseal(key: PathBuf, authority: Arc<Authority>, handle: Handle) {
-    let old = beside(&key);
-    let read = tokio::task::spawn_blocking(move || keys::read(&old)).await;
-    let earlier = match read {
-        Ok(Ok(Some(earlier))) if earlier.pin() != authority.pin() => earlier,
-        Ok(Err(error)) => return tracing::error!(%error, "the earlier key cannot be read"),
-        _ => return,
-    };
+pub async fn reseal(earlier: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
     loop {
         match attempt(&earlier, &authority, &handle).await {
             Some(0) => {
@@ -43,14 +33,8 @@ pub async fn reseal(key: PathBuf, authority: Arc<Authority>, handle: Handle) {
     }
 }
 
-fn beside(key: &Path) -> PathBuf {
-    let mut name = OsString::from(key);
-    name.push(".old");
-    name.into()
-}
-
 /// How many were written; none where this master does not lead.
-async fn attempt(earlier: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
+pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
     let (old, new) = (earlier.derive(Purpose::Secrets), authority.derive(Purpose::Secrets));
     let mut count = 0;
     for Entry { key, value, version } in all(handle).await? {

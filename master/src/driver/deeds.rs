@@ -64,6 +64,11 @@ pub fn note_call(call: &Call) {
     let _ = DEED.try_with(|noted| *noted.borrow_mut() = of_operator(call));
 }
 
+/// Notes a call that does not reach the core, and is about nothing but the cluster.
+pub fn note_name(call: &str) {
+    let _ = DEED.try_with(|noted| *noted.borrow_mut() = Some(deed(call, json!({}))));
+}
+
 fn deed(call: &str, object: Value) -> Deed {
     Deed {
         call: call.to_owned(),

@@ -108,12 +108,19 @@ impl Driver {
         }
     }
 
+    pub(super) fn tell_agents(&mut self, message: &link::MasterMessage) {
+        let connections: Vec<ConnectionId> = self.agents.keys().copied().collect();
+        for connection in connections {
+            self.send_agent(connection, Box::new(message.clone()));
+        }
+    }
+
     fn send_agent(&mut self, connection: ConnectionId, mut message: Box<link::MasterMessage>) {
         let Some(outbox) = self.agents.get(&connection) else {
             return;
         };
         self.launches.note(&self.master, &message);
-        secrets::fill_in(self.authority.as_deref(), &self.master, &mut message);
+        secrets::fill_in(&self.authorities, &self.master, &mut message);
         let sent = outbox.send(message);
         if let Err(gone) = self.wake_later(sent) {
             if gone == Gone::TooSlow {

@@ -193,6 +193,8 @@ pub enum Request {
         /// Whether it was valid once more.
         reply: oneshot::Sender<Result<bool, NotCounted>>,
     },
+    /// Sends a message that is not the core's to all agents that are connected.
+    TellAgents(Box<link::MasterMessage>),
     /// Stop in order.
     Stop,
 }

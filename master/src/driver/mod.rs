@@ -148,8 +148,8 @@ pub struct Settings {
     pub level: u32,
     /// How the other masters are reached.
     pub dial: Dial,
-    /// The key of the cluster, with which secrets are read.
-    pub authority: Option<Arc<Authority>>,
+    /// The keys with which secrets are read: that of the cluster, and the one before it.
+    pub authorities: Vec<Arc<Authority>>,
     /// None where nobody wants to know.
     pub launch_log: Option<LaunchLog>,
 }
@@ -211,7 +211,7 @@ struct Driver {
     /// For the transport, which asks at every request who may call.
     access: watch::Sender<Arc<Access>>,
     /// Reads the secrets that tasks name.
-    authority: Option<Arc<Authority>>,
+    authorities: Vec<Arc<Authority>>,
     spending: Spending,
     launches: Launches,
     snapshots: SnapshotPolicy,

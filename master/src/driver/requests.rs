@@ -144,6 +144,7 @@ impl Driver {
             }
             Request::Join { newcomer, reply } => self.join(newcomer, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
+            Request::TellAgents(message) => self.tell_agents(&message),
             Request::Stop => self.begin_to_stop(),
         }
     }

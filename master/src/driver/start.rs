@@ -161,7 +161,7 @@ impl Driver {
             latest: told.latest,
             views: Vec::new(),
             access: told.access,
-            authority: settings.authority,
+            authorities: settings.authorities,
             spending: Spending::default(),
             launches: Launches::new(settings.launch_log),
             snapshots,

@@ -40,7 +40,7 @@ fn settings(level: u32) -> Settings {
         advertise: "here:5050".to_owned(),
         level,
         dial: Dial::default(),
-        authority: None,
+        authorities: Vec::new(),
         launch_log: None,
     }
 }

@@ -5,8 +5,8 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -14,6 +14,7 @@ use proffer_http::channel::{Duplex, open_by};
 use proffer_http::tls::Connector;
 use proffer_identity::client;
 use proffer_proto::api::joining_client::JoiningClient;
+use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::api::raft_client::RaftClient;
 use proffer_proto::causes::{with_causes, with_causes_of};
 use rustls::ClientConfig;
@@ -27,6 +28,9 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 /// Why nothing is said to a master whose certificate is not of this cluster.
 pub(super) const OTHER_CLUSTER: &str =
     "it has another `cluster.key`, or another server answers there: all masters of a cluster need the same file";
+/// The same for a master whose key is being replaced, and how long after a step of that it is said.
+const KEY_CHANGES: &str = "one of the two has not taken the new key of the cluster yet";
+const KEY_CHANGES_WITHIN: Duration = Duration::from_secs(120);
 
 type Stream = Box<dyn Duplex>;
 type Opening = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
@@ -37,6 +41,8 @@ pub struct Dial {
     open: Arc<dyn Fn(Uri) -> Opening + Send + Sync>,
     /// The cluster that is trusted, and this master's certificate.
     tls: Option<Connector>,
+    /// When this master last did something to replace its key. Clones share it.
+    key_changed: Arc<Mutex<Option<Instant>>>,
 }
 
 impl fmt::Debug for Dial {
@@ -69,22 +75,36 @@ impl Dial {
                 Box::pin(async move { Ok(Box::new(opening.await?) as Stream) })
             }),
             tls: None,
+            key_changed: Arc::default(),
         }
     }
 
     /// The same, encrypted wherever the other master can do it.
     pub fn over_tls(&self, settings: Arc<ClientConfig>) -> Self {
         Self {
-            open: self.open.clone(),
             tls: Some(Connector::to_masters(settings)),
+            ..self.clone()
         }
     }
 
     /// The same, without TLS.
     pub fn plainly(&self) -> Self {
         Self {
-            open: self.open.clone(),
             tls: None,
+            ..self.clone()
+        }
+    }
+
+    /// The key of the cluster is being replaced: for a while, a master with another one is no stranger.
+    pub fn expect_other_key(&self) {
+        *self.key_changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    fn excused(&self, reason: String) -> String {
+        let changed = *self.key_changed.lock().unwrap_or_else(PoisonError::into_inner);
+        match reason == OTHER_CLUSTER && changed.is_some_and(|at| at.elapsed() < KEY_CHANGES_WITHIN) {
+            true => KEY_CHANGES.to_owned(),
+            false => reason,
         }
     }
 
@@ -120,7 +140,8 @@ impl Dial {
             let dial = dial.clone();
             async move { dial.stream(uri).await }
         };
-        channel(address, connector).await.map(RaftClient::new)
+        let channel = channel(address, connector).await;
+        channel.map(RaftClient::new).map_err(|reason| self.excused(reason))
     }
 
     /// Connects to the master at `host:port` with what a token says of its cluster. Nothing is said to a master of another one, and nothing
@@ -129,6 +150,18 @@ impl Dial {
     /// # Errors
     /// As those of [`Dial::connect`].
     pub async fn connect_to_join(&self, address: &str) -> Result<JoiningClient<Channel>, String> {
+        self.encrypted(address).await.map(JoiningClient::new)
+    }
+
+    /// Connects to the master at `host:port` to hand it a key, never without TLS.
+    ///
+    /// # Errors
+    /// As those of [`Dial::connect`].
+    pub async fn connect_for_keys(&self, address: &str) -> Result<KeysClient<Channel>, String> {
+        self.encrypted(address).await.map(KeysClient::new)
+    }
+
+    async fn encrypted(&self, address: &str) -> Result<Channel, String> {
         let dial = self.clone();
         let connector = move |uri| {
             let dial = dial.clone();
@@ -137,7 +170,7 @@ impl Dial {
                 shake_hands((dial.open)(uri).await?, &connector).await
             }
         };
-        channel(address, connector).await.map(JoiningClient::new)
+        channel(address, connector).await
     }
 }
 

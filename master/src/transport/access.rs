@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use proffer_identity::Authority;
+use proffer_identity::{Authority, Machine};
 use proffer_master_core::Answer;
-use proffer_proto::access::{self, Call, answer, call};
+use proffer_proto::access::{self, Call, OutdatedAgent, answer, call};
 use proffer_proto::api::access_server::Access;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
@@ -44,6 +44,25 @@ impl Service {
             codes,
         }
     }
+
+    /// The agents whose certificates an earlier key has signed.
+    async fn outdated(&self) -> Vec<OutdatedAgent> {
+        let (Some(authority), Ok(Some(view))) = (&self.authority, self.handle.view().await) else {
+            return Vec::new();
+        };
+        let is_outdated = |credential| !Machine::is_of_key(credential, authority.pin());
+        let agents = view
+            .agents()
+            .filter(|agent| agent.credential().is_some_and(is_outdated));
+        let mut agents: Vec<OutdatedAgent> = agents
+            .map(|agent| OutdatedAgent {
+                id: agent.id().value.clone(),
+                hostname: agent.info().hostname.clone(),
+            })
+            .collect();
+        agents.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+        agents
+    }
 }
 
 #[tonic::async_trait]
@@ -77,6 +96,7 @@ impl Access for Service {
                 me.ends_ms = owner.ends_ms;
                 me.pin = self.authority.as_deref().map(|authority| authority.pin().to_string());
             }
+            Some(answer::Body::State(state)) => state.outdated = self.outdated().await,
             Some(answer::Body::Task(task)) => {
                 let token = self.authority.as_deref().and_then(|authority| issue(authority, task));
                 let token = token.ok_or_else(|| Status::invalid_argument(TOO_LONG))?;

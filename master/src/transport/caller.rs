@@ -38,10 +38,11 @@ impl Caller {
 /// What machines call, by the paths of gRPC.
 const JOINING: &str = "/proffer.api.v1.Joining/";
 const AGENT_LINK: &str = "/proffer.api.v1.AgentLink/";
+const RENEW: &str = "/proffer.api.v1.Keys/Renew";
 
 /// Whether a service is for such a machine.
 fn check_service(machine: &Machine, path: &str) -> Result<(), &'static str> {
-    let of_agents = path.starts_with(AGENT_LINK);
+    let of_agents = path.starts_with(AGENT_LINK) || path == RENEW;
     match machine {
         _ if path.starts_with(JOINING) => Ok(()),
         Machine::Agent { .. } if !of_agents => {

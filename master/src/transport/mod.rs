@@ -12,6 +12,7 @@ mod gathered_writes;
 mod http;
 mod identify;
 mod joining;
+mod keys;
 mod link;
 mod listener;
 mod long_answers;
@@ -36,6 +37,7 @@ use proffer_proto::api::access_server::AccessServer;
 use proffer_proto::api::agent_link_server::AgentLinkServer;
 use proffer_proto::api::backups_server::BackupsServer;
 use proffer_proto::api::joining_server::JoiningServer;
+use proffer_proto::api::keys_server::KeysServer;
 use proffer_proto::api::masters_server::MastersServer;
 use proffer_proto::api::operator_server::OperatorServer;
 use proffer_proto::api::raft_server::RaftServer;
@@ -53,6 +55,7 @@ pub use tls::Certificates;
 use crate::access::audit::Audit;
 use crate::access::page_codes::PageCodes;
 use crate::access::reminder;
+use crate::access::rotation::Rotation;
 use crate::access::strangers::Strangers;
 use crate::config::PlainHttp;
 use crate::driver::Handle;
@@ -101,6 +104,8 @@ impl About {
 pub struct Protection {
     /// The key of the cluster, if this master has it.
     pub authority: Option<Arc<Authority>>,
+    /// What replaces that key.
+    pub rotation: Option<Arc<Rotation>>,
     /// Where it is written who did what.
     pub audit: Audit,
     /// Who may call without TLS.
@@ -121,6 +126,7 @@ pub fn router(
 ) -> Router {
     let Protection {
         authority,
+        rotation,
         audit,
         plain,
         codes,
@@ -158,6 +164,7 @@ pub fn router(
     let login = ui::login::router(handle.clone(), authority.clone(), codes);
     let agents = agents::Agents::new(handle.clone(), authority.clone());
     let joining = JoiningServer::new(joining::Service::new(handle.clone(), authority));
+    let keys = KeysServer::new(keys::Service::new(handle.clone(), rotation));
     let raft = RaftServer::new(raft::Service::new(handle.clone(), incoming, founders));
     Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
         .add_service(operator)
@@ -167,6 +174,7 @@ pub fn router(
         .add_service(backups)
         .add_service(access)
         .add_service(joining)
+        .add_service(keys)
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
         .route(long_answers::PATH, submit)

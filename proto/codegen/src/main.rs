@@ -69,6 +69,7 @@ const FILES: &[&str] = &[
     "mesos/v1/agent/agent.proto",
     "proffer/access/v1/access.proto",
     "proffer/access/v1/join.proto",
+    "proffer/access/v1/keys.proto",
     "proffer/link/v1/link.proto",
     "proffer/registry/v1/registry.proto",
     "proffer/raft/v1/raft.proto",

@@ -39,6 +39,11 @@ impl Machine {
         }
     }
 
+    /// Whether the id of an agent's credential was made under the key with this pin.
+    pub fn is_of_key(credential: &str, pin: Pin) -> bool {
+        credential.starts_with(&base32::encode(pin.first_bytes()))
+    }
+
     pub(crate) fn uri(&self) -> String {
         match self {
             Machine::Master { member } => format!("{OF_MASTERS}{member}"),

@@ -505,6 +505,9 @@ pub struct State {
     /// Callers without a credential of the last day, while the cluster is open.
     #[prost(message, repeated, tag = "3")]
     pub unknown: ::prost::alloc::vec::Vec<UnknownCaller>,
+    /// Agents that have not registered since the cluster got its key, and had a certificate of an earlier one. Sorted by id.
+    #[prost(message, repeated, tag = "4")]
+    pub outdated: ::prost::alloc::vec::Vec<OutdatedAgent>,
 }
 impl ::prost::Name for State {
     const NAME: &'static str = "State";
@@ -514,6 +517,23 @@ impl ::prost::Name for State {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.access.v1.State".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutdatedAgent {
+    #[prost(string, required, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, required, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
+}
+impl ::prost::Name for OutdatedAgent {
+    const NAME: &'static str = "OutdatedAgent";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.OutdatedAgent".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.OutdatedAgent".into()
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -651,5 +671,104 @@ impl ::prost::Name for JoinAnswer {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.access.v1.JoinAnswer".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateKey {}
+impl ::prost::Name for RotateKey {
+    const NAME: &'static str = "RotateKey";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.RotateKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.RotateKey".into()
+    }
+}
+/// The masters are about to start again with the new key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyRotated {
+    /// What tokens name the cluster by from now on.
+    #[prost(string, required, tag = "1")]
+    pub pin: ::prost::alloc::string::String,
+    /// How many agents got a certificate of the new key.
+    #[prost(uint64, required, tag = "2")]
+    pub certified: u64,
+    /// How many others have a certificate, and got none.
+    #[prost(uint64, required, tag = "3")]
+    pub missed: u64,
+}
+impl ::prost::Name for KeyRotated {
+    const NAME: &'static str = "KeyRotated";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.KeyRotated".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.KeyRotated".into()
+    }
+}
+/// Is answered when the master has a key that it is to take.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitKey {
+    /// The pin of the last answer: another one is waited for.
+    #[prost(string, optional, tag = "1")]
+    pub known: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for AwaitKey {
+    const NAME: &'static str = "AwaitKey";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.AwaitKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.AwaitKey".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NextKey {
+    #[prost(string, required, tag = "1")]
+    pub pin: ::prost::alloc::string::String,
+}
+impl ::prost::Name for NextKey {
+    const NAME: &'static str = "NextKey";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.NextKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.NextKey".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StageKey {
+    /// The content of the next `cluster.key`. Absent: the master is only asked whether it would take one.
+    #[prost(string, optional, tag = "1")]
+    pub cluster_key: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for StageKey {
+    const NAME: &'static str = "StageKey";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.StageKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.StageKey".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewCertificate {
+    /// The agent's new public key, as in JoinRequest.
+    #[prost(bytes = "vec", required, tag = "1")]
+    pub public_key: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for RenewCertificate {
+    const NAME: &'static str = "RenewCertificate";
+    const PACKAGE: &'static str = "proffer.access.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.access.v1.RenewCertificate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.access.v1.RenewCertificate".into()
     }
 }

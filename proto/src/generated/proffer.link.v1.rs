@@ -44,7 +44,7 @@ impl ::prost::Name for AgentMessage {
 pub struct MasterMessage {
     #[prost(
         oneof = "master_message::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
     )]
     pub body: ::core::option::Option<master_message::Body>,
 }
@@ -76,6 +76,8 @@ pub mod master_message {
         Layout(super::Layout),
         #[prost(message, tag = "12")]
         Access(super::Access),
+        #[prost(message, tag = "13")]
+        NextKey(super::NextKey),
     }
 }
 impl ::prost::Name for MasterMessage {
@@ -224,6 +226,22 @@ impl ::prost::Name for Access {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Access".into()
+    }
+}
+/// The cluster is about to get another key: the agent is to ask for a certificate of it. Sent until all agents have one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NextKey {
+    #[prost(string, required, tag = "1")]
+    pub pin: ::prost::alloc::string::String,
+}
+impl ::prost::Name for NextKey {
+    const NAME: &'static str = "NextKey";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.NextKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.NextKey".into()
     }
 }
 /// What an agent knows of a token.

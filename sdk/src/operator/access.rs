@@ -1,16 +1,18 @@
 //! Principals, their permissions and tokens.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use proffer_identity::{Kind, Pin, Secret, Token, random};
 use proffer_proto::access::answer::Body as Answered;
 use proffer_proto::access::call::Body;
 use proffer_proto::access::{
-    AddPrincipal, Answer, ApplyGrants, Call, ChangeGrants, Changes, Grants, Me, NamedGrants, NewToken, PageCode,
-    PassAnswer, PassRequest, RemovePrincipal, RenewToken, ShowAccess, State, SwitchMode, TaskAccess, Whoami,
+    AddPrincipal, Answer, ApplyGrants, Call, ChangeGrants, Changes, Grants, KeyRotated, Me, NamedGrants, NewToken,
+    PageCode, PassAnswer, PassRequest, RemovePrincipal, RenewToken, RotateKey, ShowAccess, State, SwitchMode,
+    TaskAccess, Whoami,
 };
 use proffer_proto::api::access_client::AccessClient as GrpcClient;
+use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::v1::FrameworkId;
 use tonic::Code;
 
@@ -21,6 +23,9 @@ use crate::masters::{Masters, leader_of};
 
 /// Of the public part of a token.
 const ID_BYTES: usize = 10;
+/// How long masters may take to start again with a new key, and how often they are asked meanwhile.
+const RESTARTED_WITHIN: Duration = Duration::from_secs(120);
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Says who may call a cluster. All but [`whoami`](Self::whoami) is for principals with the right `admin`.
 ///
@@ -194,6 +199,38 @@ impl AccessClient {
         match self.submit(Body::Page(PageCode::default())).await? {
             Answered::Page(page) => Ok(page.code),
             other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Gives the cluster another key, and waits until a master leads that has it. The credential of this client follows, as do those of
+    /// all programs that are connected.
+    pub async fn rotate_key(&mut self) -> Result<KeyRotated, CallError> {
+        self.whoami().await?;
+        let connection = tokio::time::timeout(self.timeout, self.leader.connection()).await;
+        let connection = connection.map_err(|_| CallError::Disconnected("no master leads".to_owned()))?;
+        // Not asked again by itself: the first call may have been carried out.
+        let mut client = KeysClient::new(connection.line);
+        let rotated = client
+            .rotate(RotateKey {})
+            .await
+            .map_err(|status| match status.code() {
+                Code::FailedPrecondition => CallError::Rejected(status.message().to_owned()),
+                _ => CallError::from_status(&status),
+            })?;
+        let rotated = rotated.into_inner();
+        let deadline = Instant::now() + RESTARTED_WITHIN;
+        loop {
+            let why = match self.whoami().await {
+                Ok(me) if me.pin.as_ref() == Some(&rotated.pin) => return Ok(rotated),
+                Ok(_) => "the leading master still has the earlier key".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() >= deadline {
+                return Err(CallError::Disconnected(format!(
+                    "the cluster has a new key, and no master answers with it: {why}"
+                )));
+            }
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
     }
 

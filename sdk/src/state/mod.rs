@@ -57,6 +57,7 @@ mod watch;
 use std::time::Duration;
 
 pub use bytes::Bytes;
+use proffer_identity::client::OtherCluster;
 use proffer_proto::state as wire;
 use proffer_proto::state::{answer, call};
 use proffer_proto::v1::FrameworkId;
@@ -177,6 +178,13 @@ pub enum StateError {
     /// No answer came in time; the write may have been done, or may yet be.
     #[error("it is not known whether the write was done: {0}")]
     Unknown(String),
+}
+
+impl StateError {
+    /// Whether no master led, and one of them had another key than the credential's. A task's token is of no use after that.
+    pub fn is_other_key(&self) -> bool {
+        matches!(self, Self::Unavailable(why) if why.contains(&OtherCluster.to_string()))
+    }
 }
 
 impl State {

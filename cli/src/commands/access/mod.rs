@@ -8,6 +8,7 @@ mod join;
 mod key;
 mod ls;
 mod renew;
+mod rotate_key;
 mod status;
 
 use std::path::PathBuf;
@@ -102,6 +103,13 @@ pub(crate) enum AccessCommand {
     ///
     /// Each of them needs a copy, as `cluster.key` in its work directory. Whoever has this file controls the cluster.
     Key,
+    /// Give the running cluster a new key, so that the present one is of no use to whoever has seen it.
+    ///
+    /// All masters must be up. They start again, which is like an election. Connected agents and programs go on by themselves.
+    RotateKey {
+        #[command(flatten)]
+        access: AccessArgs,
+    },
     /// Print the certificate of the cluster's authority, as `curl --cacert` and `ca_file` of Prometheus want it.
     ///
     /// It is no secret. Such programs ask masters for `master.proffer.internal` and agents for `agent.proffer.internal`, or for a host name of
@@ -166,6 +174,7 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
             Ok(())
         }
         AccessCommand::Key => key::run(),
+        AccessCommand::RotateKey { access } => rotate_key::run(&access).await,
         AccessCommand::Join(args) => join::run(&args),
     }
 }

@@ -1,6 +1,6 @@
 //! `proffer access status`.
 
-use proffer_proto::access::UnknownCaller;
+use proffer_proto::access::{OutdatedAgent, UnknownCaller};
 use proffer_proto::utc;
 use serde::Serialize;
 
@@ -16,6 +16,22 @@ struct StatusObject {
     principals: usize,
     /// Callers without a credential of the last day.
     unknown: Vec<UnknownRow>,
+    /// Agents whose certificate is of an earlier key of the cluster.
+    outdated: Vec<OutdatedRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct OutdatedRow {
+    id: String,
+    hostname: String,
+}
+
+impl Row for OutdatedRow {
+    const TITLES: &'static [&'static str] = &["AGENT OF AN EARLIER KEY", "HOST"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.id.clone(), self.hostname.clone()]
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -50,10 +66,14 @@ impl From<UnknownCaller> for UnknownRow {
 pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), Failure> {
     let state = access.client().show().await;
     let state = state.map_err(|error| access.cluster.failure(error))?;
+    let outdated = state.outdated.into_iter();
     let status = StatusObject {
         closed: state.closed,
         principals: state.principals.len(),
         unknown: state.unknown.into_iter().map(UnknownRow::from).collect(),
+        outdated: outdated
+            .map(|OutdatedAgent { id, hostname }| OutdatedRow { id, hostname })
+            .collect(),
     };
     match output.output {
         Format::Json => {
@@ -62,10 +82,14 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
         }
         Format::Table => {
             output::text(mode(status.closed))?;
-            match status.unknown.is_empty() {
-                true => Ok(()),
-                false => Ok(output::print(Format::Table, &status.unknown)?),
+            if !status.unknown.is_empty() {
+                output::print(Format::Table, &status.unknown)?;
             }
+            if !status.outdated.is_empty() {
+                output::print(Format::Table, &status.outdated)?;
+                output::text("restart these agents with a token of `proffer access join`\n")?;
+            }
+            Ok(())
         }
     }
 }

@@ -162,6 +162,8 @@ impl Committer {
                         Outcome::Conflict { present } | Outcome::Unknown { present } => present,
                     }
                 }
+                // The scheduler gives the next attempt a token of the new key.
+                Err(error) if error.is_other_key() => return Err(Fenced("the cluster has another key".to_owned())),
                 Err(error) => {
                     troubled = true;
                     self.trouble(Some(error.to_string()));

@@ -249,6 +249,7 @@ impl World {
             }
             Body::Ping(ping) => format!("ping {}", ping.sequence),
             Body::UpdateFramework(update) => format!("update {}", update.framework.name),
+            Body::NextKey(_) => unreachable!("the core knows no keys"),
         }
     }
 

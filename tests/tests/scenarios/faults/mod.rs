@@ -3,6 +3,7 @@
 mod agent;
 mod formation;
 mod group;
+mod key;
 mod masters;
 mod writes;
 
@@ -29,6 +30,7 @@ fn every_place_has_its_scenario() {
         masters::VOTING,
         group::PLACES,
         formation::PLACES,
+        key::PLACES,
     ];
     assert_eq!(names(&of_masters), names(&[proffer_master::faults::ALL]));
     let of_agents = [agent::RUNNING, agent::STARTING, agent::CLEANING];

@@ -246,6 +246,8 @@ fn show(leading: &Leading, step: &Step<'_>, seen: &[UnknownCaller]) -> wire::Sta
         closed: step.registry.access.is_closed(),
         principals: principals.map(without_hashes).collect(),
         unknown: unknown::list(leading, step, seen),
+        // The transport knows the key.
+        outdated: Vec::new(),
     }
 }
 

@@ -27,6 +27,10 @@ pub const METHODS: &[(&str, Need)] = &[
     // It holds everything that the masters keep, of every role.
     ("/proffer.api.v1.Backups/Take", Need::Cluster(Right::Admin)),
     ("/proffer.api.v1.Access/Submit", Need::Content),
+    ("/proffer.api.v1.Keys/Rotate", Need::Cluster(Right::Admin)),
+    ("/proffer.api.v1.Keys/Next", Need::Known),
+    ("/proffer.api.v1.Keys/Stage", Need::Master),
+    ("/proffer.api.v1.Keys/Renew", Need::Agent),
     // The token to join with is in the call.
     ("/proffer.api.v1.Joining/Join", Need::Nothing),
     ("/proffer.api.v1.AgentLink/Attach", Need::Agent),

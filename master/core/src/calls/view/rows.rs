@@ -113,6 +113,11 @@ impl<'a> Agent<'a> {
         &self.agent.info
     }
 
+    /// The id of its certificate, if it has one.
+    pub fn credential(self) -> Option<&'a str> {
+        self.view.registry.credential(&self.agent.id)
+    }
+
     /// Where it stands.
     pub fn state(self) -> AgentState {
         match self.agent.phase {

@@ -27,6 +27,11 @@ pub struct Image {
 }
 
 impl Image {
+    /// The id of an agent's certificate, if it has one.
+    pub(crate) fn credential(&self, agent: &v1::AgentId) -> Option<&str> {
+        self.agents.get(agent)?.credential.as_deref()
+    }
+
     /// As a message.
     pub fn to_wire(&self) -> wire::Registry {
         wire::Registry {

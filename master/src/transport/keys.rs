@@ -1,0 +1,89 @@
+//! Calls by which the cluster gets another key.
+
+use std::sync::Arc;
+
+use proffer_identity::{Authority, Machine};
+use proffer_proto::access::{AwaitKey, Done, JoinAnswer, KeyRotated, NextKey, RenewCertificate, RotateKey, StageKey};
+use proffer_proto::api::keys_server::Keys;
+use tonic::{Request, Response, Status};
+
+use super::caller::Caller;
+use super::status;
+use crate::access::rotation::{Refusal, Rotation};
+use crate::driver::{Handle, deeds};
+
+#[derive(Debug)]
+pub(super) struct Service {
+    handle: Handle,
+    /// None where this master has no key.
+    rotation: Option<Arc<Rotation>>,
+}
+
+impl Service {
+    pub(super) fn new(handle: Handle, rotation: Option<Arc<Rotation>>) -> Self {
+        Self { handle, rotation }
+    }
+
+    fn rotation(&self) -> Result<&Arc<Rotation>, Status> {
+        let text = "this master has no key: `proffer access key` makes the first one";
+        self.rotation.as_ref().ok_or_else(|| Status::failed_precondition(text))
+    }
+
+    fn refused(&self, refusal: &Refusal) -> Status {
+        match refusal {
+            Refusal::NotLeading => status::not_leader(self.handle.leader()),
+            Refusal::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
+            _ => Status::failed_precondition(refusal.to_string()),
+        }
+    }
+}
+
+/// The machine whose certificate a caller shows. Others are refused, also in an open cluster.
+fn machine<T>(request: &Request<T>) -> Option<&Machine> {
+    request.extensions().get::<Caller>()?.machine.as_ref()
+}
+
+#[tonic::async_trait]
+impl Keys for Service {
+    async fn rotate(&self, _: Request<RotateKey>) -> Result<Response<KeyRotated>, Status> {
+        deeds::note_name("ROTATE_KEY");
+        let rotation = Arc::clone(self.rotation()?);
+        // It goes on when the caller leaves.
+        let led = tokio::spawn(async move { rotation.lead().await }).await;
+        let led = led.map_err(|_| status::stopping())?;
+        led.map(Response::new).map_err(|refusal| self.refused(&refusal))
+    }
+
+    async fn next(&self, request: Request<AwaitKey>) -> Result<Response<NextKey>, Status> {
+        let known = request.get_ref().known.as_ref().and_then(|known| known.parse().ok());
+        tokio::select! {
+            biased;
+            pin = self.rotation()?.next_pin(known) => Ok(Response::new(NextKey { pin: pin.to_string() })),
+            () = self.handle.stopped() => Err(status::stopping()),
+        }
+    }
+
+    async fn stage(&self, request: Request<StageKey>) -> Result<Response<Done>, Status> {
+        if !matches!(machine(&request), Some(Machine::Master { .. })) {
+            return Err(Status::permission_denied(
+                "only a master's certificate is accepted for this call",
+            ));
+        }
+        let next = request.get_ref().cluster_key.as_deref().map(Authority::from_pem);
+        let next = next.transpose();
+        let next = next.map_err(|error| Status::invalid_argument(format!("cluster_key: {error}")))?;
+        let staged = self.rotation()?.stage(next).await;
+        staged.map_err(|refusal| self.refused(&refusal))?;
+        Ok(Response::new(Done {}))
+    }
+
+    async fn renew(&self, request: Request<RenewCertificate>) -> Result<Response<JoinAnswer>, Status> {
+        let Some(Machine::Agent { credential }) = machine(&request) else {
+            return Err(Status::permission_denied(
+                "only an agent's certificate is accepted for this call",
+            ));
+        };
+        let renewed = self.rotation()?.renew(credential, &request.get_ref().public_key);
+        renewed.map(Response::new).map_err(|refusal| self.refused(&refusal))
+    }
+}

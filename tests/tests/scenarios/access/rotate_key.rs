@@ -1,0 +1,179 @@
+//! `proffer access rotate-key`: whoever is connected goes on, and nothing of the earlier key is of any use.
+
+use anyhow::{Context as _, ensure};
+use proffer_identity::{Authority, Machine, MachineKey, Token};
+use proffer_proto::access::{RenewCertificate, StageKey};
+use proffer_proto::api::keys_client::KeysClient;
+use proffer_proto::v1::TaskState;
+use proffer_sdk::Framework;
+use proffer_sdk::operator::AccessClient;
+use proffer_streaming::scheduler::Outcome;
+use proffer_tests::streams::{self, Streams};
+use proffer_tests::{Cluster, DEADLINE, TestFramework, credential, require_isolation};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::rights::{add, administrator_file, with_token};
+use super::secrets::put;
+use super::{Extra, agent_token, authority, channel, wait_for_agents};
+use crate::{proffer, proffer_as, shell, succeed, until};
+
+const AGENTS: usize = 20;
+
+/// The ids of the agents that `access status` names.
+async fn outdated(masters: &str) -> anyhow::Result<Vec<Value>> {
+    let (status, _) = succeed(masters, &["access", "status", "--output=json"]).await?;
+    let status: Value = serde_json::from_str(&status)?;
+    let agents = status["outdated"].as_array().context("it is a list")?;
+    Ok(agents.iter().map(|agent| agent["id"].clone()).collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("rotate-key").agents(AGENTS).start().await?;
+    wait_for_agents(&mut cluster, AGENTS).await?;
+    let (masters, address) = (cluster.masters(), cluster.addresses());
+    let (earlier, administrator) = (authority(&mut cluster)?, administrator_file(&mut cluster));
+    let earlier_administrator = credential::token(&address).context("the cluster has a key")?;
+    put(&address, "all/password", "swordfish").await?;
+    let off = cluster.agent_client(AGENTS - 1).await?.get_agent().await?;
+    let off = off.agent_info.and_then(|info| info.id).context("it is registered")?;
+    cluster.agent(AGENTS - 1).kill();
+    wait_for_agents(&mut cluster, AGENTS - 1).await?;
+
+    let token = add(&masters, &administrator, &["web", "--role=*", "--user=root"]).await?;
+    let file = cluster.local().directory().join("web.token");
+    std::fs::write(&file, &token)?;
+    let in_file = format!("@{}", file.display());
+    let web = Framework::new("web").build();
+    let mut framework = TestFramework::subscribe(with_token(&masters, &in_file)?, web).await?;
+    let offer = framework.next_offer().await?;
+    let task = framework.launch(offer, shell("sleep 1000")).await?;
+    framework.wait_for(&task, TaskState::TaskRunning).await?;
+
+    let refused = proffer_as(&address, &token, &["access", "rotate-key"]).await?;
+    ensure!(refused.status.code() == Some(5), "{refused:?}");
+    let (said, _) = succeed(&address, &["access", "rotate-key"]).await?;
+    ensure!(said.contains("of it: 19") && said.contains("join token: 1"), "{said}");
+    let present = authority(&mut cluster)?;
+    ensure!(present.pin() != earlier.pin());
+    wait_for_agents(&mut cluster, AGENTS - 1).await?;
+    ensure!(outdated(&address).await? == [off.value.as_str()]);
+
+    // The framework knows the new key, keeps that in its file, and has its task and its secrets.
+    let mut framework = framework.fail_over().await?;
+    ensure!(Token::of_setting(&in_file)?.pin == present.pin());
+    let known = vec![(task.task_id.clone(), Some(task.agent_id.clone()))];
+    framework.calls().reconcile(known).await?;
+    let status = framework.wait_for_reconciliation(&task.task_id).await?;
+    ensure!(status.state() == TaskState::TaskRunning, "{status:?}");
+    let offer = framework.next_offer().await?;
+    let line = "test \"$PASSWORD\" = swordfish && echo known";
+    let told = shell(line).secret("PASSWORD", "all/password").with_id("told");
+    let told = framework.launch(offer, told).await?;
+    framework.wait_for(&told, TaskState::TaskFinished).await?;
+    // Agents check passes by the new key.
+    let (output, _) = succeed(&address, &["logs", "told"]).await?;
+    ensure!(output == "known\n", "{output}");
+
+    // Whoever has the earlier key has nothing, though he trusts the new one.
+    let mut stale: Token = earlier_administrator.parse()?;
+    stale.pin = present.pin();
+    let refused = proffer_as(&address, &stale.to_string(), &["access", "ls"]).await?;
+    ensure!(refused.status.code() == Some(5), "{refused:?}");
+    let thief = earlier.equip(&Machine::Master { member: 1 });
+    let staged = async {
+        let mut client = KeysClient::new(channel(&address, &present, &thief).await?);
+        anyhow::Ok(client.stage(StageKey::default()).await?)
+    };
+    ensure!(staged.await.is_err());
+    let late = Extra::start(&mut cluster, "late", &address, &agent_token(&earlier)).await?;
+    late.says("not of this credential's cluster").await?;
+    late.stop().await;
+
+    // An agent still has the earlier join token in its environment. The one that was off needs a new one.
+    cluster.restart_agent(0).await?;
+    let variable = ("PROFFER_CREDENTIAL".to_owned(), agent_token(&present));
+    cluster.agent(AGENTS - 1).spec_mut().environment.push(variable);
+    cluster.restart_agent(AGENTS - 1).await?;
+    let log = cluster.agent(0).log_file();
+    until("the agent to register a third time", async || {
+        Ok(std::fs::read_to_string(&log)?
+            .matches("registered with the master")
+            .count()
+            >= 3)
+    })
+    .await?;
+    wait_for_agents(&mut cluster, AGENTS).await?;
+    ensure!(outdated(&address).await?.is_empty());
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyhow::Result<()> {
+    let mut cluster = Cluster::builder("rotate-refused").masters(3).agents(0).start().await?;
+    let (present, addresses) = (authority(&mut cluster)?, cluster.addresses());
+    let leader = cluster.leader().await?;
+    let away = (leader + 1) % 3;
+    cluster.local().kill_master(away);
+    let refused = proffer(&addresses, &["access", "rotate-key", "--timeout=60"]).await?;
+    let said = String::from_utf8_lossy(&refused.stderr);
+    let named = format!("the master at {} cannot take", cluster.local().master_addresses()[away]);
+    ensure!(!refused.status.success() && said.contains(&named), "{said}");
+    for index in 0..3 {
+        let work = cluster.local().master_work_directory(index);
+        ensure!(!work.join("cluster.key.next").exists());
+    }
+    cluster.local().restart_master(away).await?;
+
+    // In an open cluster everybody may do everything else.
+    AccessClient::new(cluster.masters()).timeout(DEADLINE).open().await?;
+    let address = cluster.local().master_addresses()[leader].clone();
+    let stage = StageKey {
+        cluster_key: Some(Authority::generate().to_pem()),
+    };
+    let plain = tonic::transport::Endpoint::from_shared(format!("http://{address}"))?;
+    let refused = KeysClient::new(plain.connect().await?).stage(stage.clone()).await;
+    ensure!(refused.is_err());
+    let agent = present.equip(&Machine::new_agent(present.pin()));
+    let mut agent = KeysClient::new(channel(&address, &present, &agent).await?);
+    let refused = agent.stage(stage.clone()).await;
+    ensure!(refused.is_err_and(|status| status.code() == Code::PermissionDenied));
+    ensure!(
+        !cluster
+            .local()
+            .master_work_directory(leader)
+            .join("cluster.key.next")
+            .exists()
+    );
+
+    // A next key certifies no agent that the leader does not wait for.
+    let master = present.equip(&Machine::Master { member: 1 });
+    let mut master = KeysClient::new(channel(&address, &present, &master).await?);
+    master.stage(stage).await?;
+    let public_key = MachineKey::generate().public().to_vec();
+    let refused = agent.renew(RenewCertificate { public_key }).await;
+    ensure!(refused.is_err_and(|status| status.code() == Code::FailedPrecondition));
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
+    require_isolation!();
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let builder = Cluster::builder("rotate-streaming").agent_arg(format!("--writable={}", directory.path().display()));
+    let streams = Streams::start(builder.start().await?, 1, 1, &directory.path().join("store")).await?;
+    let sql = streams::totals(&streams::generator(None, 1_000), &directory.path().join("out"));
+    let spec = json!({ "name": "bids", "sql": sql, "workers": 2, "epoch_ms": 200, "cpus": 0.1, "mem": 256 });
+    streams.ask("PUT", "/v1/jobs/bids?new=true", &spec.to_string()).await?;
+    let attempt = streams.running_behind("bids", 0).await?.attempt;
+    let attempt = attempt.context("it runs")?.number;
+
+    succeed(&streams.cluster.addresses(), &["access", "rotate-key"]).await?;
+    streams.running_behind("bids", attempt).await?;
+    streams.ask("POST", "/v1/jobs/bids/drain", "").await?;
+    let job = streams.until("bids", "its end", |job| job.outcome.is_some()).await?;
+    ensure!(matches!(job.outcome, Some(Outcome::Finished)), "{job:?}");
+    streams.end().stop().await
+}

@@ -1,0 +1,63 @@
+//! A master ends between the steps that give the cluster another key.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use proffer_faults::Place;
+use proffer_master::faults::{KEY_DECIDED, KEY_REPLACED, KEY_STAGED};
+use proffer_sdk::operator::AccessClient;
+use proffer_tests::{Cluster, faults, require_isolation};
+
+use crate::{proffer, until};
+
+pub(super) const PLACES: &[Place] = &[KEY_STAGED, KEY_DECIDED, KEY_REPLACED];
+
+/// The keys that the masters have.
+fn keys(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {
+    let read = |index| std::fs::read_to_string(cluster.local().master_work_directory(index).join("cluster.key"));
+    Ok((0..3).map(read).collect::<Result<_, _>>()?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("faults-key").masters(3).faults().start().await?;
+    let addresses = cluster.addresses();
+    for &place in PLACES {
+        for behind_leader in [0, 1] {
+            settle(&mut cluster).await?;
+            let before = keys(&mut cluster)?;
+            let victim = (cluster.leader().await? + behind_leader) % 3;
+            let ends = faults::ends_at(cluster.local().master_at(victim), place);
+            faults::arm(cluster.local().master_at(victim), &faults::end_at(place))?;
+            let revive = async {
+                faults::ended_at(cluster.local().master_at(victim), place, ends).await?;
+                anyhow::Ok(cluster.local().restart_master(victim).await?)
+            };
+            // What it says depends on who has ended.
+            let rotate = proffer(&addresses, &["access", "rotate-key", "--timeout=60"]);
+            let (_, rotated) = tokio::try_join!(revive, rotate)?;
+            let is_new = place.0 != KEY_STAGED.0;
+            ensure!(is_new || !rotated.status.success(), "{rotated:?}");
+            until(&format!("one key after {}", place.0), async || {
+                let keys = keys(&mut cluster)?;
+                Ok(keys.len() == 1 && (keys != before) == is_new)
+            })
+            .await?;
+        }
+    }
+    settle(&mut cluster).await?;
+    cluster.stop().await
+}
+
+/// Waits until the masters agree, and the agent is there with a certificate of their key.
+async fn settle(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.caught_up().await?;
+    until("the agent to be back", async || {
+        let agents = cluster.operator().get_agents().await;
+        let state = AccessClient::new(cluster.masters()).show().await;
+        let is_there = agents.is_ok_and(|agents| matches!(&agents.agents[..], [agent] if agent.active));
+        Ok(is_there && state.is_ok_and(|state| state.outdated.is_empty()))
+    })
+    .await
+}
