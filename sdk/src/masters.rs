@@ -161,7 +161,8 @@ impl Masters {
         }
         // A master that was there before left a token, and another server has its address. Once a token has led to a master, another
         // key there is one that is being replaced.
-        if self.is_found() && !self.was_trusted.load(Ordering::Relaxed) {
+        let is_replaced = error.has_other_key && self.was_trusted.load(Ordering::Relaxed);
+        if self.is_found() && !is_replaced {
             let opened = open(address, "master", timeout, None).await;
             let channel = opened.map_err(|error| error.why)?;
             return Ok(Line::new(channel, self.cluster.clone(), None));
@@ -193,6 +194,8 @@ pub struct Unreachable(String);
 pub(crate) struct NotOpened {
     /// Another server answers there than the credential is for.
     pub(crate) is_foreign: bool,
+    /// It is foreign, and speaks TLS.
+    pub(crate) has_other_key: bool,
     /// For people.
     pub(crate) why: String,
 }
@@ -277,6 +280,7 @@ pub(crate) async fn open(
 ) -> Result<Channel, NotOpened> {
     let failed = |error: tonic::transport::Error| NotOpened {
         is_foreign: speaks_no_tls(&error),
+        has_other_key: false,
         why: format!("{address}: {}", cause_of(&error)),
     };
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(failed)?;
@@ -291,6 +295,7 @@ pub(crate) async fn open(
         connected.map_err(|error| match is_other_cluster(&error) {
             true => NotOpened {
                 is_foreign: true,
+                has_other_key: true,
                 why: tls::reason(&format!("the {who} at {address}"), &error),
             },
             false => failed(error),
@@ -298,6 +303,7 @@ pub(crate) async fn open(
     };
     let late = || NotOpened {
         is_foreign: false,
+        has_other_key: false,
         why: format!("{address}: no connection within {} ms", timeout.as_millis()),
     };
     let connected = tokio::time::timeout(timeout, connecting).await;

@@ -30,6 +30,8 @@ fn main() -> anyhow::Result<()> {
     let hosts = Hosts::new(&directory, &["cluster", "outside"])?;
     let own = directory.clone();
     let measured = std::thread::spawn(move || measure(&hosts, &own)).join();
+    // Where namespaces are kept is a mount of its own, if there were any.
+    let _ = rustix::mount::unmount(directory.join("runtime"), rustix::mount::UnmountFlags::DETACH);
     let removed = std::fs::remove_dir_all(directory);
     measured.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))?;
     Ok(removed?)

@@ -460,11 +460,13 @@ impl AgentProcess {
         // An orderly end takes the containers and cgroups along.
         let deadline = Instant::now() + PATIENCE;
         if self.child.is_none() {
-            let started = self.restart();
-            // Before it listens it may not know the signal yet.
-            while started.is_ok() && !self.path("address").exists() && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(5));
-            }
+            let _ = self.restart();
+        }
+        // Before it listens it may not know the signal yet.
+        let address = self.path("address");
+        let runs = |child: &mut Child| matches!(child.try_wait(), Ok(None));
+        while self.child.as_mut().is_some_and(runs) && !address.exists() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(5));
         }
         let _ = self.signal(rustix::process::Signal::USR1);
         let Some(mut child) = self.child.take() else { return };
