@@ -74,7 +74,7 @@ pub struct LocalCluster {
     join_token: Option<String>,
     /// Browsers that show it to a master are logged in.
     page_code: String,
-    /// Held as long as the cluster is there, so that a master that was killed finds its port free.
+    /// Held as long as the cluster is there, so that a master or an agent that was killed finds its port free.
     ports: Vec<ReservedPort>,
     master_addresses: Vec<String>,
     agents: Vec<LocalProcess>,
@@ -121,14 +121,11 @@ impl LocalCluster {
     /// Agents find a leader at their first attempt, so they are started when there is one.
     async fn start_agents(&mut self) -> Result<(), LocalError> {
         for index in 0..self.options.agents.len() {
-            let spec = self.agent_spec(index);
+            let spec = self.agent_spec(index)?;
             self.agents.push(self.options.start(spec)?);
         }
-        for (index, agent) in self.agents.iter_mut().enumerate() {
-            let address = agent.address(READY_DEADLINE).await?;
-            // An agent that comes back must be found where the others know it.
-            agent.spec_mut().args = agent_args(&self.options, index, &self.master_addresses, &address);
-            self.agent_addresses.push(address);
+        for agent in &mut self.agents {
+            self.agent_addresses.push(agent.address(READY_DEADLINE).await?);
         }
         Ok(())
     }
@@ -217,28 +214,31 @@ impl LocalCluster {
     pub async fn add_agent(&mut self, agent: AgentOptions) -> Result<usize, LocalError> {
         self.options.agents.push(agent);
         let index = self.agents.len();
-        let mut process = self.options.start(self.agent_spec(index))?;
-        let address = process.address(READY_DEADLINE).await?;
-        process.spec_mut().args = agent_args(&self.options, index, &self.master_addresses, &address);
-        self.agent_addresses.push(address);
+        let spec = self.agent_spec(index)?;
+        let mut process = self.options.start(spec)?;
+        self.agent_addresses.push(process.address(READY_DEADLINE).await?);
         self.agents.push(process);
         Ok(index)
     }
 
-    fn agent_spec(&self, index: usize) -> ProcessSpec {
+    fn agent_spec(&mut self, index: usize) -> Result<ProcessSpec, LocalError> {
+        // An agent that comes back must be found where the others know it.
+        let port = ReservedPort::consecutive("127.0.0.1:0", 1)?.remove(0);
+        let address = port.address().to_string();
+        self.ports.push(port);
         let mut environment = self.options.environment.clone();
         // Also where there is none: what this process has in its environment is for somebody else.
         environment.push((
             CREDENTIAL_VARIABLE.to_owned(),
             self.join_token.clone().unwrap_or_default(),
         ));
-        ProcessSpec {
+        Ok(ProcessSpec {
             name: format!("agent-{index}"),
             program: self.options.program.clone(),
-            args: agent_args(&self.options, index, &self.master_addresses, "127.0.0.1:0"),
+            args: agent_args(&self.options, index, &self.master_addresses, &address),
             environment,
             directory: agent_directory(&self.options.directory, index),
-        }
+        })
     }
 
     /// The directory of a master's state.
