@@ -133,7 +133,7 @@ impl Builder {
         }
     }
 
-    /// Starts it.
+    /// Starts it, and waits until its agents have registered.
     ///
     /// # Errors
     /// A process did not come up; the error holds the end of its log.
@@ -171,12 +171,16 @@ impl Builder {
             is_apart: false,
         };
         let local = LocalCluster::start(options).await?;
-        Ok(Cluster {
+        let mut cluster = Cluster {
             name: self.name,
             local: Some(local),
             ports,
             expected_errors: Vec::new(),
-        })
+        };
+        for index in 0..self.agents {
+            registered(cluster.agent(index)).await?;
+        }
+        Ok(cluster)
     }
 }
 
@@ -463,6 +467,20 @@ pub fn free_port() -> anyhow::Result<u16> {
     let (begin, end) = own_ports();
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     (begin..=end).find(is_free).context("none of twenty ports is free")
+}
+
+/// Waits until an agent has registered. Its log tells, as some tests count the calls that masters get.
+async fn registered(agent: &LocalProcess) -> anyhow::Result<()> {
+    let deadline = Instant::now() + crate::DEADLINE;
+    while !String::from_utf8_lossy(&std::fs::read(agent.log_file())?).contains("registered with the master") {
+        ensure!(
+            Instant::now() < deadline,
+            "an agent does not register:\n{}",
+            agent.log_tail()
+        );
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    Ok(())
 }
 
 /// An address for a master that no other test gets, also when the master has ended: its group and its agents still call it then.

@@ -22,7 +22,7 @@ pub(crate) async fn output(masters: &str, args: &[&str]) -> anyhow::Result<Outpu
     proffer(masters, &[&["masters"], args].concat()).await
 }
 
-/// As [`output`], which must succeed; a learner that still lacks entries is waited for.
+/// As [`output`], which must succeed; a newcomer that has not joined yet, or still lacks entries, is waited for.
 pub(crate) async fn command(masters: &str, args: &[&str]) -> anyhow::Result<String> {
     let mut said = String::new();
     until(
@@ -31,7 +31,8 @@ pub(crate) async fn command(masters: &str, args: &[&str]) -> anyhow::Result<Stri
             let output = output(masters, args).await?;
             let errors = String::from_utf8_lossy(&output.stderr).into_owned();
             said = String::from_utf8(output.stdout)?;
-            let again = errors.contains("still lacks") || errors.contains("another change");
+            let is_coming = args[0] == "add" && errors.contains("there is no master");
+            let again = is_coming || errors.contains("still lacks") || errors.contains("another change");
             ensure!(output.status.success() || again, "{args:?}: {errors}");
             Ok(output.status.success())
         },
