@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::error::{Error, system};
+use crate::links::Link;
 use crate::namespace::Namespace;
 use crate::netlink::Socket;
 use crate::ports::{HostPort, PortMapping};
@@ -39,6 +40,11 @@ struct State {
     forwards: Forwards,
     /// The table, once it is known to be there.
     made: Option<Table>,
+    /// Of the containers that run.
+    links: HashMap<Ipv4Addr, Link>,
+    /// Of those that have ended since the last comparison, and before it. The kernel takes a link away with its network, many at once.
+    /// But a connection that was not closed keeps a network for minutes.
+    ended: [Vec<Link>; 2],
 }
 
 /// One for each part of the kernel.
@@ -68,6 +74,8 @@ impl DefaultNetwork {
                 addresses: Addresses::new(plan.subnet, start),
                 forwards: BTreeMap::new(),
                 made: None,
+                links: HashMap::new(),
+                ended: Default::default(),
             }),
             table: Table {
                 name: plan.table,
@@ -159,9 +167,21 @@ impl DefaultNetwork {
         if connected.map_err(system(format!("connect {address}")))?.is_none() {
             return Ok(None);
         }
+        self.own_link(address);
         faults::LINKED.pass();
         self.lead(address, ports)?;
         Ok(Some(()))
+    }
+
+    /// A container of this agent runs with this address, so the link of its name is no other agent's.
+    pub(crate) fn own_link(&self, address: Ipv4Addr) {
+        if let Some(link) = self
+            .sockets()
+            .ok()
+            .and_then(|sockets| Link::of(&sockets.links, address))
+        {
+            self.state().links.insert(address, link);
+        }
     }
 
     /// How often [`connect`](Self::connect) may be tried with other addresses.
@@ -244,7 +264,7 @@ impl DefaultNetwork {
         former.try_for_each(|former| connections::forget_container(&sockets.connections, former))
     }
 
-    /// Leads nothing to a container any more. Its link goes with its network.
+    /// Leads nothing to a container any more. Its link goes with its network, or by the second comparison.
     pub(crate) fn disconnect(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state();
@@ -258,6 +278,8 @@ impl DefaultNetwork {
             }
         }
         state.forwards.retain(|port, _| !own.contains_key(port));
+        let link = state.links.remove(&address);
+        state.ended[0].extend(link);
         drop(state);
         connections::forget_container(&sockets.connections, address)?;
         self.state().addresses.give_back(address);
@@ -299,6 +321,11 @@ impl DefaultNetwork {
             std::fs::write(FORWARDING, "1")?;
             tracing::warn!("somebody set net.ipv4.ip_forward to 0, which cuts containers off; it is 1 again");
         }
+        let overdue = {
+            let [lately, before] = &mut self.state().ended;
+            std::mem::replace(before, std::mem::take(lately))
+        };
+        overdue.into_iter().try_for_each(|link| link.remove(&sockets.links))?;
         let there = links::addresses(&sockets.links)?;
         for (address, container) in containers.iter().filter(|(address, _)| !there.contains(address)) {
             tracing::warn!(container_id = container, %address, "somebody removed the link of a container, which has no network now");
@@ -311,6 +338,8 @@ impl DefaultNetwork {
         let mut state = self.state();
         let Some(table) = state.made.clone() else { return Ok(()) };
         let sockets = self.sockets()?;
+        let mut ended = std::mem::take(&mut state.ended).into_iter().flatten();
+        ended.try_for_each(|link| link.remove(&sockets.links))?;
         let prefix = links::NAME_PREFIX;
         if table.is_router {
             let tables = rules::tables(&sockets.rules)?;

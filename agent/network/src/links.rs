@@ -16,6 +16,7 @@ pub const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 const HOST_ETHERNET: [u8; 6] = [0xee; 6];
 
 const NEW_LINK: u16 = 16;
+const DELETE_LINK: u16 = 17;
 const GET_LINK: u16 = 18;
 const SET_LINK: u16 = 19;
 const NEW_ADDRESS: u16 = 20;
@@ -104,6 +105,34 @@ pub(crate) fn connect(
         made => made?,
     }
     Ok(Some(()))
+}
+
+/// The host's end of a container's link. Its name may be another container's later; its index is not.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Link {
+    address: Ipv4Addr,
+    index: u32,
+}
+
+impl Link {
+    /// That of the container which has this address now.
+    pub(crate) fn of(socket: &Socket, address: Ipv4Addr) -> Option<Self> {
+        let index = rustix::net::netdevice::name_to_index(socket.as_fd(), &name_of(address)).ok()?;
+        Some(Link { address, index })
+    }
+
+    /// Removes it, if it is still there.
+    pub(crate) fn remove(self, socket: &Socket) -> io::Result<()> {
+        let is_there = || Link::of(socket, self.address).is_some_and(|link| link.index == self.index);
+        if !is_there() {
+            return Ok(());
+        }
+        let delete = Message::new(DELETE_LINK, ACKNOWLEDGE, &link_header(self.index, 0));
+        // The kernel may be taking it away just now.
+        socket
+            .request(vec![delete])
+            .or_else(|error| if is_there() { Err(error) } else { Ok(()) })
+    }
 }
 
 /// A route of the host's that lies within a subnet, and is none of ours: its destination and its interface.

@@ -283,9 +283,13 @@ impl Networks {
         let (mut running, mut ended) = (Vec::new(), Vec::new());
         for record in records {
             let container = record.container.clone();
+            let is_running = runs(&container);
             for network in record.networks.iter().filter(|network| network.plugins.is_none()) {
                 for address in ipv4(network) {
                     inner.default.restore(address, &network.ports);
+                    if is_running {
+                        inner.default.own_link(address);
+                    }
                 }
             }
             let held = Held {
@@ -294,7 +298,7 @@ impl Networks {
                 is_ready: true,
                 is_leaving: false,
             };
-            match runs(&container) {
+            match is_running {
                 true => running.push((container.clone(), inner.network(&held))),
                 false => ended.push(container.clone()),
             }

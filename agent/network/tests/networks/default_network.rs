@@ -228,3 +228,24 @@ fn many_containers_leave_nothing() {
         host.wait_for_traces(&before);
     });
 }
+
+#[test]
+fn a_link_goes_though_a_socket_keeps_the_network_of_its_container() {
+    on_host(|host| {
+        let networks = host.networks();
+        let links = || run("ip", &["-o", "link"]).matches(": proffer").count();
+        let sockets = ["first", "second"].map(|container| {
+            let network = networks.connect(container, &wanted(&[])).unwrap();
+            inside(&network.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap())
+        });
+        networks.disconnect("first");
+        networks.look_after();
+        assert_eq!(links(), 2);
+        networks.look_after();
+        assert_eq!(links(), 1);
+        networks.disconnect("second");
+        networks.leave().unwrap();
+        assert_eq!(links(), 0);
+        drop(sockets);
+    });
+}
