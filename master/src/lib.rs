@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`server`], [`config`] | put everything together, as the settings say |
+//! | `program`, [`server`], [`config`] | put everything together, as the settings say |
 //! | [`transport`] | decodes calls, hands them to the driver, encodes answers |
 //! | [`driver`] | the loop that owns the core and the raft member |
 //! | [`log`], [`log::snapshots`] | what a master may not forget |
@@ -29,6 +29,7 @@ mod imports;
 pub mod log;
 mod logging;
 pub mod peers;
+mod program;
 pub mod secrets;
 pub mod server;
 pub mod stream_queue;
@@ -37,4 +38,5 @@ pub mod view;
 pub mod work_directory;
 
 pub use config::{Args, Config};
-pub use server::{Server, main_with};
+pub use program::main_with;
+pub use server::Server;

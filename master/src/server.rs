@@ -20,7 +20,6 @@ use proffer_proto::utc;
 use proffer_proto::v1::{self, Flag};
 use proffer_proto::whole_file::write_whole;
 use proffer_settings::Effective;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -29,12 +28,12 @@ use crate::access::key_files::KeyFiles;
 use crate::access::page_codes::PageCodes;
 use crate::access::rotation::{Keys, Rotation};
 use crate::access::{administrator, keys, welcome};
-use crate::config::{self, Args, Begin, Config};
+use crate::config::{self, Begin, Config};
 use crate::driver::{self, Request, Settings};
 use crate::formation::{self, Exchange, Forming};
 use crate::peers::Dial;
+use crate::transport;
 use crate::work_directory::{CLOSED_FROM_LEVEL, Home, Standing, Way, WorkDirectory, begins_closed, new_cluster_id};
-use crate::{logging, transport};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How many masters that introduce themselves wait to be heard.
@@ -49,7 +48,6 @@ pub struct Server {
     end_life: watch::Sender<bool>,
     accepting: JoinHandle<()>,
     end_accepting: watch::Sender<bool>,
-    /// Says when the cluster has another key, which this master takes by starting again.
     restart: watch::Sender<bool>,
 }
 
@@ -150,6 +148,12 @@ impl Server {
         let ended = life.await;
         self.life = None;
         ended.context("the master panicked")?
+    }
+
+    /// Waits until the cluster has another key, which this master takes when it is stopped and started again.
+    pub fn restart_wanted(&self) -> impl Future<Output = ()> + use<> {
+        let mut restart = self.restart.subscribe();
+        async move { told(&mut restart).await }
     }
 
     /// Stops in order: the leadership is handed over, streams are closed, the applied registry is written back.
@@ -282,6 +286,10 @@ impl Plan {
                 keys::check(&path, authority.as_deref(), identity.pin)?;
             }
             if let Some(authority) = &authority {
+                // Whoever had the key that a person has replaced may have a staged one, too.
+                if matches!(directory.standing(), Some(Standing::Formed(identity)) if identity.pin != Some(authority.pin())) {
+                    files.taken()?;
+                }
                 directory.know_key(authority.pin())?;
             }
             Ok::<_, anyhow::Error>((directory, authority))
@@ -668,84 +676,5 @@ fn master_info(home: &Home, config: &Config, address: SocketAddr, advertise: &st
         }),
         domain: config.domain.clone(),
         ..v1::MasterInfo::default()
-    }
-}
-
-/// Runs a master until SIGTERM or SIGINT.
-///
-/// # Errors
-/// A setting is wrong, the master cannot start, or it cannot go on.
-pub fn main_with(args: Args) -> anyhow::Result<()> {
-    let origins = args.origins.clone();
-    let result = run(args);
-    result.map_err(|error| {
-        let setting = error.downcast_ref::<config::Error>().map(|error| error.setting);
-        match setting.and_then(|setting| origins.place(setting)) {
-            Some(place) => error.context(place),
-            None => error,
-        }
-    })
-}
-
-/// Each agent takes an open file, and shells allow 1,024 unless a program asks for more.
-fn allow_open_files() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
-    }
-}
-
-fn run(args: Args) -> anyhow::Result<()> {
-    let origins = args.origins.clone();
-    let mut config = Config::from_args(args)?;
-    logging::start(&config);
-    for Effective { name, value, from } in origins.settings().iter().filter(|setting| setting.from != "default") {
-        tracing::info!(name, value, from, "setting");
-    }
-    allow_open_files();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    runtime.block_on(async {
-        let mut signals = Signals::listen().context("cannot listen for signals")?;
-        loop {
-            let mut server = Server::start(config.clone()).await?;
-            let mut restart = server.restart.subscribe();
-            tokio::select! {
-                result = server.failed() => return result,
-                signal = signals.next() => {
-                    tracing::info!(signal, "stopping");
-                    return server.stop().await;
-                }
-                () = told(&mut restart) => {}
-            }
-            config.listen = server.address();
-            server.stop().await?;
-        }
-    })
-}
-
-struct Signals {
-    terminate: tokio::signal::unix::Signal,
-    interrupt: tokio::signal::unix::Signal,
-}
-
-impl Signals {
-    fn listen() -> std::io::Result<Self> {
-        use tokio::signal::unix::{SignalKind, signal};
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
     }
 }

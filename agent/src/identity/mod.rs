@@ -128,6 +128,9 @@ impl Identity {
         let credential = join::join(endpoint, token, self.file.clone()).await?;
         tracing::info!(file = %self.file.display(), "the agent has joined the cluster, and has a certificate now");
         self.standing = Standing::of(&credential, &self.access);
+        if self.next.take().is_some() {
+            renewal::forget_next(&self.file).await;
+        }
         Ok(())
     }
 

@@ -29,6 +29,11 @@ pub(super) fn read_next(certificate: &Path) -> Option<Credential> {
     Credential::from_pem(&fs::read_to_string(next_file(certificate)).ok()?).ok()
 }
 
+/// Removes the certificate that waits, if there is one. Whoever had the key that it was got under may have its key, too.
+pub(super) async fn forget_next(certificate: &Path) {
+    let _ = tokio::fs::remove_file(next_file(certificate)).await;
+}
+
 /// Whether the cluster had the key with this pin before.
 pub(super) fn is_earlier(certificate: &Path, pin: Pin) -> bool {
     let earlier = fs::read_to_string(earlier_file(certificate)).unwrap_or_default();

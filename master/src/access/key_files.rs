@@ -7,9 +7,9 @@
 //! | `cluster.key.old` | the earlier key, for secrets that are not encrypted anew yet |
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use proffer_identity::Authority;
 
@@ -78,15 +78,15 @@ impl KeyFiles {
         Ok(Some(new))
     }
 
-    /// The master knows for good that it has the new key.
+    /// The master has its new key for good: no other one waits any more.
     ///
     /// # Errors
     /// The file system failed.
     pub fn taken(&self) -> Result<(), Error> {
         for path in ["next", "new"].map(|ending| self.path(ending)) {
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error("remove", &path)(error)),
-                _ => {}
+            // The directory of a key that a person has put there may be read-only.
+            if path.exists() {
+                fs::remove_file(&path).map_err(io_error("remove", &path))?;
             }
         }
         Ok(())

@@ -54,8 +54,10 @@ impl Place {
 }
 
 /// Frees what is large on a thread of the readers. A million allocations would hold up one that serves agents.
-pub fn discard(large: impl Send + 'static) {
-    THREADS.spawn_blocking(move || drop(large));
+pub fn discard(large: Option<impl Send + 'static>) {
+    if let Some(large) = large {
+        THREADS.spawn_blocking(move || drop(large));
+    }
 }
 
 /// Something panicked.

@@ -25,6 +25,8 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     let (key, old) = (work.join("cluster.key"), work.join("cluster.key.old"));
     cluster.master().kill();
     std::fs::rename(&key, &old)?;
+    let staged = work.join("cluster.key.next");
+    std::fs::write(&staged, Authority::generate().to_pem())?;
     let authority = Authority::generate();
     for (new, refusal) in [(None, "is missing"), (Some(authority.to_pem()), "is another key")] {
         if let Some(new) = new {
@@ -39,6 +41,10 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     cluster.master().spec_mut().args.push("--new-key".to_owned());
     cluster.master().restart()?;
     cluster.master().address(DEADLINE).await?;
+    ensure!(
+        !staged.exists(),
+        "a key that the earlier one has handed out still waits"
+    );
 
     let token = agent_token(&authority);
     let variable = ("PROFFER_CREDENTIAL".to_owned(), token);
