@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use proffer_identity::{Authority, JoinRefusal, JoinToken, Kind, Machine, Token, TokenError};
+use proffer_identity::{Authority, JoinRefusal, JoinToken, Kind, Machine, NotAPublicKey, Token, TokenError};
 use proffer_proto::access::{JoinAnswer, JoinRequest};
 use proffer_proto::registry::SpendToken;
 use proffer_proto::utc;
@@ -35,7 +35,7 @@ pub enum Refusal {
     Spent,
     /// There is nothing to certify.
     #[error("public_key: {0}")]
-    PublicKey(#[from] proffer_identity::NotAPublicKey),
+    PublicKey(#[from] NotAPublicKey),
 }
 
 /// Looks at a request. Whether the token is spent is for the registry to say.
@@ -53,13 +53,7 @@ pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> R
         other => Refusal::Token(other),
     })?;
     let answer = match &request.public_key {
-        Some(public_key) => {
-            let certificate = authority.certify(&Machine::new_agent(authority.pin()), public_key)?;
-            JoinAnswer {
-                certificates: vec![certificate.to_vec(), authority.certificate().to_vec()],
-                cluster_key: None,
-            }
-        }
+        Some(public_key) => certify_agent(authority, public_key)?,
         None => JoinAnswer {
             certificates: Vec::new(),
             cluster_key: Some(authority.to_pem()),
@@ -75,6 +69,15 @@ pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> R
         answer,
         spend,
         token: token.id,
+    })
+}
+
+/// A certificate for an agent, under a new id.
+pub(super) fn certify_agent(authority: &Authority, public_key: &[u8]) -> Result<JoinAnswer, NotAPublicKey> {
+    let certificate = authority.certify(&Machine::new_agent(authority.pin()), public_key)?;
+    Ok(JoinAnswer {
+        certificates: vec![certificate.to_vec(), authority.certificate().to_vec()],
+        cluster_key: None,
     })
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
-use proffer_identity::{Authority, Machine, NotAPublicKey, Pin, client};
+use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
 use proffer_proto::causes::with_causes;
@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::key_files::KeyFiles;
-use super::{keys, resealing};
+use super::{join, keys, resealing};
 use crate::driver::{Handle, MastersCall, Request};
 use crate::peers::{Dial, reason_of};
 
@@ -139,7 +139,7 @@ impl Rotation {
             let resealed = resealing::attempt(earlier, &self.keys.present, &self.handle).await;
             resealed.ok_or(Refusal::NotLeading)?;
         }
-        let others = self.others().await;
+        let others = self.others().await?;
         // A master that leads a rotation itself refuses this, so no two of them overwrite each other's keys.
         self.stage_at(&others, None).await?;
         let next = Arc::new(Authority::generate());
@@ -149,7 +149,7 @@ impl Rotation {
         self.uncertified().clear();
         let (certified, missed) = certified?;
         self.check_leading()?;
-        if self.others().await != others {
+        if self.others().await? != others {
             return Err(Refusal::GroupChanged);
         }
         self.take(next.clone()).await?;
@@ -191,12 +191,12 @@ impl Rotation {
     /// Why it gets none.
     pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, Refusal> {
         let next = self.next.borrow().clone().ok_or(Refusal::NoCertificate)?;
-        let certificate = next.certify(&Machine::new_agent(next.pin()), public_key)?;
+        if !self.uncertified().contains_key(credential) {
+            return Err(Refusal::NoCertificate);
+        }
+        let answer = join::certify_agent(&next, public_key)?;
         self.uncertified().remove(credential).ok_or(Refusal::NoCertificate)?;
-        Ok(JoinAnswer {
-            certificates: vec![certificate.to_vec(), next.certificate().to_vec()],
-            cluster_key: None,
-        })
+        Ok(answer)
     }
 
     fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Refusal> {
@@ -213,14 +213,19 @@ impl Rotation {
     }
 
     /// The addresses of the other masters, those without a vote too.
-    async fn others(&self) -> BTreeSet<String> {
+    async fn others(&self) -> Result<BTreeSet<String>, Refusal> {
         let (reply, listed) = oneshot::channel();
         let call = MastersCall::List;
         // A driver that has stopped drops the reply.
         let _ = self.handle.send(Request::Masters { call, reply }).await;
-        let masters = listed.await.ok().and_then(Result::ok).unwrap_or_default().masters;
+        let masters = listed
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or(Refusal::NotLeading)?
+            .masters;
         let addresses = masters.into_iter().map(|master| master.address);
-        addresses.filter(|address| *address != self.address).collect()
+        Ok(addresses.filter(|address| *address != self.address).collect())
     }
 
     async fn stage_at(&self, others: &BTreeSet<String>, cluster_key: Option<String>) -> Result<(), Refusal> {
@@ -305,7 +310,8 @@ impl Rotation {
         let mut staged = Instant::now();
         loop {
             let dial = self.dial.over_tls(client::settings(pin, None));
-            let others = self.others().await;
+            // Where they are not known now, they are looked for after the pause.
+            let others = self.others().await.unwrap_or_default();
             let connections = join_all(others.iter().map(|address| dial.connect_to_join(address))).await;
             if connections.iter().any(Result::is_ok) {
                 let _busy = self.busy.lock().await;
