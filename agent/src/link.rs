@@ -54,7 +54,7 @@ pub(crate) async fn run(
         let master = search.candidate().to_owned();
         let channel = match kept.take_if(|(address, _)| *address == master) {
             Some((_, channel)) => Ok(channel),
-            None => connect(&master, &mut identity, search.connect_timeout()).await,
+            None => connect(&search, &mut identity).await,
         };
         let Ended { end, reason } = match channel {
             Ok(channel) => {
@@ -69,6 +69,8 @@ pub(crate) async fn run(
         if end == End::Lost {
             tracing::warn!(master, reason, "lost the master");
             said.clear();
+        } else if end == End::Unreached && search.wants_leader() {
+            tracing::debug!(master, reason, "the leader is not there");
         } else {
             // Said once for as long as it stays the same: the agent goes on trying.
             match said.insert(master.clone(), reason.clone()) == Some(reason.clone()) {
@@ -83,8 +85,9 @@ pub(crate) async fn run(
     }
 }
 
-/// Connects to a master; an agent that has a token joins there first.
-async fn connect(master: &str, identity: &mut Identity, timeout: Duration) -> Result<Channel, Ended> {
+/// Connects to the candidate; an agent that has a token joins there first.
+async fn connect(search: &Search, identity: &mut Identity) -> Result<Channel, Ended> {
+    let (master, timeout) = (search.candidate(), search.connect_timeout());
     let endpoint = Endpoint::from_shared(format!("http://{master}"))
         .map_err(|error| Ended::unreached(format!("`{master}` is not HOST:PORT: {error}")))?
         .connect_timeout(timeout)
@@ -97,7 +100,7 @@ async fn connect(master: &str, identity: &mut Identity, timeout: Duration) -> Re
         JoinError::Status(status) => Ended::by(&status),
     })?;
     let timeout = timeout + HANDSHAKE_WITHIN;
-    match tokio::time::timeout(timeout, identity.connect(&endpoint)).await {
+    match tokio::time::timeout(timeout, identity.connect(&endpoint, search.wants_leader())).await {
         Ok(connected) => connected.map_err(Ended::unreached),
         Err(_) => Err(Ended::unreached(format!(
             "no connection within {} ms",

@@ -62,6 +62,7 @@ struct Plan {
     authority: Option<Arc<Authority>>,
     restart: watch::Sender<bool>,
     certificates: watch::Sender<Option<Arc<tls::Server>>>,
+    leads: watch::Sender<bool>,
     /// What browsers get, if it is none of the cluster's authority.
     host_certificate: Option<Arc<HostCertificate>>,
     audit: Audit,
@@ -90,6 +91,7 @@ impl Server {
         let known_hosts = [advertise.clone(), machine_name()];
         let hosts = Hosts::new(config.page_hosts.iter().chain(&known_hosts));
         let (certificates, current_certificates) = watch::channel(None);
+        let (leads, leads_now) = watch::channel(false);
         let key_file = config.cluster_key_file.clone();
         let key_file = key_file.unwrap_or_else(|| config.work_dir.join(keys::FILE));
         let host_certificate = config.tls_files.clone();
@@ -109,6 +111,7 @@ impl Server {
             key_file,
             authority: None,
             certificates,
+            leads,
             routers,
             started: utc::now().as_secs_f64(),
         };
@@ -117,6 +120,7 @@ impl Server {
             routers: current,
             hosts,
             certificates: current_certificates,
+            leads: leads_now,
         };
         let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
         if let Some(path) = &address_file {
@@ -458,6 +462,7 @@ impl Plan {
             dial: self.dial.clone(),
             authorities,
             launch_log: self.audit.launches(),
+            leads: self.leads,
         };
         let running = blocking(move || start(home, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {

@@ -1,8 +1,9 @@
 //! `kill -9` of the leading master: how long until a call is accepted again, until offers come, and until every agent is
 //! back; and whether a task or an update was lost.
 //!
-//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS]`: the last three do only
+//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS [--kills=N]]`: the last three do only
 //! the one thing. With `--tls` each agent has a connection of its own, first without TLS and then with it. That needs an open file for each.
+//! What a connection costs the leader is the memory that it takes more than for agents that share theirs.
 //!
 //! Three masters are processes; the agents are simulated by one more process (this one), over the real protocol and with
 //! the back-off of real agents. Every span begins with the kill. The run fails if a task or an update was lost.
@@ -47,9 +48,15 @@ async fn main() -> anyhow::Result<()> {
         return registrations(agents, Connections::Shared, 5).await.map(drop);
     }
     if let Some(agents) = bench::number("--tls=")? {
-        let plain_ms = registrations(agents, Connections::Plain, 5).await?;
-        let tls_ms = registrations(agents, Connections::Tls, 5).await?;
-        print("later_with_tls_percent", (tls_ms / plain_ms - 1.0) * 100.0, "%", 5);
+        let shared = registrations(agents, Connections::Shared, 0).await?;
+        let kills = only_kills.unwrap_or(5);
+        let plain = registrations(agents, Connections::Plain, kills).await?;
+        let tls = registrations(agents, Connections::Tls, kills).await?;
+        if let Some((tls_ms, plain_ms)) = tls.back_ms.zip(plain.back_ms) {
+            print("later_with_tls_percent", (tls_ms / plain_ms - 1.0) * 100.0, "%", kills);
+        }
+        print("tls_adds_kib", tls.each_kib - plain.each_kib, "KiB", 1);
+        print("tls_connection_kib", tls.each_kib - shared.each_kib, "KiB", 1);
         return Ok(());
     }
     kills(1_000, only_kills.unwrap_or(100), Duration::MAX).await?;
@@ -126,8 +133,16 @@ enum Connections {
     Tls,
 }
 
-/// Every agent comes back with its tasks. Returns the median of how long that takes, in milliseconds.
-async fn registrations(agents: usize, connections: Connections, kills: usize) -> anyhow::Result<f64> {
+/// What agents cost their leaders.
+struct Cost {
+    /// Memory for an idle one.
+    each_kib: f64,
+    /// The median time until all are back; none where no leader was killed.
+    back_ms: Option<f64>,
+}
+
+/// Every agent comes back with its tasks.
+async fn registrations(agents: usize, connections: Connections, kills: usize) -> anyhow::Result<Cost> {
     let (agents_per_connection, who) = match connections {
         Connections::Shared => (100, format!("{agents}_agents")),
         Connections::Plain => (1, format!("{agents}_plain_agents")),
@@ -159,6 +174,13 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
     );
     let each_kib = (bench::resident_mib(leader)? - empty_mib) * 1024.0 / agents as f64;
     print(&format!("leader_memory_for_each_of_{who}_kib"), each_kib, "KiB", 1);
+    if kills == 0 {
+        cluster.stop().await?;
+        return Ok(Cost {
+            each_kib,
+            back_ms: None,
+        });
+    }
     let tasks = agents * TASKS_EACH;
     let flood = Flood::start(FloodOptions {
         masters: cluster.masters(),
@@ -225,7 +247,8 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
     ensure!(lost == 0, "{lost} tasks are not running after a failover");
     ensure!(unheard == 0, "{unheard} updates are lost");
     cluster.stop().await?;
-    Ok(bench::median(&back_ms))
+    let back_ms = Some(bench::median(&back_ms));
+    Ok(Cost { each_kib, back_ms })
 }
 
 /// Says again and again how many tasks run.

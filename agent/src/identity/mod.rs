@@ -134,17 +134,18 @@ impl Identity {
         Ok(())
     }
 
-    /// Connects to a master, over TLS where the agent has a certificate.
+    /// Connects to a master, over TLS where the agent has a certificate. See [`client::for_leader`] for `wants_leader`.
     ///
     /// # Errors
     /// Why there is no connection, for people.
-    pub(crate) async fn connect(&mut self, endpoint: &Endpoint) -> Result<Channel, String> {
+    pub(crate) async fn connect(&mut self, endpoint: &Endpoint, wants_leader: bool) -> Result<Channel, String> {
         let (pin, settings) = match &self.standing {
-            Standing::Known(pin, settings) => (*pin, settings),
+            Standing::Known(pin, settings) if wants_leader => (*pin, client::for_leader(settings)),
+            Standing::Known(pin, settings) => (*pin, settings.clone()),
             Standing::Unknown => return tls::connect_plainly(endpoint).await,
             Standing::Joining(_) => return Err("the agent has not joined yet".to_owned()),
         };
-        let refused = match tls::connect(endpoint, settings).await {
+        let refused = match tls::connect(endpoint, &settings).await {
             Ok(channel) => return Ok(channel),
             Err(refused) => refused,
         };

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! lost the leader   -> another master, after a random part of SPREAD: thousands of agents lose it at the same moment
+//!                      then each master once, the lost one last; over TLS only the leader shakes hands in this round
 //! not reached       -> the next one at once; after a pause where none was reached
 //! names the leader  -> that one at once
 //! knows no leader   -> the same one again after a pause, as the others will know none either; now and then another one
@@ -56,6 +57,8 @@ pub struct Search {
     masters: Vec<String>,
     /// The one that is asked, or the next of the list where there is a hint.
     turn: usize,
+    /// Those of the list that are still to be tried since the leader was lost, the next one last.
+    round: Vec<usize>,
     /// Who was named.
     hint: Option<String>,
     hints: u32,
@@ -74,6 +77,7 @@ impl Search {
         Search {
             masters,
             turn: 0,
+            round: Vec::new(),
             hint: None,
             hints: 0,
             ignorance: 0,
@@ -86,8 +90,14 @@ impl Search {
 
     /// The master to ask now.
     pub fn candidate(&self) -> &str {
-        let in_turn = || &self.masters[self.turn % self.masters.len()];
+        let turn = self.round.last().unwrap_or(&self.turn);
+        let in_turn = || &self.masters[turn % self.masters.len()];
         self.hint.as_ref().unwrap_or_else(in_turn)
+    }
+
+    /// Whether the candidate is wanted only if it leads. Its word on who does would cost a handshake of TLS.
+    pub fn wants_leader(&self) -> bool {
+        !self.round.is_empty()
     }
 
     /// How long it may take to reach it. A handshake of TLS does not count.
@@ -98,8 +108,10 @@ impl Search {
     /// Takes the end of the attempt at the candidate; returns how long to wait before the next one.
     pub fn ended(&mut self, end: End) -> Duration {
         match end {
+            End::Unreached if self.round.pop().is_some() => Duration::ZERO,
             End::Unreached => self.unreached(),
             End::NotLeading(leader) => {
+                self.turn = self.round.drain(..).next_back().unwrap_or(self.turn);
                 (self.unreached, self.deserted) = (0, 0);
                 match leader {
                     Some(leader) if self.candidate() != leader && self.hints < HINTS_MAX => self.follow(leader),
@@ -142,14 +154,16 @@ impl Search {
 
     fn lost(&mut self) -> Duration {
         let leader = self.candidate().to_owned();
-        let others = self.masters.iter().filter(|master| **master != leader).count();
+        let all = 0..self.masters.len();
+        let (mut round, mut others): (Vec<_>, Vec<_>) = all.partition(|&index| self.masters[index] == leader);
         // Anywhere in the list but at the leader, which would be the first choice of every agent otherwise.
-        let skip = (others as f64 * (self.random)()) as usize;
-        let choice = (0..self.masters.len())
-            .filter(|&index| self.masters[index] != leader)
-            .nth(skip);
+        let skip = (others.len() as f64 * (self.random)()) as usize;
+        others.rotate_left(skip);
+        round.extend(others.iter().rev());
         *self = Search {
-            turn: choice.unwrap_or_default(),
+            turn: others.first().copied().unwrap_or_default(),
+            // Where there is no other master to try, only a word can lead on.
+            round: if self.masters.len() > 1 { round } else { Vec::new() },
             random: self.random,
             ..Search::new(std::mem::take(&mut self.masters))
         };
@@ -249,5 +263,29 @@ mod tests {
         let mut alone = search(&["a"]);
         assert_eq!(alone.ended(End::Lost), SPREAD / 2);
         assert_eq!(alone.candidate(), "a");
+    }
+
+    #[test]
+    fn after_a_loss_each_master_is_tried_once_for_the_leader_alone() {
+        let mut search = search(&["a", "b", "c"]);
+        assert!(!search.wants_leader());
+        search.ended(End::Lost);
+        for master in ["c", "b", "a"] {
+            assert_eq!((search.candidate(), search.wants_leader()), (master, true));
+            assert_eq!(search.ended(End::Unreached), Duration::ZERO);
+        }
+        assert_eq!(
+            (search.candidate(), search.wants_leader()),
+            ("c", false),
+            "the leader may be beside the list"
+        );
+        search.ended(End::Lost);
+        search.ended(End::Unreached);
+        search.ended(knows_none());
+        assert_eq!(
+            (search.candidate(), search.wants_leader()),
+            ("a", false),
+            "it answers, so it is asked again"
+        );
     }
 }

@@ -167,6 +167,9 @@ impl Driver {
             Some(id) => self.master.members().get(&id).map(|member| member.address.clone()),
             None => None,
         };
+        let leads = address.as_ref() == Some(&self.me.address);
+        self.leads
+            .send_if_modified(|told| std::mem::replace(told, leads) != leads);
         self.leader_address.send_if_modified(|told| {
             let is_other = *told != address;
             *told = address;

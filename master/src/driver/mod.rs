@@ -152,6 +152,8 @@ pub struct Settings {
     pub authorities: Vec<Arc<Authority>>,
     /// None where nobody wants to know.
     pub launch_log: Option<LaunchLog>,
+    /// Told whether this master leads, and anew whenever the leader is heard.
+    pub leads: watch::Sender<bool>,
 }
 
 /// A caller who waits.
@@ -204,6 +206,7 @@ struct Driver {
     /// Who leads, as far as the member knows.
     leader: Option<u64>,
     leader_address: watch::Sender<Option<String>>,
+    leads: watch::Sender<bool>,
     /// For those who wait for the next event.
     latest: watch::Sender<Latest>,
     /// Who waits for a view; all get the same at the end of the turn.

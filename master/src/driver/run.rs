@@ -126,6 +126,9 @@ impl Driver {
         match event {
             Event::Message(message) => {
                 let from = message.from;
+                if self.leader == Some(from) && from != self.me.member {
+                    self.leads.send_replace(false);
+                }
                 if let Err(refusal) = self.member.receive(*message) {
                     tracing::debug!(from, %refusal, "a message of another master is not taken");
                 }

@@ -158,6 +158,7 @@ impl Driver {
             group: Group::default(),
             leader: None,
             leader_address: told.leader,
+            leads: settings.leads,
             latest: told.latest,
             views: Vec::new(),
             access: told.access,

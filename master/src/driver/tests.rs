@@ -42,6 +42,7 @@ fn settings(level: u32) -> Settings {
         dial: Dial::default(),
         authorities: Vec::new(),
         launch_log: None,
+        leads: watch::Sender::default(),
     }
 }
 

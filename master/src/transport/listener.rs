@@ -51,6 +51,8 @@ pub struct Port {
     pub hosts: Hosts,
     /// While there are none, nobody is understood who speaks TLS.
     pub certificates: Certificates,
+    /// For clients that want only the leader.
+    pub leads: watch::Receiver<bool>,
 }
 
 impl Port {
@@ -61,6 +63,7 @@ impl Port {
             routers,
             hosts,
             certificates,
+            leads: watch::channel(false).1,
         }
     }
 }
@@ -141,7 +144,7 @@ async fn connection(
     let mut place = newcomers.enter(address.ip());
     let opened = tokio::select! {
         // Apart, so that a connection keeps no memory for what is over.
-        opened = tokio::time::timeout(SPEAKS_WITHIN, Box::pin(open(stream, &port.certificates))) => opened,
+        opened = tokio::time::timeout(SPEAKS_WITHIN, Box::pin(open(stream, &port))) => opened,
         () = place.lost() => return,
         () = told(&mut stopped) => return,
     };
@@ -167,12 +170,12 @@ enum Opened {
     Encrypted(Box<TlsStream<TcpStream>>, Option<Machine>),
 }
 
-async fn open(stream: TcpStream, certificates: &Certificates) -> io::Result<Opened> {
+async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     let is_tls = first_byte::is_tls(&stream).await?;
-    let server = certificates.borrow().clone();
+    let server = port.certificates.borrow().clone();
     match server {
         Some(server) if is_tls => {
-            let (stream, machine) = tls::accept(stream, &server).await?;
+            let (stream, machine) = tls::accept(stream, &server, &port.leads).await?;
             Ok(Opened::Encrypted(Box::new(stream), machine))
         }
         // Whoever speaks TLS where there is none is told so by an error of HTTP.
@@ -205,6 +208,7 @@ where
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADERS_WITHIN)
+        .writev(true)
         // As Mesos writes them: some of its clients look for these very letters.
         .title_case_headers(true)
         .http2()

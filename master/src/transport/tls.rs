@@ -2,8 +2,9 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use proffer_identity::{Machine, server};
+use proffer_identity::{LEADER_ONLY, Machine, server};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::LazyConfigAcceptor;
@@ -12,14 +13,63 @@ use tokio_rustls::server::TlsStream;
 /// The certificates of this master, as soon as it has the cluster's key.
 pub type Certificates = watch::Receiver<Option<Arc<server::Server>>>;
 
+/// Whether this master leads. It is said anew whenever another master is heard to lead.
+type Leads = watch::Receiver<bool>;
+
+/// A client that wants the leader waits so long for an election. After that it is let in, and hears what this master knows.
+const ELECTION_WITHIN: Duration = Duration::from_secs(2);
+
 /// Shakes hands with a client.
 pub(super) async fn accept(
     stream: TcpStream,
     certificates: &server::Server,
+    leads: &Leads,
 ) -> io::Result<(TlsStream<TcpStream>, Option<Machine>)> {
     let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+    let wants_leader = begun
+        .client_hello()
+        .alpn()
+        .is_some_and(|mut all| all.any(|one| one == LEADER_ONLY));
+    if wants_leader && another_leads(leads.clone()).await {
+        return Err(io::Error::other("the client wants the leader, which is another master"));
+    }
     let settings = certificates.settings(begun.client_hello().server_name());
     let stream = begun.into_stream(settings).await?;
     let machine = server::peer(stream.get_ref().1.peer_certificates());
     Ok((stream, machine))
+}
+
+/// The leader that this master knows may be the one that the client has just lost. So only what is heard from now on counts.
+async fn another_leads(mut leads: Leads) -> bool {
+    if *leads.borrow_and_update() {
+        return false;
+    }
+    let heard = tokio::time::timeout(ELECTION_WITHIN, leads.changed()).await;
+    matches!(heard, Ok(Ok(()))) && !*leads.borrow()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_wants_the_leader_waits_for_the_election() {
+        let (tell, leads) = watch::channel(false);
+        for wins in [false, true] {
+            tell.send_replace(false);
+            let mut waiting = Box::pin(another_leads(leads.clone()));
+            assert_eq!(
+                (&mut waiting).now_or_never(),
+                None,
+                "what was heard before does not count"
+            );
+            tell.send_replace(wins);
+            assert_eq!(waiting.await, !wins);
+        }
+        assert_eq!(another_leads(leads.clone()).now_or_never(), Some(false));
+        tell.send_replace(false);
+        assert!(!another_leads(leads).await, "nobody is elected");
+    }
 }

@@ -14,7 +14,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, InvalidMessa
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::certificate::pin_of;
-use crate::{AGENT_NAME, Credential, MASTER_NAME, Machine, Pin, provider};
+use crate::{AGENT_NAME, Credential, LEADER_ONLY, MASTER_NAME, Machine, Pin, provider};
 
 /// The settings with which masters of a cluster are called, with the certificate of a machine if the caller has one.
 pub fn settings(pin: Pin, credential: Option<&Credential>) -> Arc<ClientConfig> {
@@ -45,6 +45,14 @@ fn trusting(pin: Pin, machine: Option<Machine>, credential: Option<&Credential>)
         None => builder.with_no_client_auth(),
     };
     settings.resumption = Resumption::disabled();
+    Arc::new(settings)
+}
+
+/// The same settings for a caller that has no use for a master that does not lead. Such a master closes the connection before the
+/// costly part of the handshake.
+pub fn for_leader(settings: &ClientConfig) -> Arc<ClientConfig> {
+    let mut settings = settings.clone();
+    settings.alpn_protocols = vec![LEADER_ONLY.to_vec(), b"h2".to_vec()];
     Arc::new(settings)
 }
 

@@ -34,6 +34,8 @@ pub use token::{CredentialError, ID_MAX, Kind, Secret, Token, TokenError};
 
 /// The name that all masters have for programs of Proffer, wherever they are.
 pub const MASTER_NAME: &str = "master.proffer.internal";
+/// Among the protocols that a client offers (ALPN), it says that only the leader is wanted. No server chooses it.
+pub const LEADER_ONLY: &[u8] = b"proffer-leader";
 
 /// The name that all agents have.
 pub const AGENT_NAME: &str = "agent.proffer.internal";

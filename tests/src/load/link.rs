@@ -14,6 +14,7 @@ use proffer_http::tls::{Connector, HANDSHAKE_WITHIN};
 use proffer_identity::{Machine, client};
 use proffer_master::transport::Gathered;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
+use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -38,7 +39,7 @@ pub(super) struct Lines {
     /// They are of one agent, which keeps only the last one.
     is_alone: bool,
     /// With the certificate of that agent.
-    tls: Option<Connector>,
+    tls: Option<Arc<ClientConfig>>,
     channels: Mutex<BTreeMap<String, Shown>>,
 }
 
@@ -46,7 +47,7 @@ impl Lines {
     pub(super) fn new(options: &FleetOptions) -> Self {
         let tls = options.authority.as_ref().map(|authority| {
             let credential = authority.equip(&Machine::new_agent(authority.pin()));
-            Connector::to_masters(client::settings(authority.pin(), Some(&credential)))
+            client::settings(authority.pin(), Some(&credential))
         });
         Lines {
             is_alone: options.agents_per_connection == 1,
@@ -55,7 +56,15 @@ impl Lines {
         }
     }
 
-    fn channel(&self, master: &str, reached_within: Duration) -> Result<Shown, tonic::transport::Error> {
+    /// An agent that is alone keeps its connection only to ask the same master again.
+    fn ended(&self, end: &End) {
+        if self.is_alone && !matches!(end, End::NotLeading(_)) {
+            self.channels.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        }
+    }
+
+    fn channel(&self, search: &Search) -> Result<Shown, tonic::transport::Error> {
+        let (master, reached_within) = (search.candidate(), search.connect_timeout());
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(master) {
             return Ok(channel.clone());
@@ -70,7 +79,10 @@ impl Lines {
             .keep_alive_while_idle(true);
         let channel = match &self.tls {
             Some(tls) => {
-                let tls = tls.clone();
+                let tls = Connector::to_masters(match search.wants_leader() {
+                    true => client::for_leader(tls),
+                    false => tls.clone(),
+                });
                 let endpoint = endpoint.connect_timeout(reached_within + HANDSHAKE_WITHIN);
                 let dial = move |address| {
                     let tls = tls.clone();
@@ -100,12 +112,13 @@ pub(super) async fn run(mut agent: Agent, lines: Arc<Lines>, masters: Vec<String
     let mut round = None;
     loop {
         let end = attach(&mut agent, &lines, &search, &ledger, &mut round).await;
+        lines.ended(&end);
         tokio::time::sleep(search.ended(end)).await;
     }
 }
 
 async fn attach(agent: &mut Agent, lines: &Lines, search: &Search, ledger: &Ledger, round: &mut Option<u64>) -> End {
-    let Ok(channel) = lines.channel(search.candidate(), search.connect_timeout()) else {
+    let Ok(channel) = lines.channel(search) else {
         return End::Unreached;
     };
     let mut client = AgentLinkClient::new(channel)

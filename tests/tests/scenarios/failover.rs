@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use proffer_http::tls::Connector;
+use proffer_identity::client;
 use proffer_proto::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Sender, Task};
@@ -304,5 +306,32 @@ async fn failover_deadlines_outlive_the_leader() -> anyhow::Result<()> {
     let refused = refused.expect_err("its id is used up").to_string();
     ensure!(refused.contains("removed"), "{refused}");
     cluster.local().restart_master(killed).await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_leader_shakes_hands_with_who_wants_the_leader() -> anyhow::Result<()> {
+    let mut cluster = Cluster::builder("failover-handshakes")
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
+    let settings = client::settings(cluster.authority()?.pin(), None);
+    let masters = cluster.local().master_addresses().to_vec();
+    let who_shakes_hands = async |connector: Connector| {
+        let mut who = Vec::new();
+        for (index, master) in masters.iter().enumerate() {
+            let opened = connector.open(&format!("http://{master}").parse()?).await;
+            who.extend(opened.ok().map(|_| index));
+        }
+        anyhow::Ok(who)
+    };
+    ensure!(who_shakes_hands(Connector::to_masters(settings.clone())).await? == [0, 1, 2]);
+    // On a busy machine the leader may change meanwhile.
+    crate::until("the leader alone to shake hands", async || {
+        let who = who_shakes_hands(Connector::to_masters(client::for_leader(&settings))).await?;
+        Ok(who == [cluster.leader().await?])
+    })
+    .await?;
     cluster.stop().await
 }
