@@ -84,6 +84,11 @@ impl Form {
 
     /// Appends a message, of which `encoded` is what prost makes of it.
     pub fn write(self, encoded: &[u8], out: &mut Vec<u8>) {
+        self.write_all(&[encoded], out);
+    }
+
+    /// Appends several, with commas between them. What neighbours have in common costs less so.
+    pub fn write_all(self, encoded: &[&[u8]], out: &mut Vec<u8>) {
         text::write(self.0, encoded, Escape::Necessary, out);
     }
 }
@@ -93,7 +98,7 @@ impl Form {
 /// # Panics
 /// The bytes are no such message.
 pub fn write_ascii<T: Message + Name>(encoded: &[u8], out: &mut Vec<u8>) {
-    text::write(Form::of::<T>().0, encoded, Escape::NotAscii, out);
+    text::write(Form::of::<T>().0, &[encoded], Escape::NotAscii, out);
 }
 
 fn to_protobuf(name: &str, text: &[u8]) -> Result<Vec<u8>, Rejection> {

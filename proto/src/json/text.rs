@@ -2,7 +2,9 @@
 //!
 //! The state of a large cluster has some ten million fields, and offers are written for every scheduler. Nearly all of their text
 //! stands in JSON as it is, so it is looked at eight bytes at a time and copied. Numbers, and text with characters to be escaped, are
-//! serde_json's to write.
+//! serde_json's to write. Neighbours in a list are much alike, so a field that is as it was the last time is copied from there.
+
+use std::ptr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,33 +25,84 @@ pub(super) enum Escape {
     NotAscii,
 }
 
-/// Appends the message that prost has encoded as `bytes`.
-pub(super) fn write(message: &'static Message, bytes: &[u8], escape: Escape, out: &mut Vec<u8>) {
-    Writer { out, escape }.message(message, bytes);
+/// So many fields are remembered as they were written last.
+const REMEMBERED: usize = 64;
+
+/// Appends messages that prost has encoded, with commas between them.
+pub(super) fn write(message: &'static Message, all: &[&[u8]], escape: Escape, out: &mut Vec<u8>) {
+    let last = [None; REMEMBERED];
+    let mut writer = Writer { out, escape, last };
+    for (index, bytes) in all.iter().enumerate() {
+        if index > 0 {
+            writer.out.push(b',');
+        }
+        writer.message(message, bytes);
+    }
 }
 
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     escape: Escape,
+    /// Fields that hold messages, by their places in the table.
+    last: [Option<Written<'a>>; REMEMBERED],
 }
 
-impl Writer<'_> {
-    fn message(&mut self, message: &'static Message, bytes: &[u8]) {
+/// A field, what it held, and where that stands in the text.
+#[derive(Clone, Copy)]
+struct Written<'a> {
+    field: &'static Field,
+    encoded: &'a [u8],
+    begin: usize,
+    end: usize,
+}
+
+impl<'a> Writer<'a> {
+    fn message(&mut self, message: &'static Message, bytes: &'a [u8]) {
         self.out.push(b'{');
         for (field, given) in fields(message, bytes) {
-            self.quoted(field.name);
-            self.out.push(b':');
-            match given {
-                Given::Default(value) => self.default(value),
-                Given::One(value) => self.value(field.kind, value),
-                Given::All(all) => self.all(field, all),
+            match (field.kind, &given) {
+                (Kind::Message(_), Given::One(value)) => self.field_of_messages(field, value.bytes(), given),
+                (Kind::Message(_), Given::All(all)) => self.field_of_messages(field, all.bytes(), given),
+                _ => self.field(field, given),
             }
             self.out.push(b',');
         }
         self.close(b'}');
     }
 
-    fn all(&mut self, field: &'static Field, all: Wire<'_>) {
+    fn field_of_messages(&mut self, field: &'static Field, encoded: &'a [u8], given: Given<'a>) {
+        let place = ptr::from_ref(field).addr() / size_of::<Field>() % REMEMBERED;
+        if let Some(last) = &self.last[place]
+            && ptr::eq(last.field, field)
+            && last.encoded == encoded
+        {
+            self.out.extend_from_within(last.begin..last.end);
+            return;
+        }
+        let begin = self.out.len();
+        self.field(field, given);
+        let end = self.out.len();
+        self.last[place] = Some(Written {
+            field,
+            encoded,
+            begin,
+            end,
+        });
+    }
+
+    #[inline(always)]
+    fn field(&mut self, field: &'static Field, given: Given<'a>) {
+        self.out.push(b'"');
+        self.out.extend_from_slice(field.name.as_bytes());
+        self.out.extend_from_slice(b"\":");
+        match given {
+            Given::Default(value) => self.default(value),
+            Given::One(value) => self.value(field.kind, value),
+            Given::All(all) => self.all(field, all),
+        }
+    }
+
+    fn all(&mut self, field: &'static Field, all: Wire<'a>) {
         if let Kind::Map(entry) = field.kind {
             let kind = MESSAGES[usize::from(entry)].fields[1].kind;
             self.out.push(b'{');
@@ -79,7 +132,7 @@ impl Writer<'_> {
         }
     }
 
-    fn value(&mut self, kind: Kind, value: Part<'_>) {
+    fn value(&mut self, kind: Kind, value: Part<'a>) {
         let number = value.number();
         match kind {
             Kind::Bool => self.serde(&(number != 0)),
@@ -174,6 +227,28 @@ fn odd(word: &[u8; 8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::{self, Form};
+    use crate::resources::Resources;
+    use crate::v1::Task;
+
+    #[test]
+    fn neighbours_are_written_as_each_would_be_alone() {
+        let task = |(id, resources): (&str, &str)| Task {
+            task_id: id.into(),
+            agent_id: "same".into(),
+            framework_id: "same".into(),
+            resources: Resources::parse(resources).unwrap().to_wire(),
+            ..Task::default()
+        };
+        let shapes = ["cpus:1;mem:1", "cpus:1;mem:1", "cpus:1", "cpus:1;mem:2", "cpus:1;mem:1"];
+        let tasks: Vec<Task> = ["a", "b", "b", "", "a"].into_iter().zip(shapes).map(task).collect();
+        let encoded: Vec<Vec<u8>> = tasks.iter().map(Task::encode_to_vec).collect();
+        let encoded: Vec<&[u8]> = encoded.iter().map(Vec::as_slice).collect();
+        let mut out = b"[".to_vec();
+        Form::of::<Task>().write_all(&encoded, &mut out);
+        out.push(b']');
+        assert_eq!(String::from_utf8(out), String::from_utf8(json::to_vec(&tasks)));
+    }
 
     #[test]
     fn text_is_copied_only_where_it_stands_as_it_is() {

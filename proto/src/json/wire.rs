@@ -8,7 +8,7 @@ pub(super) enum Given<'a> {
     Default(&'static Value),
     /// One value.
     One(Part<'a>),
-    /// All values of a repeated field or of a map, and what follows them.
+    /// All values of a repeated field or of a map.
     All(Wire<'a>),
 }
 
@@ -37,7 +37,7 @@ pub(super) fn fields<'a>(
             next = rest.peek();
         }
         let given = match (&field.label, field.kind) {
-            (Label::Repeated, _) | (_, Kind::Map(_)) => Given::All(all),
+            (Label::Repeated, _) | (_, Kind::Map(_)) => Given::All(Wire(&all.0[..all.0.len() - rest.0.len()])),
             _ => Given::One(value),
         };
         Some((field, given))
@@ -89,6 +89,10 @@ impl<'a> Part<'a> {
 }
 
 impl<'a> Wire<'a> {
+    pub(super) fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+
     /// The values of a field that stands here.
     pub(super) fn of(mut self, field: &'static Field) -> impl Iterator<Item = Part<'a>> {
         std::iter::from_fn(move || (self.peek() == Some(field.number)).then(|| self.take()))
