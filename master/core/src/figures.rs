@@ -1,7 +1,7 @@
 //! Sums about the cluster, for those who watch whether it is well.
 //!
-//! They are added up when somebody asks, so they cost nothing while nobody does: a few milliseconds for 10,000 agents with
-//! 100,000 tasks. Only what would be forgotten is counted as it happens.
+//! They are added up when somebody asks, so they cost nothing while nobody does. Agents and tasks are counted outside the
+//! core's thread: 100,000 tasks would hold it up for ten milliseconds. Only what would be forgotten is counted as it happens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use proffer_proto::v1::{FrameworkId, TaskState};
 use crate::calls::Leading;
 use crate::ground::agent::{Agent, Phase};
 use crate::ground::framework;
-use crate::ground::slots::ClaimSlot;
+use crate::ground::slots::{AgentSlot, ClaimSlot, Slots, TaskSlot};
+use crate::ground::task::Task;
 use crate::ground::time::Timestamp;
 use crate::master::Master;
 
@@ -103,9 +104,38 @@ pub struct Role {
     pub waiting: u64,
 }
 
+/// Sums in which agents and tasks are not counted yet.
+#[derive(Debug)]
+pub struct Uncounted {
+    figures: Figures,
+    agents: Slots<AgentSlot, Agent>,
+    tasks: Slots<TaskSlot, Task>,
+    now: Timestamp,
+}
+
+impl Uncounted {
+    /// Counts them, as they were then. Any thread may.
+    pub fn count(self) -> Figures {
+        let mut figures = self.figures;
+        for (_, agent) in self.agents.iter() {
+            figures.agents.add(agent, self.now);
+            if !matches!(agent.phase, Phase::Unreachable { .. }) {
+                add(
+                    &mut figures.capacity,
+                    agent.total.iter().map(|entry| (entry.name(), entry.thousandths())),
+                );
+            }
+        }
+        for (_, task) in self.tasks.iter() {
+            *figures.tasks.entry(task.state()).or_default() += 1;
+        }
+        figures
+    }
+}
+
 impl Master {
     /// Sums about the cluster; none while this master does not lead.
-    pub fn figures(&self, now: Timestamp) -> Option<Figures> {
+    pub fn figures(&self, now: Timestamp) -> Option<Uncounted> {
         let leading = self.leading.as_deref()?;
         let mut figures = Figures {
             tasks_launched: leading.made.tasks,
@@ -118,15 +148,6 @@ impl Master {
             roles: roles(leading),
             ..Figures::default()
         };
-        for (_, agent) in leading.agents.iter() {
-            figures.agents.add(agent, now);
-            if !matches!(agent.phase, Phase::Unreachable { .. }) {
-                add(
-                    &mut figures.capacity,
-                    agent.total.iter().map(|entry| (entry.name(), entry.thousandths())),
-                );
-            }
-        }
         for (slot, framework) in leading.frameworks.iter() {
             let known = &mut figures.frameworks;
             match framework.phase {
@@ -139,11 +160,8 @@ impl Master {
                 figures.held_back.push(framework.id.clone());
             }
             if framework.stream().is_none() {
-                figures.tasks_unattended += framework.tasks.iter().count() as u64;
+                figures.tasks_unattended += framework.tasks.len() as u64;
             }
-        }
-        for (_, task) in leading.tasks.iter() {
-            *figures.tasks.entry(task.state()).or_default() += 1;
         }
         for quota in self.registry.roles.quotas() {
             let role = figures.roles.entry(quota.role.clone()).or_default();
@@ -155,7 +173,12 @@ impl Master {
             role.guarantees.clone_from(&quota.guarantees);
             role.limits.clone_from(&quota.limits);
         }
-        Some(figures)
+        Some(Uncounted {
+            figures,
+            agents: leading.agents.picture(),
+            tasks: leading.tasks.picture(),
+            now,
+        })
     }
 }
 

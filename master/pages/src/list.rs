@@ -103,23 +103,15 @@ pub(crate) struct List<'a, T> {
     pub order: &'static str,
 }
 
-/// The order of two rows; those with equal values have that of their ids.
-fn compare(falls: bool, (key, id): (&Key<'_>, &Id<'_>), (other, other_id): (&Key<'_>, &Id<'_>)) -> Ordering {
+/// The order of two rows by their values. Those with equal ones have that of their ids.
+fn compare(falls: bool, key: &Key<'_>, other: &Key<'_>) -> Ordering {
     let by_key = key.cmp(other);
-    let by_key = if falls { by_key.reverse() } else { by_key };
-    by_key.then_with(|| id.cmp(other_id))
+    if falls { by_key.reverse() } else { by_key }
 }
 
 struct Sorted<'a, T> {
     key: Key<'a>,
-    id: Id<'a>,
     row: T,
-}
-
-impl<'a, T> Sorted<'a, T> {
-    fn place(&self) -> (&Key<'a>, &Id<'a>) {
-        (&self.key, &self.id)
-    }
 }
 
 /// The first [`ROWS`] of an order, not sorted, and how many rows there were. Few rows are kept meanwhile, so they stay in the
@@ -169,7 +161,6 @@ impl<'a, T> List<'a, T> {
         let all = rows.len();
         let sorted = rows.into_iter().map(|row| Sorted {
             key: (column.order)(&row),
-            id: (self.id)(&row),
             row,
         });
         let id = query.get("id").unwrap_or_default();
@@ -178,21 +169,25 @@ impl<'a, T> List<'a, T> {
             query.get("before").and_then(Key::read),
             query.get("after").and_then(Key::read),
         );
-        let in_order = |row: &Sorted<'a, T>, other: &Sorted<'a, T>| compare(falls, row.place(), other.place());
+        let id_of = |row: &Sorted<'a, T>| (self.id)(&row.row);
+        let in_order = |row: &Sorted<'a, T>, other: &Sorted<'a, T>| {
+            compare(falls, &row.key, &other.key).then_with(|| id_of(row).cmp(&id_of(other)))
+        };
+        let against =
+            |row: &Sorted<'a, T>, key: &Key<'_>| compare(falls, &row.key, key).then_with(|| id_of(row).cmp(&id));
         let (mut rows, begin) = if let Some(before) = before {
-            let earlier = sorted.filter(|row| compare(falls, row.place(), (&before, &id)).is_lt());
+            let earlier = sorted.filter(|row| against(row, &before).is_lt());
             let (rows, earlier) = first(earlier, |row, other| in_order(other, row));
             (rows, earlier.saturating_sub(ROWS))
         } else {
-            let is_after =
-                |row: &Sorted<'a, T>| after.is_none_or(|after| compare(falls, row.place(), (&after, &id)).is_gt());
+            let is_after = |row: &Sorted<'a, T>| after.is_none_or(|after| against(row, &after).is_gt());
             let (rows, later) = first(sorted.filter(is_after), in_order);
             (rows, all - later)
         };
         rows.sort_unstable_by(in_order);
         let end = begin + rows.len();
         let place_of = |row: &Sorted<'a, T>, name: &str| {
-            let id = match row.id {
+            let id = match id_of(row) {
                 (id, "") => id.to_owned(),
                 (id, more) => format!("{id}\n{more}"),
             };
@@ -227,8 +222,9 @@ impl<'a, T> List<'a, T> {
             class: column.class,
             cell: (column.cell)(&row.row),
         };
+        let (id, more) = (self.id)(&row.row);
         Row {
-            key: format!("{}/{}", encoded(row.id.0, ""), encoded(row.id.1, "")),
+            key: format!("{}/{}", encoded(id, ""), encoded(more, "")),
             cells: self.columns.iter().map(place).collect(),
         }
     }

@@ -1,5 +1,6 @@
 //! What the pages know of a cluster: plain rows, made of the answers of a master at one moment.
 
+mod statuses;
 mod subject;
 mod task_list;
 
@@ -8,6 +9,7 @@ use std::ops::{Add, AddAssign};
 
 use proffer_proto::v1::TaskState;
 
+pub use statuses::Statuses;
 pub use subject::{Figure, JOB, Part, SERVICE, Subject};
 pub use task_list::TaskList;
 
@@ -315,8 +317,8 @@ pub struct Task {
     pub executor: Option<String>,
     /// Whether its sandbox is in that of its pod.
     pub in_pod: bool,
-    /// What it was told, from the first state to the last.
-    pub statuses: Vec<Status>,
+    /// What it was told.
+    pub statuses: Statuses,
     /// Its labels.
     pub labels: Vec<(String, String)>,
 }
@@ -329,7 +331,7 @@ impl Task {
 
     /// When its last state began.
     pub fn changed(&self) -> Option<Millis> {
-        self.statuses.iter().rev().find_map(|status| status.at)
+        self.statuses.changed()
     }
 
     /// The path of its sandbox, under which its agent shows files.

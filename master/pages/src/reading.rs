@@ -18,7 +18,7 @@ use crate::model::{
     Part as Piece, Status, Subject, Task, TaskList,
 };
 use crate::roles;
-use crate::task_source::{TaskSource, role_of};
+use crate::task_source::{Active, TaskSource, role_of};
 
 /// What a master says beside GET_STATE.
 #[derive(Debug, Clone, Default)]
@@ -371,20 +371,31 @@ fn read_tasks(model: &mut Model, source: impl TaskSource) {
     let agents: HashMap<String, usize> = model.agents.iter().map(|agent| agent.id.clone()).zip(0..).collect();
     let frameworks = model.frameworks.iter().map(|framework| framework.id.clone());
     let frameworks: HashMap<String, usize> = frameworks.zip(0..).collect();
-    let mut running = 0;
+    let mut all_running = 0;
     for active in source.active() {
-        running += u64::from(active.state == v1::TaskState::TaskRunning);
-        if let Some(agent) = agents.get(active.agent_id) {
-            model.agents[*agent].tasks += 1;
-        }
-        if let Some(framework) = frameworks.get(active.framework_id) {
-            model.frameworks[*framework].tasks += 1;
-        }
-        if let Some(role) = model.roles.get_mut(active.role) {
-            role.tasks += 1;
+        match active {
+            Active::OnAgent { agent_id, tasks } => {
+                if let Some(agent) = agents.get(agent_id) {
+                    model.agents[*agent].tasks += tasks;
+                }
+            }
+            Active::OfFramework {
+                framework_id,
+                role,
+                tasks,
+                running,
+            } => {
+                all_running += running;
+                if let Some(framework) = frameworks.get(framework_id) {
+                    model.frameworks[*framework].tasks += tasks;
+                }
+                if let Some(role) = model.roles.get_mut(role) {
+                    role.tasks += tasks;
+                }
+            }
         }
     }
-    model.tasks = TaskList::later(running, move || {
+    model.tasks = TaskList::later(all_running, move || {
         let placed = |wire: &v1::Task| Task {
             agent: agents.get(&wire.agent_id.value).copied(),
             framework: frameworks.get(&wire.framework_id.value).copied(),

@@ -1,10 +1,13 @@
 //! A made-up cluster for tests: always the same, as large as one likes, with a bit of everything that can be the matter.
 
+mod variants;
+
 use std::collections::BTreeMap;
 
 use proffer_proto::v1::scheduler::subject::Condition;
 use proffer_proto::v1::{FileInfo, TaskState};
 use serde_json::json;
+pub use variants::{full, named, with_every_finding};
 
 use crate::model::{
     Agent, AgentState, Amounts, Event, Figure, Framework, FrameworkState, JOB, Machine, Master, Millis, Model, Offer,
@@ -450,7 +453,7 @@ fn task(model: &Model, index: usize, chance: &mut Chance) -> Task {
             ..Amounts::default()
         },
         ports: vec![31_000 + index as u64 % 1000],
-        statuses,
+        statuses: statuses.into_iter().collect(),
         labels: vec![("team".to_owned(), "web".to_owned())],
         ..Task::default()
     }

@@ -14,27 +14,41 @@ pub trait TaskSource: Send + Sync + 'static {
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>>;
 }
 
-/// For whom a task counts.
+/// Some tasks that have not ended. Each is among those of its agent, and among those of its framework.
 #[derive(Debug, Clone, Copy)]
-pub struct Active<'a> {
-    /// Its agent.
-    pub agent_id: &'a str,
-    /// Its framework.
-    pub framework_id: &'a str,
-    /// The role whose resources it has.
-    pub role: &'a str,
-    /// Its state.
-    pub state: TaskState,
+pub enum Active<'a> {
+    /// On an agent.
+    OnAgent {
+        /// Which.
+        agent_id: &'a str,
+        /// How many.
+        tasks: u64,
+    },
+    /// Of a framework, with the resources of a role.
+    OfFramework {
+        /// Which.
+        framework_id: &'a str,
+        /// The role.
+        role: &'a str,
+        /// How many.
+        tasks: u64,
+        /// How many of them run.
+        running: u64,
+    },
 }
 
 impl TaskSource for GetTasks {
     fn active(&self) -> impl Iterator<Item = Active<'_>> {
         let tasks = self.tasks.iter().chain(&self.unreachable_tasks);
-        tasks.filter(|task| !task.state().is_terminal()).map(|task| Active {
-            agent_id: &task.agent_id.value,
-            framework_id: &task.framework_id.value,
-            role: role_of(task),
-            state: task.state(),
+        tasks.filter(|task| !task.state().is_terminal()).flat_map(|task| {
+            let agent_id = &task.agent_id.value;
+            let of_framework = Active::OfFramework {
+                framework_id: &task.framework_id.value,
+                role: role_of(task),
+                tasks: 1,
+                running: u64::from(task.state() == TaskState::TaskRunning),
+            };
+            [Active::OnAgent { agent_id, tasks: 1 }, of_framework]
         })
     }
 

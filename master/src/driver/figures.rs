@@ -1,9 +1,11 @@
 //! Numbers about this master and, where it leads, about the cluster.
 
-use proffer_master_core::figures::Figures as Cluster;
+use proffer_master_core::figures::{Figures as Cluster, Uncounted};
 use proffer_proto::masters::MastersList;
+use tokio::sync::oneshot;
 
 use super::{Driver, Stream};
+use crate::view::aside;
 
 /// What the driver knows at one moment.
 #[derive(Debug, Clone)]
@@ -30,7 +32,7 @@ pub struct Waiting {
 }
 
 impl Driver {
-    pub(super) fn figures(&self) -> Figures {
+    pub(super) fn tell_figures(&self, reply: oneshot::Sender<Figures>) {
         let mut waiting = Waiting::default();
         for outbox in self.agents.values() {
             waiting.agents += outbox.waiting() as u64;
@@ -42,10 +44,14 @@ impl Driver {
                 Stream::Operator(outbox) => waiting.operators += outbox.waiting() as u64,
             }
         }
-        Figures {
-            cluster: self.master.figures(self.clock.now()),
-            masters: self.masters_list(),
-            waiting,
-        }
+        let (cluster, masters) = (self.master.figures(self.clock.now()), self.masters_list());
+        aside(move || {
+            // A reader who did not wait does not need the answer.
+            let _ = reply.send(Figures {
+                cluster: cluster.map(Uncounted::count),
+                masters,
+                waiting,
+            });
+        });
     }
 }

@@ -35,17 +35,36 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+impl<S: AsyncWrite + Unpin> Gathered<S> {
+    fn in_turn(
+        &mut self,
+        context: &mut Context<'_>,
+        write: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if !self.has_waited {
             self.has_waited = true;
             // A task that wakes itself goes behind all others that are ready.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        let written = write(Pin::new(&mut self.stream), context);
         self.has_waited = written.is_pending();
         written
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.in_turn(context, |stream, context| stream.poll_write(context, bytes))
+    }
+
+    /// For who insists: HTTP/1.1 would copy long answers otherwise.
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.in_turn(context, |stream, context| stream.poll_write_vectored(context, pieces))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

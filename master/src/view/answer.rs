@@ -14,7 +14,9 @@ use super::outline::{Outline, Piece};
 use super::places::{PLACES, failed, place};
 
 /// So many pieces are kept after they were written, for readers that come to them later. Who is slower has them written anew.
-const KEPT: usize = 64;
+const KEPT: usize = 32;
+/// So many pieces are asked for at a time: one waits for each place while another is written there.
+const AHEAD: usize = 2 * PLACES;
 
 /// An answer that is written as its readers take it.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub struct Answer {
     written: Vec<tokio::sync::Mutex<Option<Bytes>>>,
     /// Their numbers, the oldest first.
     latest: Mutex<VecDeque<usize>>,
+    /// Each piece that is being written, or waits for a place, has a copy.
+    at_work: Arc<()>,
     /// Others may begin an answer when this is given back.
     turn: Mutex<Option<OwnedSemaphorePermit>>,
 }
@@ -41,6 +45,7 @@ impl Answer {
             written: pieces.iter().map(|_| tokio::sync::Mutex::default()).collect(),
             pieces,
             latest: Mutex::default(),
+            at_work: Arc::default(),
             turn: Mutex::new(turn),
         }
     }
@@ -70,6 +75,11 @@ impl Answer {
         self.length
     }
 
+    /// Whether it waits for its readers, and not for a processor.
+    pub(super) fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.at_work) == 1
+    }
+
     /// Lets others begin.
     pub(super) fn give_turn_back(&self) {
         drop(lock(&self.turn).take());
@@ -83,8 +93,7 @@ impl Answer {
             let piece = tokio::spawn(self.clone().piece(index));
             async { piece.await.unwrap_or_else(|_| Err(failed())) }
         });
-        // The next is written while one is sent.
-        pieces.buffered(PLACES).boxed()
+        pieces.buffered(AHEAD).boxed()
     }
 
     async fn piece(self: Arc<Self>, index: usize) -> Result<Bytes, Refusal> {
@@ -98,6 +107,7 @@ impl Answer {
         if let Some(written) = &*written {
             return Ok(written.clone());
         }
+        let _at_work = self.at_work.clone();
         let answer = self.clone();
         let write = move || {
             let mut out = Vec::new();

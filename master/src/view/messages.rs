@@ -195,10 +195,11 @@ fn json_of(list: List) -> Write {
         List::Agents | List::UnreachableAgents => Form::of::<get_agents::Agent>(),
         List::RecoveredAgents => Form::of::<AgentInfo>(),
     };
-    Arc::new(move |view, entry, out| {
-        let mut encoded = Vec::with_capacity(512);
-        view.write(entry, &mut encoded);
-        form.write(&encoded, out);
+    Arc::new(move |view, entries, out| {
+        let (encoded, places) = view.write_all(entries);
+        let messages: Vec<&[u8]> = places.into_iter().map(|place| &encoded[place]).collect();
+        out.reserve(encoded.len() * json::GROWTH);
+        form.write_all(&messages, out);
     })
 }
 
@@ -219,9 +220,11 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                     .map(|length| length.map(|length| key_len(number) + encoded_len_varint(length as u64) + length))
                     .sum();
                 if let Some(known) = known {
-                    let write: Write = Arc::new(move |view, entry, out| {
-                        begin(number, view.length(entry).unwrap_or_default(), out);
-                        view.write(entry, out);
+                    let write: Write = Arc::new(move |view, entries, out| {
+                        for entry in entries {
+                            begin(number, view.length(*entry).unwrap_or_default(), out);
+                            view.write(*entry, out);
+                        }
                     });
                     outline.list(&entries, "", &write);
                     length += known;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use proffer_master_core::view::{Entry, View};
 
 /// So many entries are written at once: some hundred kilobytes at most.
-const ENTRIES: usize = 128;
+const ENTRIES: usize = 256;
 
-/// Appends an entry.
-pub type Write = Arc<dyn Fn(&View, Entry, &mut Vec<u8>) + Send + Sync>;
+/// Appends entries, with what stands between them.
+pub type Write = Arc<dyn Fn(&View, &[Entry], &mut Vec<u8>) + Send + Sync>;
 
 /// An answer before it is written.
 #[derive(Debug, Default)]
@@ -111,12 +111,11 @@ impl Piece {
                 separator,
                 write,
             } => {
-                for (index, entry) in entries.iter().enumerate() {
-                    if *goes_on || index > 0 {
-                        out.extend_from_slice(separator.as_bytes());
-                    }
-                    write(view, *entry, out);
+                if *goes_on {
+                    out.extend_from_slice(separator.as_bytes());
                 }
+                view.reach_for(entries);
+                write(view, entries, out);
             }
         }
     }

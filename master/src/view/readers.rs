@@ -19,8 +19,10 @@ use crate::driver::Handle;
 
 /// So many answers are begun at a time. Who comes later waits, and shares the next with all who ask for the same.
 const BEGUN_AT_ONCE: usize = 2;
-/// An answer that is not read to its end within this holds up nobody any more.
+/// An answer that has waited so long for its readers holds up nobody any more. Waiting for a processor does not count: more answers
+/// at once would make each of them slower still.
 const HOLDS_UP: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// What is asked: equal questions of one moment have the same answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,14 +135,21 @@ impl Readers {
         });
         drop(all);
         state.has_begun.notify_waiters();
-        let begun = Arc::downgrade(&answer);
-        tokio::spawn(async move {
-            tokio::time::sleep(HOLDS_UP).await;
-            if let Some(answer) = begun.upgrade() {
-                answer.give_turn_back();
-            }
-        });
+        tokio::spawn(watch_over(Arc::downgrade(&answer)));
         Ok(answer)
+    }
+}
+
+/// Gives the turn of an answer to others where its readers are slow.
+async fn watch_over(begun: Weak<Answer>) {
+    let mut idle = Duration::ZERO;
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some(answer) = begun.upgrade() else { return };
+        idle += LOOK_EVERY * u32::from(answer.is_idle());
+        if idle >= HOLDS_UP {
+            return answer.give_turn_back();
+        }
     }
 }
 

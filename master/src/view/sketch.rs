@@ -85,9 +85,16 @@ impl Serialize for Listed<'_> {
     }
 }
 
-/// Writes an entry as `show` makes it of its message.
+/// Writes each entry as `show` makes it of its message.
 pub fn shown<M: Message + Default>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
-    Arc::new(move |view, entry, out| show(&message(view, entry), out))
+    Arc::new(move |view, entries, out| {
+        for (index, entry) in entries.iter().enumerate() {
+            if index > 0 {
+                out.push(b',');
+            }
+            show(&message(view, *entry), out);
+        }
+    })
 }
 
 /// The message of an entry.

@@ -83,11 +83,11 @@ fn of(kind: Type) -> Event {
 fn event(leading: &Leading, noted: Noted) -> Option<Event> {
     let agent = |id| {
         let slot = *leading.agent_ids.get(id)?;
-        Some(view::agent_of(leading, slot, &leading.agents[slot]))
+        Some(view::agent_of(leading, slot))
     };
     let framework = |id| {
         let slot = *leading.framework_ids.get(id)?;
-        Some(view::framework_of(leading, slot, &leading.frameworks[slot]))
+        Some(view::framework_of(leading, slot))
     };
     Some(match noted {
         Noted::TaskAdded(task) => Event {

@@ -85,6 +85,11 @@ impl Record {
             + uuid.map_or(0, |uuid| prost::encoding::bytes::encoded_len(UUID_TAG, uuid))
     }
 
+    /// The memory that is read when it is written.
+    pub(crate) fn stored(&self) -> &[u8] {
+        &self.encoded
+    }
+
     /// Its encoded parts without the state.
     fn parts(&self) -> Parts<'_> {
         let mut rest = Fields(&self.encoded);

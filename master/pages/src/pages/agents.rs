@@ -36,22 +36,19 @@ pub(super) fn list(view: &View<'_>) -> Shown {
     let states = query
         .get("state")
         .and_then(|asked| STATES.iter().find(|(key, ..)| *key == asked));
+    let [zone, rack, sought] = ["zone", "rack", "q"].map(|parameter| query.get(parameter));
     let is_wanted = |agent: &Agent| {
-        let attribute = |kind: &str| {
-            query
-                .get(kind)
-                .is_none_or(|wanted| agent.attributes.get(kind).is_some_and(|own| own == wanted))
+        let is = |kind: &str, wanted: Option<&str>| {
+            wanted.is_none_or(|wanted| agent.attributes.get(kind).is_some_and(|own| own == wanted))
         };
         let texts = || {
-            std::iter::once(&agent.host)
-                .chain([&agent.id])
-                .chain(agent.attributes.values())
+            let texts = [&agent.host, &agent.id].into_iter().chain(agent.attributes.values());
+            texts.map(String::as_str).collect::<Vec<_>>()
         };
-        let texts: Vec<&str> = texts().map(String::as_str).collect();
         states.is_none_or(|(.., states)| states.contains(&agent.state))
-            && attribute("zone")
-            && attribute("rack")
-            && query.get("q").is_none_or(|wanted| has(&texts, wanted))
+            && is("zone", zone)
+            && is("rack", rack)
+            && sought.is_none_or(|wanted| has(&texts(), wanted))
     };
     let rows: Vec<&Agent> = model.agents.iter().filter(|agent| is_wanted(agent)).collect();
     let mut shown = choices(query, "state", all, &kinds);

@@ -46,30 +46,21 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         .and_then(|asked| STATES.iter().find(|(key, ..)| *key == asked));
     let [framework, agent, role, sought] = ["framework", "agent", "role", "q"].map(|parameter| query.get(parameter));
     let is_wanted = |task: &Task| {
-        let is = |wanted: Option<&str>, own: &str| wanted.is_none_or(|wanted| wanted == own);
+        let is = |wanted: Option<&str>, own: &String| wanted.is_none_or(|wanted| wanted == own);
         state.is_none_or(|(.., is_in)| is_in(task.state))
             && is(framework, &task.framework_id)
             && is(agent, &task.agent_id)
             && is(role, &task.role)
             && sought.is_none_or(|wanted| has(&[&task.id, &task.name], wanted))
     };
-    // Each pass over the tasks of a large cluster takes a millisecond.
-    let (mut numbers, mut failed) = ([0; STATES.len()], 0);
-    let mut rows = Vec::new();
-    for task in model.tasks.iter() {
-        if let Some(at) = STATES.iter().position(|(.., is_in)| is_in(task.state)) {
-            numbers[at] += 1;
-        }
-        failed += u64::from(words::is_failed(task.state) && task.changed().is_some_and(|at| view.now - at < HOUR));
-        if is_wanted(task) {
-            rows.push(task);
-        }
-    }
-    let kinds: Vec<(&str, &str, u64)> = STATES
-        .iter()
-        .zip(numbers)
-        .map(|((key, text, _), number)| (*key, *text, number))
-        .collect();
+    let rows = model.tasks.iter().filter(|task| is_wanted(task)).collect();
+    let census = model.tasks.census();
+    let failed = census.failures.iter().filter(|at| view.now - **at < HOUR).count() as u64;
+    let number = |is_in: fn(TaskState) -> bool| {
+        let states = census.states.iter().filter(|(state, _)| is_in(**state));
+        states.map(|(_, number)| number).sum()
+    };
+    let kinds = STATES.map(|(key, text, is_in)| (key, text, number(is_in)));
     let all = model.tasks.len() as u64;
     let mut shown = choices(query, "state", all, &kinds);
     shown.extend(taken_off(query, "framework", "Framework"));

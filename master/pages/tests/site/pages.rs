@@ -155,29 +155,7 @@ fn pages_of_an_empty_or_leaderless_cluster_say_what_to_do() {
 #[test]
 fn text_of_users_stays_text() {
     let evil = "<script>alert(1)</script>\"'><img src=x onerror=alert(1)>\u{202e}";
-    let mut model = healthy(6, 40);
-    model.cluster = evil.to_owned();
-    for agent in &mut model.agents {
-        (agent.host, agent.id) = (evil.to_owned(), format!("{}{evil}", agent.id));
-        agent.attributes.insert(evil.to_owned(), evil.to_owned());
-        agent.attributes.insert("rack".to_owned(), evil.to_owned());
-    }
-    for framework in &mut model.frameworks {
-        framework.name = evil.to_owned();
-        framework.page = "javascript:alert(1)".to_owned();
-    }
-    for task in model.tasks.iter_mut() {
-        task.id = format!("{}{evil}", task.id);
-        task.labels = vec![(evil.to_owned(), evil.to_owned())];
-        for status in &mut task.statuses {
-            status.message = evil.to_owned();
-        }
-    }
-    for subject in &mut model.subjects {
-        (subject.name, subject.text, subject.reason) = (evil.to_owned(), evil.to_owned(), evil.to_owned());
-        subject.details = serde_json::json!({"steps": [{"name": evil, "inputs": [evil]}], "last_failure": evil});
-    }
-    model.events[0].subject = evil.to_owned();
+    let model = proffer_pages::sample::named(evil);
     for (_, address) in addresses_of(&model) {
         let (_, html) = page(&model, &address);
         assert!(!html.contains("<script>alert") && !html.contains("<img"), "{address}");

@@ -12,8 +12,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::Context;
 use super::query::{self, Asked, Selection, answered, seconds};
-use super::resources::Sums;
-use super::tasks::{self, Task};
+use super::resources::{Sums, role};
+use super::task_entries;
 use crate::view::{Listed, Sketch, shown};
 
 #[derive(Debug, serde::Deserialize)]
@@ -46,7 +46,7 @@ pub(super) struct Frameworks<'a> {
 
 impl<'a> Frameworks<'a> {
     pub(super) fn of(sketch: &'a Sketch, view: &View, selection: &Selection) -> Self {
-        let task = shown(|task: &v1::Task, out| json::append(&Task(task), out));
+        let task = task_entries::write();
         let running = shown(|executor: &Executor, out| json::append(&Running(executor), out));
         let known = view.frameworks();
         let known = known.filter(|framework| selection.accepts(&framework.id().value));
@@ -178,7 +178,7 @@ impl Serialize for Running<'_> {
             map.serialize_entry("command", &Command(command))?;
         }
         map.serialize_entry("resources", &Sums(&executor.resources))?;
-        map.serialize_entry("role", tasks::role(&executor.resources))?;
+        map.serialize_entry("role", role(&executor.resources))?;
         if let Some(labels) = &executor.labels {
             map.serialize_entry("labels", &labels.labels)?;
         }

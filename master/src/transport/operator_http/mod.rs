@@ -23,6 +23,7 @@ mod routes;
 mod sight;
 mod state;
 mod summary;
+mod task_entries;
 mod tasks;
 
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! Resources as tools of Mesos read them: an object with an amount for each name, such as `{"cpus": 4.0, "ports": "[31000-32000]"}`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use proffer_proto::resources::{Quantity, Ranges, Resources, Set};
+use proffer_proto::resources::{Quantity, Ranges, Resources, Scalar, Set};
 use proffer_proto::v1;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
@@ -15,16 +16,25 @@ pub(super) struct Sums<'a>(pub(super) &'a [v1::Resource]);
 
 impl Serialize for Sums<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut usual = USUAL.map(|name| (Cow::Borrowed(name), 0));
+        let mut others = Vec::new();
+        for resource in self.0 {
+            let sum = usual.iter_mut().find(|(name, _)| *name == resource.name);
+            match sum.zip(plain_amount(resource)) {
+                Some(((_, sum), amount)) => *sum += amount.thousandths(),
+                None => others.push(resource.clone()),
+            }
+        }
         // What the core tells of is valid.
-        let resources = Resources::from_wire(self.0).unwrap_or_default();
-        let mut amounts: BTreeMap<String, u64> = USUAL.map(|name| (name.to_owned(), 0)).into();
+        let resources = Resources::from_wire(&others).unwrap_or_default();
+        let mut amounts = BTreeMap::from(usual);
         let mut ranges: BTreeMap<String, Ranges> = BTreeMap::new();
         let mut sets: BTreeMap<String, Set> = BTreeMap::new();
         for entry in &resources {
             let revocable = if entry.key().is_revocable() { "_revocable" } else { "" };
             let name = format!("{}{revocable}", entry.name());
             match entry.quantity() {
-                Quantity::Scalar(_) => *amounts.entry(name).or_default() += entry.thousandths(),
+                Quantity::Scalar(_) => *amounts.entry(name.into()).or_default() += entry.thousandths(),
                 Quantity::Ranges(more) => {
                     let known = ranges.entry(name).or_default();
                     *known = known.union(more);
@@ -44,6 +54,18 @@ impl Serialize for Sums<'_> {
         }
         map.end()
     }
+}
+
+/// The amount of a resource that simply adds to others of its name, as most do.
+fn plain_amount(resource: &v1::Resource) -> Option<Scalar> {
+    let is_plain = resource.revocable.is_none() && resource.shared.is_none() && resource.disk.is_none();
+    Scalar::from_f64(resource.scalar.as_ref().filter(|_| is_plain)?.value).ok()
+}
+
+/// The role that resources are allocated to.
+pub(super) fn role(resources: &[v1::Resource]) -> &str {
+    let allocated = resources.iter().find_map(|resource| resource.allocation_info.as_ref());
+    allocated.and_then(|info| info.role.as_deref()).unwrap_or("*")
 }
 
 /// Such as `[31000-31005, 32000-32000]`.

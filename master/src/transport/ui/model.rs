@@ -53,15 +53,18 @@ struct TasksOf(Arc<View>);
 
 impl TaskSource for TasksOf {
     fn active(&self) -> impl Iterator<Item = Active<'_>> {
-        self.0
-            .tasks()
-            .filter(|task| !task.state().is_terminal())
-            .map(|task| Active {
-                agent_id: &task.agent().id().value,
-                framework_id: &task.framework().id().value,
-                role: task.role(),
-                state: task.state(),
+        let on_agents = self.0.agents().map(|agent| Active::OnAgent {
+            agent_id: &agent.id().value,
+            tasks: agent.active_tasks(),
+        });
+        on_agents.chain(self.0.frameworks().flat_map(|framework| {
+            framework.claims().map(move |claim| Active::OfFramework {
+                framework_id: &framework.id().value,
+                role: claim.role(),
+                tasks: claim.active_tasks(),
+                running: claim.running_tasks(),
             })
+        }))
     }
 
     fn all(&self) -> impl Iterator<Item = Cow<'_, Task>> {

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::registry as wire;
 use proffer_proto::resources::{Resources, Scalar};
-use proffer_proto::v1::master::response::{GetQuota, GetRoles, GetWeights};
+use proffer_proto::v1::master::response::{GetQuota, GetWeights};
 use proffer_proto::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus, QuotaUsage};
 use proffer_proto::v1::{self, WeightInfo, value};
 
 use crate::cluster::executors;
 use crate::ground::registry::Roles;
+use crate::ground::slots::ClaimSlot;
 use crate::market::Market;
 use crate::market::quota::usage;
 
@@ -93,8 +94,8 @@ struct Known<'a> {
     resources: Resources,
 }
 
-/// Every role that a framework has or an operator set something of.
-pub(crate) fn get_roles(market: &Market, registry: &Roles) -> GetRoles {
+/// Every role that a framework has or an operator set something of. `held` says what the tasks of a claim hold.
+pub(crate) fn list<'a>(market: &Market, registry: &Roles, held: impl Fn(ClaimSlot) -> &'a Resources) -> Vec<v1::Role> {
     let mut roles: BTreeMap<&str, Known<'_>> = BTreeMap::new();
     for role in registry.named() {
         roles.entry(role).or_default();
@@ -104,11 +105,8 @@ pub(crate) fn get_roles(market: &Market, registry: &Roles) -> GetRoles {
             if market.claims[*claim].subscribed {
                 roles.entry(role).or_default().frameworks.insert(&framework.id);
             }
-        }
-        for task in framework.tasks.iter().map(|task| &market.tasks[task]) {
-            if task.held {
-                let role = market.claims[task.claim].role.as_str();
-                roles.entry(role).or_default().resources += &task.resources;
+            if !held(*claim).is_empty() {
+                roles.entry(role).or_default().resources += held(*claim);
             }
         }
         for executor in executors::of(market, &framework.id) {
@@ -125,7 +123,5 @@ pub(crate) fn get_roles(market: &Market, registry: &Roles) -> GetRoles {
         frameworks: known.frameworks.into_iter().cloned().collect(),
         resources: known.resources.to_wire(),
     };
-    GetRoles {
-        roles: roles.into_iter().map(role_of).collect(),
-    }
+    roles.into_iter().map(role_of).collect()
 }

@@ -17,7 +17,7 @@ use proffer_proto::{Rejection, registry as wire};
 
 use violations::Violation;
 
-pub(crate) use answers::{get_quota, get_roles, get_weights};
+pub(crate) use answers::{get_quota, get_weights, list};
 pub(crate) use quota_calls::{of_removal, of_request, of_update};
 pub(crate) use weights::of_call as weights;
 

@@ -1,6 +1,9 @@
 //! The entries of answers' long lists, each to be written when its turn comes: a large cluster's answer is never in memory as a
 //! message.
 
+use std::hint::black_box;
+use std::ops::Range;
+
 use proffer_proto::v1::{FrameworkId, TaskState};
 use prost::Message as _;
 
@@ -8,6 +11,10 @@ use super::{Agent, View, messages};
 use crate::ground::agent::Phase;
 use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::ground::task_record::Record;
+
+const CACHE_LINE_BYTES: usize = 64;
+/// Most entries are encoded in fewer bytes.
+const ENTRY_BYTES: usize = 512;
 
 /// A list that may be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -95,10 +102,12 @@ impl View {
             let places = framework.completed.places();
             return places.map(|place| Entry(Place::Ended(slot, place))).collect();
         }
-        let is_wanted = |task: &TaskSlot| {
-            let is_unreachable = self.market.tasks[*task].state() == TaskState::TaskUnreachable;
-            is_unreachable == (list == List::UnreachableTasks)
-        };
+        let unreachable = self.unreachable.get_or_init(|| {
+            let tasks = self.market.tasks.iter();
+            let unreachable = tasks.filter(|(_, task)| task.state() == TaskState::TaskUnreachable);
+            unreachable.map(|(slot, _)| slot).collect()
+        });
+        let is_wanted = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
         let wanted = framework.tasks.iter().filter(is_wanted);
         wanted.map(|task| Entry(Place::Task(task))).collect()
     }
@@ -125,6 +134,20 @@ impl View {
         }
     }
 
+    /// Brings entries into the processor's cache before they are written. The reads overlap here, which they would not then.
+    pub fn reach_for(&self, entries: &[Entry]) {
+        let record = |entry: &Entry| match entry.0 {
+            Place::Task(slot) => Some(&self.market.tasks[slot].record),
+            Place::Ended(framework, place) => self.market.frameworks[framework].completed.at(place),
+            _ => None,
+        };
+        let records: Vec<&Record> = entries.iter().filter_map(record).collect();
+        let stored: Vec<&[u8]> = records.into_iter().map(Record::stored).collect();
+        for byte in stored.iter().flat_map(|stored| stored.iter().step_by(CACHE_LINE_BYTES)) {
+            black_box(*byte);
+        }
+    }
+
     /// Appends the message of an entry of this view, as prost encodes it.
     pub fn write(&self, entry: Entry, out: &mut Vec<u8>) {
         let market = &self.market;
@@ -144,15 +167,27 @@ impl View {
                 let executor = agent.executors.values().nth(index as usize);
                 executor.map_or(Ok(()), |executor| messages::executor_of(agent, executor).encode(out))
             }
-            Place::Framework(slot) => messages::framework_of(market, slot, &market.frameworks[slot]).encode(out),
+            Place::Framework(slot) => self.framework_message(slot).encode(out),
             Place::Removed(index) => {
                 let removed = self.registry.completed().nth(index as usize);
                 removed.map_or(Ok(()), |removed| messages::completed(removed).encode(out))
             }
-            Place::Agent(slot) => messages::agent_of(market, slot, &market.agents[slot]).encode(out),
+            Place::Agent(slot) => self.agent_message(slot).encode(out),
             Place::Recovered(slot) => market.agents[slot].info.encode(out),
         };
         written.expect("a vector has room for all");
+    }
+
+    /// The messages of entries one after the other, and where each of them is.
+    pub fn write_all(&self, entries: &[Entry]) -> (Vec<u8>, Vec<Range<usize>>) {
+        let mut encoded = Vec::with_capacity(entries.len() * ENTRY_BYTES);
+        let write = |entry: &Entry| {
+            let begin = encoded.len();
+            self.write(*entry, &mut encoded);
+            begin..encoded.len()
+        };
+        let places = entries.iter().map(write).collect();
+        (encoded, places)
     }
 
     /// The length of a task's message, which is known before it is written; none for other entries.

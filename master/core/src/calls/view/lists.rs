@@ -5,13 +5,13 @@ use proffer_proto::v1::master::response::{
     GetAgents, GetExecutors, GetFrameworks, GetSubjects, GetTasks, get_subjects,
 };
 
-use super::messages;
+use super::{View, messages};
 use crate::ground::agent::{Agent, Phase};
-use crate::ground::registry::Image;
 use crate::ground::task_record::Record;
 use crate::market::Market;
 
-pub(super) fn agents(market: &Market) -> GetAgents {
+pub(super) fn agents(view: &View) -> GetAgents {
+    let market = &view.market;
     let recovered = market
         .agents
         .iter()
@@ -22,24 +22,25 @@ pub(super) fn agents(market: &Market) -> GetAgents {
             .agents
             .iter()
             .filter(|(_, agent)| matches!(agent.phase, Phase::Attached(_) | Phase::Disconnected))
-            .map(|(slot, agent)| messages::agent_of(market, slot, agent))
+            .map(|(slot, _)| view.agent_message(slot))
             .collect(),
         unreachable_agents: market
             .agents
             .iter()
             .filter(|(_, agent)| agent.unreachable_since().is_some())
-            .map(|(slot, agent)| messages::agent_of(market, slot, agent))
+            .map(|(slot, _)| view.agent_message(slot))
             .collect(),
     }
 }
 
 #[allow(deprecated)]
-pub(super) fn frameworks(market: &Market, registry: &Image) -> GetFrameworks {
+pub(super) fn frameworks(view: &View) -> GetFrameworks {
+    let View { market, registry, .. } = view;
     GetFrameworks {
         frameworks: market
             .frameworks
             .iter()
-            .map(|(slot, framework)| messages::framework_of(market, slot, framework))
+            .map(|(slot, _)| view.framework_message(slot))
             .collect(),
         completed_frameworks: registry.completed().map(messages::completed).collect(),
         ..GetFrameworks::default()

@@ -1,15 +1,17 @@
 //! Agents, frameworks, executors and tasks as the operator API tells of them.
 
+use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_executors, get_frameworks};
 use proffer_proto::v1::resource::AllocationInfo;
 use proffer_proto::v1::{Resource, TimeInfo, value};
 use proffer_proto::{link, registry as wire, secrets};
 
-use super::sums::Sums;
+use super::View;
+use super::sums::{self, Sums};
 use crate::cluster::drain;
 use crate::ground::agent::Agent;
 use crate::ground::executor::Executor;
-use crate::ground::framework::{self, Framework};
+use crate::ground::framework;
 use crate::ground::slots::{AgentSlot, FrameworkSlot};
 use crate::ground::time::Timestamp;
 use crate::market::{Market, offers};
@@ -20,8 +22,33 @@ fn time(at: Timestamp) -> TimeInfo {
     }
 }
 
-pub(crate) fn agent_of(market: &Market, slot: AgentSlot, agent: &Agent) -> get_agents::Agent {
-    let sums = Sums::of_agent(market, slot, agent);
+impl View {
+    pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
+        agent_holding(&self.market, slot, self.tally().of_agent(slot).held.clone())
+    }
+
+    pub(super) fn framework_message(&self, slot: FrameworkSlot) -> get_frameworks::Framework {
+        let claims = self.market.frameworks[slot].claims.values();
+        let held = claims.map(|claim| (*claim, &self.tally().of_claim(*claim).held));
+        framework_holding(&self.market, slot, sums::allocated(&self.market, held))
+    }
+}
+
+/// An agent, without a view.
+pub(crate) fn agent_of(market: &Market, slot: AgentSlot) -> get_agents::Agent {
+    let tasks = market.agents[slot].tasks.iter().map(|task| &market.tasks[*task]);
+    agent_holding(market, slot, sums::held_by(market, tasks))
+}
+
+/// A framework, without a view.
+pub(crate) fn framework_of(market: &Market, slot: FrameworkSlot) -> get_frameworks::Framework {
+    let tasks = market.frameworks[slot].tasks.iter().map(|task| &market.tasks[task]);
+    framework_holding(market, slot, sums::held_by(market, tasks))
+}
+
+fn agent_holding(market: &Market, slot: AgentSlot, held: Resources) -> get_agents::Agent {
+    let agent = &market.agents[slot];
+    let sums = Sums::of_agent(market, slot, agent, held);
     let drain = drain::info(&agent.standing);
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
@@ -71,8 +98,9 @@ fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource;
     .map(scalar)
 }
 
-pub(crate) fn framework_of(market: &Market, slot: FrameworkSlot, framework: &Framework) -> get_frameworks::Framework {
-    let sums = Sums::of_framework(market, slot, framework);
+fn framework_holding(market: &Market, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
+    let framework = &market.frameworks[slot];
+    let sums = Sums::of_framework(market, slot, framework, held);
     let bidder = &market.bidders[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {

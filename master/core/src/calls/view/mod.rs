@@ -8,7 +8,10 @@ mod lists;
 mod messages;
 mod rows;
 mod sums;
+mod tally;
 
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use proffer_proto::v1::master::call::{GetEvents, Type};
@@ -18,6 +21,7 @@ use proffer_proto::{Rejection, v1};
 pub use entries::{Entry, List};
 pub(crate) use messages::{agent_of, framework_of};
 pub use rows::{Agent, AgentState, Claim, Framework, Offer, Task};
+use tally::Tally;
 
 use crate::calls::{Leading, roles};
 use crate::cluster::{maintenance, operation_status};
@@ -25,6 +29,7 @@ use crate::ground::agent::Phase;
 use crate::ground::config::Config;
 use crate::ground::history::History;
 use crate::ground::registry::{Image, Registry};
+use crate::ground::slots::TaskSlot;
 use crate::ground::time::Timestamp;
 use crate::market::{Market, revocable};
 
@@ -46,6 +51,9 @@ pub struct View {
     heartbeat_interval: Duration,
     history: History,
     at: Timestamp,
+    /// The tasks that are unreachable, once somebody has asked.
+    unreachable: OnceLock<BTreeSet<TaskSlot>>,
+    tally: OnceLock<Tally>,
 }
 
 impl View {
@@ -59,7 +67,13 @@ impl View {
             heartbeat_interval: config.heartbeat_interval,
             history: step.history.clone(),
             at: step.now,
+            unreachable: OnceLock::new(),
+            tally: OnceLock::new(),
         }
+    }
+
+    fn tally(&self) -> &Tally {
+        self.tally.get_or_init(|| Tally::of(&self.market))
     }
 
     /// When it was made.
@@ -109,8 +123,8 @@ impl View {
         response::GetState {
             get_tasks: Some(lists::tasks(&self.market)),
             get_executors: Some(lists::executors(&self.market)),
-            get_frameworks: Some(lists::frameworks(&self.market, &self.registry)),
-            get_agents: Some(lists::agents(&self.market)),
+            get_frameworks: Some(lists::frameworks(self)),
+            get_agents: Some(lists::agents(self)),
         }
     }
 
@@ -148,11 +162,11 @@ impl View {
                 ..of(response::Type::GetState)
             },
             Type::GetAgents => Response {
-                get_agents: Some(lists::agents(market)),
+                get_agents: Some(lists::agents(self)),
                 ..of(response::Type::GetAgents)
             },
             Type::GetFrameworks => Response {
-                get_frameworks: Some(lists::frameworks(market, &self.registry)),
+                get_frameworks: Some(lists::frameworks(self)),
                 ..of(response::Type::GetFrameworks)
             },
             Type::GetExecutors => Response {
@@ -170,7 +184,7 @@ impl View {
                 ..of(response::Type::GetOperations)
             },
             Type::GetRoles => Response {
-                get_roles: Some(roles::get_roles(market, self.registry.roles())),
+                get_roles: Some(response::GetRoles { roles: self.roles() }),
                 ..of(response::Type::GetRoles)
             },
             Type::GetQuota => Response {

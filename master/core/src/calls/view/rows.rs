@@ -6,7 +6,7 @@ use proffer_proto::v1::{self, TaskState};
 
 use super::{Entry, List, View, messages};
 use crate::cluster::drain;
-use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot, TaskSlot};
 use crate::ground::task_record::Record;
 use crate::ground::time::Timestamp;
 use crate::ground::{agent, framework, task};
@@ -51,7 +51,8 @@ impl View {
 
     /// The roles that a framework has or of which an operator set something, as GET_ROLES tells of them.
     pub fn roles(&self) -> Vec<v1::Role> {
-        crate::calls::roles::get_roles(&self.market, self.registry.roles()).roles
+        let held = |claim| &self.tally().of_claim(claim).held;
+        crate::calls::roles::list(&self.market, self.registry.roles(), held)
     }
 
     pub(super) fn agent_at(&self, slot: AgentSlot) -> Agent<'_> {
@@ -188,9 +189,14 @@ impl<'a> Agent<'a> {
         self.agent.tasks.iter().map(move |slot| self.view.task_at(*slot))
     }
 
+    /// How many of them have not ended.
+    pub fn active_tasks(self) -> u64 {
+        self.view.tally().of_agent(self.slot).active
+    }
+
     /// As GET_AGENTS tells of it.
     pub fn message(self) -> get_agents::Agent {
-        messages::agent_of(&self.view.market, self.slot, self.agent)
+        self.view.agent_message(self.slot)
     }
 }
 
@@ -253,7 +259,11 @@ impl<'a> Framework<'a> {
     /// Its roles, also those that it left and still has something of.
     pub fn claims(self) -> impl Iterator<Item = Claim<'a>> {
         let claims = self.framework.claims.values();
-        claims.map(move |slot| Claim(&self.view.market.claims[*slot]))
+        claims.map(move |slot| Claim {
+            view: self.view,
+            slot: *slot,
+            claim: &self.view.market.claims[*slot],
+        })
     }
 
     /// Its offers that are not answered.
@@ -283,28 +293,42 @@ impl<'a> Framework<'a> {
 
     /// As GET_FRAMEWORKS tells of it.
     pub fn message(self) -> get_frameworks::Framework {
-        messages::framework_of(&self.view.market, self.slot, self.framework)
+        self.view.framework_message(self.slot)
     }
 }
 
 /// One role of one framework.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim<'a>(&'a framework::Claim);
+pub struct Claim<'a> {
+    view: &'a View,
+    slot: ClaimSlot,
+    claim: &'a framework::Claim,
+}
 
 impl<'a> Claim<'a> {
     /// The role.
     pub fn role(self) -> &'a str {
-        &self.0.role
+        &self.claim.role
     }
 
     /// Whether the framework has the role now.
     pub fn is_subscribed(self) -> bool {
-        self.0.subscribed
+        self.claim.subscribed
     }
 
     /// Whether the framework wants no offers for it.
     pub fn is_suppressed(self) -> bool {
-        self.0.suppressed
+        self.claim.suppressed
+    }
+
+    /// How many of its tasks have not ended.
+    pub fn active_tasks(self) -> u64 {
+        self.view.tally().of_claim(self.slot).active
+    }
+
+    /// How many of them run.
+    pub fn running_tasks(self) -> u64 {
+        self.view.tally().of_claim(self.slot).running
     }
 }
 

@@ -19,10 +19,10 @@ pub(super) struct Sums {
 }
 
 impl Sums {
-    pub(super) fn of_agent(market: &Market, slot: AgentSlot, agent: &Agent) -> Self {
+    /// `held` is what its tasks hold.
+    pub(super) fn of_agent(market: &Market, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
         let own = &market.in_use[slot];
-        let tasks = agent.tasks.iter().map(|task| &market.tasks[*task]);
-        let mut sums = Sums::of(market, own.offers.iter().map(|offer| &market.offers[offer]), tasks);
+        let mut sums = Sums::of(market, own.offers.iter().map(|offer| &market.offers[offer]), held);
         let parked = own.parked.iter().filter_map(|number| market.parked.get(number));
         for (resources, owner) in parked.map(|parked| (parked.resources.clone(), parked.owner)) {
             sums.offered += match owner {
@@ -39,36 +39,37 @@ impl Sums {
         sums
     }
 
-    pub(super) fn of_framework(market: &Market, slot: FrameworkSlot, framework: &Framework) -> Self {
-        let tasks = framework.tasks.iter().map(|task| &market.tasks[task]);
+    /// `held` is what its tasks hold.
+    pub(super) fn of_framework(market: &Market, slot: FrameworkSlot, framework: &Framework, held: Resources) -> Self {
         let offers = market.bidders[slot].offers.iter().map(|offer| &market.offers[offer]);
-        let mut sums = Sums::of(market, offers, tasks);
+        let mut sums = Sums::of(market, offers, held);
         for executor in executors::of(market, &framework.id) {
             sums.allocated += executor.resources.clone().allocate(&executor.role);
         }
         sums
     }
 
-    fn of<'a>(
-        market: &Market,
-        offers: impl Iterator<Item = &'a offers::Offer>,
-        tasks: impl Iterator<Item = &'a Task>,
-    ) -> Self {
-        let role = |claim: ClaimSlot| market.claims[claim].role.as_str();
-        let tasks = tasks.filter(|task| task.held);
+    fn of<'a>(market: &Market, offers: impl Iterator<Item = &'a offers::Offer>, held: Resources) -> Self {
         Sums {
-            offered: allocated(offers.map(|offer| (role(offer.claim), &offer.resources))),
-            allocated: allocated(tasks.map(|task| (role(task.claim), &task.resources))),
+            offered: allocated(market, offers.map(|offer| (offer.claim, &offer.resources))),
+            allocated: held,
         }
     }
 }
 
+/// What tasks hold, with its roles.
+pub(super) fn held_by<'a>(market: &Market, tasks: impl Iterator<Item = &'a Task>) -> Resources {
+    let tasks = tasks.filter(|task| task.held);
+    allocated(market, tasks.map(|task| (task.claim, &task.resources)))
+}
+
 /// The sum of resources, each with its role, which is added once: there are many tasks and few roles.
-fn allocated<'a>(all: impl Iterator<Item = (&'a str, &'a Resources)>) -> Resources {
+pub(super) fn allocated<'a>(market: &Market, all: impl Iterator<Item = (ClaimSlot, &'a Resources)>) -> Resources {
     let mut by_role: BTreeMap<&str, Resources> = BTreeMap::new();
-    for (role, resources) in all {
-        *by_role.entry(role).or_default() += resources;
+    for (claim, resources) in all {
+        *by_role.entry(&market.claims[claim].role).or_default() += resources;
     }
     let sums = by_role.into_iter();
-    sums.map(|(role, resources)| resources.allocate(role)).sum()
+    let sums = sums.map(|(role, resources)| resources.allocate(role));
+    sums.reduce(|sum, more| sum + &more).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
 //! Metrics: for Prometheus at `/metrics`, and under the names of Mesos at `/metrics/snapshot` and by GET_METRICS.
 //!
-//! The driver adds them up at most once a second, however many ask.
+//! They are added up at most once a second, however many ask.
 
 mod prometheus;
 mod roles;

@@ -1,0 +1,83 @@
+//! Made-up clusters that are each for one question.
+
+use super::{NOW, healthy, troubled};
+use crate::Model;
+use crate::model::{AgentState, FrameworkState};
+
+const HOUR: i64 = 3_600_000;
+
+/// Clusters that have every finding between them.
+pub fn with_every_finding() -> Vec<Model> {
+    let with = |change: fn(&mut Model)| {
+        let mut model = healthy(40, 400);
+        change(&mut model);
+        model
+    };
+    let mut clusters = vec![
+        troubled(400, 4000),
+        with(|model| model.leader = None),
+        with(|model| model.masters[1].answers = Some(false)),
+        with(|model| model.agents[3].state = AgentState::NotBack),
+        with(|model| model.frameworks[1].state = FrameworkState::HeldBack),
+        with(|model| model.state_bytes = Some((250, 256))),
+        with(|model| {
+            let research = model.roles.get_mut("research").expect("the role is there");
+            research.waiting = 1;
+            research.used.insert("gpus".to_owned(), 4000);
+        }),
+    ];
+    for kind in [
+        "service-short",
+        "service-failing",
+        "job-failed",
+        "job-behind",
+        "job-restarts",
+    ] {
+        let mut model = healthy(40, 400);
+        let subject = if kind.starts_with("job") { 2 } else { 0 };
+        let subject = &mut model.subjects[subject];
+        (subject.finding, subject.since) = (kind.to_owned(), Some(NOW - HOUR));
+        clusters.push(model);
+    }
+    clusters
+}
+
+/// One in which batch work waits for room.
+pub fn full() -> Model {
+    let mut model = healthy(40, 400);
+    let shop = model.roles.get_mut("shop").expect("the role is there");
+    (shop.waiting, shop.waiting_since) = (1, Some(NOW - HOUR));
+    shop.limits.insert("cpus".to_owned(), 1000);
+    shop.used.insert("cpus".to_owned(), 1000);
+    model
+}
+
+/// One with this text wherever users give names.
+pub fn named(text: &str) -> Model {
+    let mut model = healthy(6, 40);
+    model.cluster = text.to_owned();
+    for agent in &mut model.agents {
+        (agent.host, agent.id) = (text.to_owned(), format!("{}{text}", agent.id));
+        agent.attributes.insert(text.to_owned(), text.to_owned());
+        agent.attributes.insert("rack".to_owned(), text.to_owned());
+    }
+    for framework in &mut model.frameworks {
+        framework.name = text.to_owned();
+        framework.page = "javascript:alert(1)".to_owned();
+    }
+    for task in model.tasks.iter_mut() {
+        task.id = format!("{}{text}", task.id);
+        task.labels = vec![(text.to_owned(), text.to_owned())];
+        let mut statuses = task.statuses.to_vec();
+        for status in &mut statuses {
+            status.message = text.to_owned();
+        }
+        task.statuses = statuses.into_iter().collect();
+    }
+    for subject in &mut model.subjects {
+        (subject.name, subject.text, subject.reason) = (text.to_owned(), text.to_owned(), text.to_owned());
+        subject.details = serde_json::json!({"steps": [{"name": text, "inputs": [text]}], "last_failure": text});
+    }
+    model.events[0].subject = text.to_owned();
+    model
+}
