@@ -199,6 +199,9 @@ pub struct ImageRoot {
     pub layers: Vec<String>,
     /// Where the program begins.
     pub working_directory: PathBuf,
+    /// The layers are known to have that, and the usual places to mount something on.
+    #[serde(default)]
+    pub has_places: bool,
     /// The host's numbers for its users; none where they are the same.
     pub ids: Option<Ids>,
 }
@@ -219,7 +222,10 @@ impl ImageRoot {
     pub(crate) fn make_upper(&self, sandbox: &Path) -> std::io::Result<()> {
         let upper = self.upper(sandbox);
         upper.make()?;
-        upper.make_places(&self.working_directory)
+        match self.has_places {
+            true => Ok(()),
+            false => upper.make_places(&self.working_directory),
+        }
     }
 
     /// The number that one of the host's has in the image; the same where it is none of the image's.

@@ -160,6 +160,7 @@ impl Launcher {
             None if is_alone => self.begin_at_once(order)?,
             prepared => {
                 let spec = Arc::new(prepared.map_or_else(|| self.prepare(order), Ok)?);
+                self.images.write_note(&spec.id).map_err(failed)?;
                 let begun = self.containerizer.begin_blocking(&spec).map_err(not_launched)?;
                 (spec, begun)
             }
@@ -181,6 +182,7 @@ impl Launcher {
         let making = tokio::task::spawn_blocking(move || {
             this.make_sandbox(&order, &of_thread)?;
             let Some(image) = &of_thread.image else { return Ok(()) };
+            this.images.write_note(&of_thread.id).map_err(failed)?;
             let made = image.make_upper(&of_thread.sandbox);
             made.map_err(|error| failed(format!("the writable layer of the image cannot be made: {error}")))
         });

@@ -1,5 +1,7 @@
 //! What an image says about how it is run: the part of its configuration that counts here.
 
+use std::path::{Path, PathBuf};
+
 use serde::{Deserialize, Serialize};
 
 /// How an image wants to be run.
@@ -19,6 +21,13 @@ pub struct Config {
     pub stop_signal: Option<String>,
     /// Whether it has a health check, which is not made.
     pub has_health_check: bool,
+}
+
+impl Config {
+    /// Where programs begin.
+    pub fn working_directory(&self) -> PathBuf {
+        Path::new("/").join(&self.directory)
+    }
 }
 
 /// The configuration as the image has it (OCI image-spec, `config.md`).

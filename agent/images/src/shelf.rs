@@ -20,7 +20,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ use crate::checksum::Checksum;
 use crate::config::Config;
 use crate::layer::Ids;
 use crate::stack::Stack;
-use crate::upper::make_layer_of_places;
+use crate::upper::{self, make_layer_of_places};
 
 const MAKING: &str = ".making";
 const GOING: &str = ".going";
@@ -95,6 +95,7 @@ pub struct Image {
     note: PathBuf,
     /// The short files that were read. Each container asks for the same, and images do not change.
     read: Mutex<HashMap<PathBuf, Option<Arc<[u8]>>>>,
+    has_places: OnceLock<bool>,
 }
 
 impl Layer {
@@ -126,6 +127,15 @@ impl Image {
     /// The name of the layer that goes below them in a container.
     pub fn places(&self) -> &str {
         PLACES
+    }
+
+    /// Whether it has, with that layer, all places that every container needs, and its working directory.
+    pub fn has_places(&self) -> bool {
+        *self.has_places.get_or_init(|| {
+            let mut stack = self.stack();
+            stack.0.push(self.short.join(PLACES));
+            upper::has_places(&stack, &self.config().working_directory())
+        })
     }
 
     /// Whether it has something at a path, whatever that is.
@@ -418,6 +428,7 @@ impl Shelf {
             short: self.directory.join("short"),
             note: self.directory.join("images").join(format!("{digits}.json")),
             read: Mutex::default(),
+            has_places: OnceLock::new(),
             record,
         }))
     }

@@ -32,6 +32,21 @@ const USUAL: [(&str, Place); 5] = [
     ("mnt/mesos/sandbox", Place::Directory(0o755)),
 ];
 
+/// The usual places and the working directory.
+fn places(working_directory: &Path) -> impl Iterator<Item = (PathBuf, Place)> {
+    let usual = USUAL.into_iter().chain(NAMES.map(|name| (name, Place::File)));
+    let usual = usual.map(|(path, place)| (Path::new("/").join(path), place));
+    usual.chain([(working_directory.to_owned(), Place::Directory(0o755))])
+}
+
+/// Whether [`Upper::make_places`] would have nothing to make on these layers, and nothing to refuse.
+pub(crate) fn has_places(layers: &Stack, working_directory: &Path) -> bool {
+    places(working_directory).all(|(path, place)| {
+        let seen = layers.find(&path, true).ok().flatten();
+        seen.is_some_and(|seen| seen.metadata.is_dir() == (place != Place::File))
+    })
+}
+
 /// Makes a layer with the usual places, unless it is there. Below an image it saves each container from making those that the image lacks.
 pub(crate) fn make_layer_of_places(layer: &Path, ids: Option<Ids>) -> io::Result<()> {
     let making = layer.with_extension("making");
@@ -67,13 +82,13 @@ impl Upper {
         }
     }
 
-    /// Makes what overlayfs needs: `upper`, `work` and `root`, which nobody but root can enter.
+    /// Makes what overlayfs needs: `upper` and `work`, which nobody but root can enter.
     ///
     /// # Errors
     /// Something of it is there already, or cannot be made.
     pub fn make(&self) -> io::Result<()> {
         DirBuilder::new().mode(0o700).create(&self.directory)?;
-        for name in ["upper", "work", "root"] {
+        for name in ["upper", "work"] {
             DirBuilder::new().mode(0o755).create(self.directory.join(name))?;
         }
         self.own(&self.directory.join("upper"), 0o755)
@@ -84,9 +99,7 @@ impl Upper {
     /// # Errors
     /// As [`Upper::make_place`], with the path.
     pub fn make_places(&self, working_directory: &Path) -> io::Result<()> {
-        let usual = USUAL.into_iter().chain(NAMES.map(|name| (name, Place::File)));
-        let usual = usual.map(|(path, place)| (Path::new("/").join(path), place));
-        for (path, place) in usual.chain([(working_directory.to_owned(), Place::Directory(0o755))]) {
+        for (path, place) in places(working_directory) {
             let made = self.make_place(&path, place);
             made.map_err(|error| io::Error::new(error.kind(), format!("{} {error}", path.display())))?;
         }

@@ -113,11 +113,11 @@ impl Running {
             }
             None => Default::default(),
         };
-        let own = Path::new("/").join(&self.run.config.directory);
         ImageRoot {
             directory,
             layers,
-            working_directory: own,
+            working_directory: self.run.config.working_directory(),
+            has_places: self.image.as_ref().is_some_and(|image| image.has_places()),
             ids: self.run.ids,
         }
     }
@@ -185,15 +185,25 @@ impl Images {
         if run.config.has_health_check {
             tell("its health check is passed over; a task has its own");
         }
-        let note = serde_json::to_vec(&run).map_err(|error| error.to_string())?;
-        let written = std::fs::write(self.note(container), note);
-        written.map_err(|error| failed(format!("cannot be noted: {error}")))?;
         let running = Running {
             run,
             image: Some(pulled.image),
         };
         self.running().insert(container.clone(), Arc::new(running));
         Ok(())
+    }
+
+    /// Writes down how a container is run, before its program starts. Nothing is done where it has no image.
+    ///
+    /// # Errors
+    /// What is wrong, for the user.
+    pub(crate) fn write_note(&self, container: &ContainerId) -> Result<(), String> {
+        let Some(running) = self.of(container) else {
+            return Ok(());
+        };
+        let note = serde_json::to_vec(&running.run).map_err(|error| error.to_string())?;
+        let written = std::fs::write(self.note(container), note);
+        written.map_err(|error| format!("image {}: cannot be noted: {error}", running.run.name))
     }
 
     /// How a container is run; none where it has no image.

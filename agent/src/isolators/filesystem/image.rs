@@ -30,7 +30,8 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     let sandbox = container.sandbox.display().to_string();
     attached.push((&sandbox, &ImageRoot::SANDBOX[1..], false));
 
-    let root = container.sandbox.join(ImageRoot::OWN).join("root");
+    // The overlay covers the directory of its own parts: one more to make would cost a start time.
+    let root = container.sandbox.join(ImageRoot::OWN);
     let root = text("sandbox", root.as_os_str().as_encoded_bytes())?;
     let own = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
     // Nothing of it has to be on the disk when it is unmounted, as nobody mounts it again.
