@@ -208,7 +208,7 @@ fn many(networks: &Networks, count: usize) -> anyhow::Result<()> {
     }
     for name in &names {
         let began = Instant::now();
-        networks.disconnect(name);
+        networks.disconnect_soon(name);
         disconnects.push(began.elapsed().as_secs_f64() * 1e3);
     }
     bench::print_percentiles(BENCH, "connect", "ms", &mut connects);

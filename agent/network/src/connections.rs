@@ -3,6 +3,7 @@
 //! A connection keeps the way that it was led once. Whoever gets a port or an address needs its old connections forgotten: a client
 //! that keeps its own port would else still be led to the container before.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 
@@ -31,9 +32,24 @@ const BY_SOURCE: u32 = 1;
 const BY_PROTOCOL: u32 = 1 << 3;
 /// How many are deleted at once.
 const DELETED_MAX: usize = 500;
+/// The kernel goes through its table twice for each address that it looks for. For more, the whole table is read once.
+const SOUGHT_MAX: usize = 2;
 
-/// Forgets all connections of a container: its own, and those that were led to it.
-pub(crate) fn forget_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
+/// Forgets all connections of containers: their own, and those that were led to them.
+pub(crate) fn forget_containers(socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
+    if addresses.len() <= SOUGHT_MAX {
+        return addresses
+            .iter()
+            .try_for_each(|address| forget_container(socket, *address));
+    }
+    let addresses: BTreeSet<[u8; 4]> = addresses.iter().map(Ipv4Addr::octets).collect();
+    delete(socket, &socket.list(&all())?, |entry| {
+        let sources = [ORIGINAL, REPLY].map(|side| attribute(entry, &[side, ADDRESSES, SOURCE])?.first_chunk());
+        sources.into_iter().flatten().any(|source| addresses.contains(source))
+    })
+}
+
+fn forget_container(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
     for side in [ORIGINAL, REPLY] {
         let ask = |message: Message| {
             message.with_nested(side, |tuple| {
@@ -73,13 +89,17 @@ pub(crate) fn forget_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()
     forget(socket, (ORIGINAL, BY_PROTOCOL), ask, is_meant)
 }
 
+/// Asks for all connections.
+fn all() -> Message {
+    Message::new(GET, 0, &IPV4)
+}
+
 fn forget(
     socket: &Socket,
     (side, by): (u16, u32),
     ask: impl Fn(Message) -> Message,
     is_meant: impl Fn(&[u8]) -> bool,
 ) -> io::Result<()> {
-    let all = || Message::new(GET, 0, &IPV4);
     // `CTA_FILTER_ORIG_FLAGS`, `CTA_FILTER_REPLY_FLAGS`: numbered as the sides are.
     let some = ask(all()).with_nested(FILTER, |filter| {
         let flags = [ORIGINAL, REPLY].map(|own| if own == side { by } else { 0 });
@@ -89,6 +109,10 @@ fn forget(
     });
     // Linux 5.8 is the first that looks through them itself.
     let found = socket.list(&some).or_else(|_| socket.list(&all()))?;
+    delete(socket, &found, is_meant)
+}
+
+fn delete(socket: &Socket, found: &[Vec<u8>], is_meant: impl Fn(&[u8]) -> bool) -> io::Result<()> {
     let entries = found.iter().filter_map(|entry| entry.get(IPV4.len()..));
     let entries: Vec<&[u8]> = entries.filter(|entry| is_meant(entry)).collect();
     for some in entries.chunks(DELETED_MAX) {

@@ -47,6 +47,14 @@ struct State {
     ended: [Vec<Link>; 2],
 }
 
+/// How it stands with the connections of a container that has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Connections {
+    Tracked,
+    /// And nothing leads to it.
+    Forgotten,
+}
+
 /// One for each part of the kernel.
 #[derive(Debug)]
 struct Sockets {
@@ -148,7 +156,7 @@ impl DefaultNetwork {
         address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.table.subnet)))
     }
 
-    /// Gives an address back that no container ever had.
+    /// Gives an address back that has no connections.
     pub(crate) fn give_back(&self, address: Ipv4Addr) {
         self.state().addresses.give_back(address);
     }
@@ -260,12 +268,29 @@ impl DefaultNetwork {
         let ports: Vec<HostPort> = with.into_keys().collect();
         let former: BTreeSet<Ipv4Addr> = without.into_values().map(|to| *to.ip()).collect();
         connections::forget_ports(&sockets.connections, &ports)?;
-        let mut former = former.into_iter();
-        former.try_for_each(|former| connections::forget_container(&sockets.connections, former))
+        self.forget(&Vec::from_iter(former))
+    }
+
+    /// Takes a container out, so that another may have its address.
+    pub(crate) fn disconnect(&self, address: Ipv4Addr, connections: Connections) -> io::Result<()> {
+        if connections == Connections::Tracked {
+            self.unlead(address)?;
+            self.forget(&[address])?;
+        }
+        self.give_back(address);
+        Ok(())
+    }
+
+    /// Forgets the connections of containers to which nothing leads any more.
+    pub(crate) fn forget(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
+        match addresses.is_empty() {
+            true => Ok(()),
+            false => connections::forget_containers(&self.sockets()?.connections, addresses),
+        }
     }
 
     /// Leads nothing to a container any more. Its link goes with its network, or by the second comparison.
-    pub(crate) fn disconnect(&self, address: Ipv4Addr) -> io::Result<()> {
+    pub(crate) fn unlead(&self, address: Ipv4Addr) -> io::Result<()> {
         let sockets = self.sockets()?;
         let mut state = self.state();
         let own = state.forwards.iter().filter(|(_, to)| *to.ip() == address);
@@ -280,9 +305,6 @@ impl DefaultNetwork {
         state.forwards.retain(|port, _| !own.contains_key(port));
         let link = state.links.remove(&address);
         state.ended[0].extend(link);
-        drop(state);
-        connections::forget_container(&sockets.connections, address)?;
-        self.state().addresses.give_back(address);
         Ok(())
     }
 

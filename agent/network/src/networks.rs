@@ -3,19 +3,21 @@
 //! Life of a container's: record -> connected, one network after the other -> its program joins -> it ends -> disconnected -> the record is
 //! removed. What fails on the way, or is interrupted, is undone by the record.
 
+mod leaving;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use self::leaving::Sweep;
 use crate::cni::{self, Chain, Configuration, Names, Outcome, Place};
-use crate::default_network::{DEFAULT, DefaultNetwork, Plan};
+use crate::default_network::{Connections, DEFAULT, DefaultNetwork, Plan};
 use crate::error::{Error, system};
 use crate::faults;
 use crate::name_files::{self, Resolver};
@@ -141,6 +143,7 @@ struct Inner {
     records: Records,
     default: DefaultNetwork,
     stock: Stock,
+    sweep: Sweep,
     containers: Mutex<HashMap<String, Held>>,
     /// A container is connected, or gone.
     changed: Condvar,
@@ -155,6 +158,8 @@ struct Held {
     is_ready: bool,
     /// Whether it is being disconnected, or that is owed.
     is_leaving: bool,
+    /// It leaves together with others.
+    awaits_sweep: bool,
 }
 
 impl Networks {
@@ -172,6 +177,7 @@ impl Networks {
             records: Records::new(settings.records.clone()),
             default: DefaultNetwork::new(plan),
             stock: Stock::default(),
+            sweep: Sweep::default(),
             containers: Mutex::default(),
             changed: Condvar::new(),
             settings,
@@ -251,24 +257,6 @@ impl Networks {
         drop(namespace);
     }
 
-    /// Takes a container that has ended from its networks. Plugins do their part in the background, again and again until they succeed.
-    pub fn disconnect(&self, container: &str) {
-        let record = match self.0.containers().get_mut(container) {
-            Some(held) if !held.is_leaving => {
-                held.is_leaving = true;
-                held.namespace = None;
-                held.record.clone()
-            }
-            _ => return,
-        };
-        let has_plugins = record.networks.iter().any(|network| network.plugins.is_some());
-        let this = self.clone();
-        match has_plugins {
-            false => self.0.leave(&record),
-            true => drop(thread::spawn(move || this.0.leave(&record))),
-        }
-    }
-
     /// Takes over what an earlier process of the agent left; before any other call. Returns the networks of those containers that run.
     ///
     /// # Errors
@@ -297,6 +285,7 @@ impl Networks {
                 namespace: None,
                 is_ready: true,
                 is_leaving: false,
+                awaits_sweep: false,
             };
             match is_running {
                 true => running.push((container.clone(), inner.network(&held))),
@@ -317,6 +306,7 @@ impl Networks {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
         for (container, held) in self.0.containers().iter() {
             match held.is_leaving {
+                true if held.awaits_sweep => {}
                 true => owed.push(held.record.clone()),
                 false => {
                     let own = held.record.networks.iter().filter(|network| network.plugins.is_none());
@@ -327,7 +317,8 @@ impl Networks {
         if let Err(error) = self.0.default.compare(&addresses) {
             tracing::warn!(%error, "the default network cannot be looked at");
         }
-        owed.iter().for_each(|record| self.0.leave(record));
+        owed.iter()
+            .for_each(|record| self.0.leave(record, Connections::Tracked));
     }
 
     /// Whose an address is.
@@ -353,6 +344,7 @@ impl Networks {
     /// # Errors
     /// The kernel refuses it.
     pub fn leave(&self) -> io::Result<()> {
+        self.0.sweep();
         let until = Instant::now() + LEAVING_PATIENCE;
         let mut containers = self.0.containers();
         while !containers.is_empty() {
@@ -422,6 +414,7 @@ impl Inner {
             namespace: None,
             is_ready: false,
             is_leaving: false,
+            awaits_sweep: false,
         };
         containers.insert(container.to_owned(), held);
         Ok(None)
@@ -565,7 +558,11 @@ impl Inner {
     ) -> Result<(), Error> {
         let mut others = Vec::new();
         let connected = DefaultNetwork::tries().find_map(|_| {
-            let address = match self.default.take() {
+            let taken = self.default.take().or_else(|_| {
+                self.sweep();
+                self.default.take()
+            });
+            let address = match taken {
                 Ok(address) => address,
                 Err(error) => return Some(Err(error)),
             };
@@ -648,77 +645,6 @@ impl Inner {
         written.map_err(system(format!("write the record of {container}'s networks")))?;
         faults::NOTED.pass();
         Ok(())
-    }
-
-    /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::look_after`].
-    fn leave(&self, record: &Record) {
-        let container = &record.container;
-        let mut is_done = true;
-        faults::LEAVING.pass();
-        for network in record.networks.iter().rev() {
-            let left = match &network.plugins {
-                Some(plugins) => self.leave_by_plugins(container, network, plugins),
-                None => ipv4(network)
-                    .try_for_each(|address| self.default.disconnect(address))
-                    .map_err(|error| error.to_string()),
-            };
-            if let Err(problem) = left {
-                tracing::warn!(
-                    container_id = container,
-                    network = network.name,
-                    problem,
-                    "a container that has ended cannot be taken from its network; this is tried again"
-                );
-                is_done = false;
-            }
-            faults::LEFT.pass();
-        }
-        if !is_done {
-            return;
-        }
-        let removed = namespace::release(&self.kept(container)).and_then(|()| self.remove_files(container));
-        faults::FILES_REMOVED.pass();
-        if let Err(error) = removed.and_then(|()| self.records.remove(container)) {
-            tracing::warn!(container_id = container, %error, "the files of a container's networks cannot be removed");
-        }
-        self.containers().remove(container);
-        self.changed.notify_all();
-    }
-
-    fn leave_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
-        let configuration = Configuration::parse(&plugins.configuration)?;
-        let chain = Chain::open(&configuration, &self.settings.cni_plugins, Some(&plugins.version))?;
-        let kept = self.kept(container);
-        let place = Place {
-            records: &self.settings.records,
-            container,
-            namespace: Some(kept.as_path()).filter(|path| namespace::is_mounted(path)),
-            interface: &network.interface,
-        };
-        chain.delete(&place, &plugins.runtime, &plugins.arguments, plugins.result.as_ref())
-    }
-
-    fn remove_files(&self, container: &str) -> io::Result<()> {
-        match std::fs::remove_dir_all(self.directory(container)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Removes directories of containers without a record, which were never connected.
-    fn remove_strangers(&self) {
-        let known = self.containers();
-        let entries = std::fs::read_dir(&self.settings.runtime)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        for name in names.filter(|name| !known.contains_key(name)) {
-            let removed = namespace::release(&self.kept(&name)).and_then(|()| self.remove_files(&name));
-            if let Err(error) = removed {
-                tracing::warn!(container_id = name, %error, "the files of a container's networks cannot be removed");
-            }
-        }
     }
 }
 

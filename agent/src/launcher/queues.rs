@@ -103,7 +103,7 @@ impl Releases {
 
 fn release(launcher: &Launcher, ended: &Ended, sandbox: Option<PathBuf>) {
     let (Ended::Container(container) | Ended::Pod(container)) = ended;
-    launcher.networks.disconnect(container.as_str());
+    launcher.networks.disconnect_soon(container.as_str());
     let (container, result) = match ended {
         Ended::Container(container) => (container, launcher.containerizer.forget_blocking(container)),
         Ended::Pod(pod) => (pod, launcher.containerizer.forget_pod_blocking(pod)),

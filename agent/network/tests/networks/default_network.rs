@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use proffer_network::{HOST_ADDRESS, Origin, Protocol, Request};
 
-use crate::host::{HOST, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wanted};
+use crate::host::{HOST, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wait_until, wanted};
 
 #[test]
 fn a_host_port_leads_to_the_container_from_everywhere() {
@@ -153,6 +153,56 @@ fn a_port_changes_hands_at_once() {
                 networks.disconnect(&former);
                 assert_eq!(host.on_other(|| ask(&to)), name, "the former one is gone");
             }
+        }
+    });
+}
+
+#[test]
+fn containers_that_end_together_leave_no_connections_and_their_addresses_to_others() {
+    on_host(|host| {
+        let mut settings = host.settings();
+        settings.subnet = "10.77.0.0/29".parse().unwrap();
+        let networks = proffer_network::Networks::new(settings);
+        // It keeps its port, so a connection that is still tracked would lead it to whoever has the address next.
+        let client = host.on_other(|| UdpSocket::bind("0.0.0.0:4000").unwrap());
+        let mut names = Vec::new();
+        for number in 31000.. {
+            let name = format!("c{number}");
+            let Ok(container) = networks.connect(&name, &wanted(&[port(Protocol::Udp, number, 80)])) else {
+                break;
+            };
+            let _server = serve(&container.namespace, 80, &name);
+            assert_eq!(ask_udp(&client, &format!("{HOST}:{number}")), name);
+            names.push(name);
+        }
+        assert!(names.len() > 4, "{names:?}");
+        let tracked = || {
+            let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
+            count.unwrap().trim().parse::<usize>().unwrap()
+        };
+        let before = tracked();
+        let (stays, ending) = names.split_first().unwrap();
+        ending.iter().for_each(|name| networks.disconnect_soon(name));
+        assert!(
+            !run("nft", &["list", "ruleset"]).contains("31001"),
+            "its port is free at once"
+        );
+        wait_until(|| match ending.iter().find(|name| networks.of(name).is_some()) {
+            Some(name) => Err(format!("{name} has not left")),
+            None => Ok(()),
+        });
+        assert!(
+            (1..=before - ending.len()).contains(&tracked()),
+            "{} of {before} are left",
+            tracked()
+        );
+
+        // Where no address is left, those of ended containers are not waited for.
+        networks.disconnect_soon(stays);
+        networks.look_after();
+        networks.look_after();
+        for name in &names {
+            networks.connect(&format!("next-{name}"), &wanted(&[])).unwrap();
         }
     });
 }

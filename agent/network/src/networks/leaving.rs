@@ -1,0 +1,179 @@
+//! Containers leave their networks.
+//!
+//! To find a container's connections, the kernel goes through all that it could track. That keeps a processor for 10 ms and more, and
+//! starts of other containers wait for it. So containers that end within a second have their connections forgotten together.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use super::{Inner, Networks, ipv4};
+use crate::cni::{Chain, Configuration, Place};
+use crate::default_network::Connections;
+use crate::record::{Attachment, Plugins, Record};
+use crate::{faults, namespace};
+
+const TOGETHER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The next time that containers leave together.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    /// A thread waits for it.
+    is_due: AtomicBool,
+    /// Held while they do.
+    running: Mutex<()>,
+}
+
+impl Networks {
+    /// Takes a container that has ended from its networks. Plugins do their part in the background, again and again until they succeed.
+    pub fn disconnect(&self, container: &str) {
+        if let Some(record) = self.0.begin_to_leave(container, false) {
+            self.leave_alone(record);
+        }
+    }
+
+    /// The same for less: its host ports of the default network are free at once, and all else goes within a second.
+    pub fn disconnect_soon(&self, container: &str) {
+        let Some(record) = self.0.begin_to_leave(container, true) else {
+            return;
+        };
+        if has_plugins(&record) {
+            return self.leave_alone(record);
+        }
+        // What fails here is tried again with the rest, and said then.
+        let _ = addresses(&record).try_for_each(|address| self.0.default.unlead(address));
+        if !self.0.sweep.is_due.swap(true, Ordering::SeqCst) {
+            let this = self.clone();
+            thread::spawn(move || {
+                thread::sleep(TOGETHER_WITHIN);
+                this.0.sweep.is_due.store(false, Ordering::SeqCst);
+                this.0.sweep();
+            });
+        }
+    }
+
+    fn leave_alone(&self, record: Record) {
+        let (this, has_plugins) = (self.clone(), has_plugins(&record));
+        let leave = move || this.0.leave(&record, Connections::Tracked);
+        match has_plugins {
+            false => leave(),
+            true => drop(thread::spawn(leave)),
+        }
+    }
+}
+
+fn has_plugins(record: &Record) -> bool {
+    record.networks.iter().any(|network| network.plugins.is_some())
+}
+
+fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
+    record.networks.iter().flat_map(ipv4)
+}
+
+impl Inner {
+    /// The record of a container, unless it is leaving already.
+    fn begin_to_leave(&self, container: &str, may_wait: bool) -> Option<Record> {
+        let mut containers = self.containers();
+        let held = containers.get_mut(container).filter(|held| !held.is_leaving)?;
+        held.is_leaving = true;
+        held.awaits_sweep = may_wait && !has_plugins(&held.record);
+        held.namespace = None;
+        Some(held.record.clone())
+    }
+
+    /// Lets all leave that wait for it.
+    pub(super) fn sweep(&self) {
+        let _alone = self.sweep.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let containers = self.containers();
+        let waiting = containers.values().filter(|held| held.awaits_sweep);
+        let records: Vec<Record> = waiting.map(|held| held.record.clone()).collect();
+        drop(containers);
+        let all: Vec<Ipv4Addr> = records.iter().flat_map(addresses).collect();
+        let unled = all.iter().try_for_each(|address| self.default.unlead(*address));
+        let connections = match unled.and_then(|()| self.default.forget(&all)) {
+            Ok(()) => Connections::Forgotten,
+            // Each tries it again, and says why it fails.
+            Err(_) => Connections::Tracked,
+        };
+        for record in records {
+            self.leave(&record, connections);
+            if let Some(owed) = self.containers().get_mut(&record.container) {
+                owed.awaits_sweep = false;
+            }
+        }
+    }
+
+    /// Undoes what a record says. What cannot be undone is owed, and tried again by [`Networks::look_after`].
+    pub(super) fn leave(&self, record: &Record, connections: Connections) {
+        let container = &record.container;
+        let mut is_done = true;
+        faults::LEAVING.pass();
+        for network in record.networks.iter().rev() {
+            let left = match &network.plugins {
+                Some(plugins) => self.leave_by_plugins(container, network, plugins),
+                None => ipv4(network)
+                    .try_for_each(|address| self.default.disconnect(address, connections))
+                    .map_err(|error| error.to_string()),
+            };
+            if let Err(problem) = left {
+                tracing::warn!(
+                    container_id = container,
+                    network = network.name,
+                    problem,
+                    "a container that has ended cannot be taken from its network; this is tried again"
+                );
+                is_done = false;
+            }
+            faults::LEFT.pass();
+        }
+        if !is_done {
+            return;
+        }
+        let removed = namespace::release(&self.kept(container)).and_then(|()| self.remove_files(container));
+        faults::FILES_REMOVED.pass();
+        if let Err(error) = removed.and_then(|()| self.records.remove(container)) {
+            tracing::warn!(container_id = container, %error, "the files of a container's networks cannot be removed");
+        }
+        self.containers().remove(container);
+        self.changed.notify_all();
+    }
+
+    fn leave_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
+        let configuration = Configuration::parse(&plugins.configuration)?;
+        let chain = Chain::open(&configuration, &self.settings.cni_plugins, Some(&plugins.version))?;
+        let kept = self.kept(container);
+        let place = Place {
+            records: &self.settings.records,
+            container,
+            namespace: Some(kept.as_path()).filter(|path| namespace::is_mounted(path)),
+            interface: &network.interface,
+        };
+        chain.delete(&place, &plugins.runtime, &plugins.arguments, plugins.result.as_ref())
+    }
+
+    fn remove_files(&self, container: &str) -> io::Result<()> {
+        match std::fs::remove_dir_all(self.directory(container)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes directories of containers without a record, which were never connected.
+    pub(super) fn remove_strangers(&self) {
+        let known = self.containers();
+        let entries = std::fs::read_dir(&self.settings.runtime)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        for name in names.filter(|name| !known.contains_key(name)) {
+            let removed = namespace::release(&self.kept(&name)).and_then(|()| self.remove_files(&name));
+            if let Err(error) = removed {
+                tracing::warn!(container_id = name, %error, "the files of a container's networks cannot be removed");
+            }
+        }
+    }
+}
