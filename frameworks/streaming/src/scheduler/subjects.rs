@@ -35,6 +35,9 @@ const COMMITTED_MS: u64 = 10_000;
 const RESTARTS: u64 = 3;
 /// A step that takes so much of the workers' time holds up those before it.
 const BUSY: f64 = 0.8;
+/// Why a job is behind that has no such step.
+const NOT_BUSY: &str =
+    "No step is busy: a source brings too little, or a part of it has no rows and holds back event time.";
 
 /// Tells the masters of jobs until nobody makes catalogues any more.
 pub(super) async fn follow(mut catalogue: watch::Receiver<Arc<Catalogue>>, publisher: Publisher, role: String) {
@@ -266,7 +269,7 @@ fn running(job: &JobStatus, past: &Past) -> Told {
     let far = span(u64::try_from(lag / 1_000).unwrap_or_default());
     if lag > BEHIND_MS && past.falls_back() {
         let text = format!("{name} is {far} behind, and falls further back.");
-        return behind(text, Some(slowest(report)));
+        return behind(text, Some(slowest(report).unwrap_or_else(|| NOT_BUSY.to_owned())));
     }
     Told {
         condition: Condition::Good,
@@ -275,30 +278,25 @@ fn running(job: &JobStatus, past: &Past) -> Told {
             ..=BEHIND_MS => format!("{name} keeps up."),
             _ => format!("{name} is {far} behind, and catches up."),
         },
+        reason: slowest(report),
         ..Told::default()
     }
 }
 
-/// What holds up the others.
-fn slowest(report: &Status) -> String {
+/// What holds up the others, if anything does.
+fn slowest(report: &Status) -> Option<String> {
     let busiest = report
         .vertices
         .iter()
         .max_by(|one, other| one.busy.total_cmp(&other.busy));
-    match busiest.filter(|vertex| vertex.busy >= BUSY) {
-        Some(vertex) if vertex.inputs.is_empty() => format!(
-            "The source {} takes {:.0} % of the workers' time: more workers help.",
-            vertex.name,
-            vertex.busy * 100.0
+    let vertex = busiest.filter(|vertex| vertex.busy >= BUSY)?;
+    let (name, percent) = (&vertex.name, vertex.busy * 100.0);
+    Some(match vertex.inputs.is_empty() {
+        true => format!("The source {name} takes {percent:.0} % of the workers' time: more workers help."),
+        false => format!(
+            "The step {name} takes {percent:.0} % of the workers' time, and the steps before it wait: more workers help."
         ),
-        Some(vertex) => format!(
-            "The step {} takes {:.0} % of the workers' time, and the steps before it wait: more workers help.",
-            vertex.name,
-            vertex.busy * 100.0
-        ),
-        None => "No step is busy: a source brings too little, or a part of it has no rows and holds back event time."
-            .to_owned(),
-    }
+    })
 }
 
 fn span(seconds: u64) -> String {
