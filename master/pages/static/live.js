@@ -32,7 +32,11 @@ export function follow(address, events = {}, more = () => "") {
     clearTimeout(timer);
     if (source || document.hidden) return;
     source = new EventSource(address + more());
+    // A stream begins with all parts. Others have gone while the page had none.
+    let first = new Set();
     source.addEventListener("beat", (event) => {
+      if (first?.size) for (const old of document.querySelectorAll("main .cols > section")) if (!first.has(old.id)) old.remove();
+      first = null;
       const [time, build] = event.data.split("\n");
       [heard, at, tries] = [Date.now(), time, 0];
       const is_busy = document.querySelector("dialog[open]") || document.activeElement?.value;
@@ -42,6 +46,7 @@ export function follow(address, events = {}, more = () => "") {
     source.addEventListener("part", (event) => {
       const end = event.data.indexOf("\n");
       const [id, before] = event.data.slice(0, end).split(" ");
+      first?.add(id);
       part(id, before, event.data.slice(end + 1));
     });
     for (const [name, take] of Object.entries(events)) source.addEventListener(name, take);
