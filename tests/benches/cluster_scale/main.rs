@@ -2,7 +2,7 @@
 //! with the number of agents.
 //!
 //! `cargo bench -p proffer-tests --bench cluster-scale [-- --quick | --agents=N] [--rate=N] [--tasks=N] [--frameworks=N] [--seconds=N]
-//! [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH] [--pollers=N [--poll-seconds=N] [--polled=protobuf] [--rounds=N]]
+//! [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH] [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]]
 //! [--browsers=N [--rounds=N]]`,
 //! where the path is that of another build of `proffer-under-test`, to compare masters in turn. With `--tls` each agent has a
 //! certificate and a connection of its own, as real ones have.
@@ -17,13 +17,14 @@
 //! the figure to compare.
 //!
 //! Pollers ask for the state of the whole cluster, each every 10 s if nothing else is said. They come and go in turn, so that it is
-//! seen what they cost: in launches, and in the time that a freed share waits. In the end twenty ask at once, which tells how much
-//! memory that takes. Browsers have the overview of the web pages open, and are compared in the same way. A `--rate` that leaves some of the processors free tells what readers cost the master itself.
+//! seen what they cost: in launches, and in the time that a freed share waits. Before them one asks alone. In the end twenty ask at once,
+//! which tells how much memory that takes. `--polled=page` asks for `/state`, and not by GET_STATE. Browsers have the overview of the web
+//! pages open, and are compared in the same way. A `--rate` that leaves some of the processors free tells what readers cost the master.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use pollers::{Polled, Pollers, Polling};
+use pollers::{Asked, Polled, Pollers, Polling};
 use proffer_tests::load::{Churn, ChurnOptions, Counts, Fleet, FleetOptions};
 use proffer_tests::pages::Readers;
 use proffer_tests::{Cluster, bench};
@@ -42,6 +43,10 @@ const MEM_MIB: f64 = 32.0;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// So many readers ask at once when their memory is measured.
 const READERS_AT_ONCE: usize = 20;
+/// So often one reader asks alone.
+const ANSWERS_ALONE: usize = 9;
+/// Where fewer launches a second are asked for, the cluster is still filled so fast.
+const FILL_RATE: usize = 5_000;
 
 /// What is run.
 struct Shape {
@@ -58,7 +63,7 @@ struct Shape {
     /// How many clients poll the whole state, every how many seconds, and as what.
     pollers: usize,
     poll_seconds: u64,
-    polled: &'static str,
+    polled: Asked,
     /// How many open pages there are.
     browsers: usize,
     /// So often they come and go.
@@ -93,9 +98,10 @@ async fn main() -> anyhow::Result<()> {
             seconds: bench::number("--seconds=")?.unwrap_or(seconds),
             pollers: bench::number("--pollers=")?.unwrap_or_default(),
             poll_seconds: bench::number("--poll-seconds=")?.unwrap_or(10),
-            polled: match bench::has_flag("--polled=protobuf") {
-                true => "application/x-protobuf",
-                false => "application/json",
+            polled: match (bench::has_flag("--polled=protobuf"), bench::has_flag("--polled=page")) {
+                (true, _) => Asked::Call("application/x-protobuf"),
+                (_, true) => Asked::Page,
+                _ => Asked::Call("application/json"),
             },
             browsers: bench::number("--browsers=")?.unwrap_or_default(),
             rounds: bench::number("--rounds=")?.unwrap_or(3),
@@ -124,6 +130,9 @@ impl Shape {
         let master = cluster.master().pid().context("the master runs")?;
         let shares = (self.tasks / self.agents).max(1);
         let idle_mib = bench::resident_mib(master)?;
+        // A small cluster is filled soon enough.
+        let is_slow = self.rate < FILL_RATE && self.tasks > FILL_RATE;
+        let fill_rate = if is_slow { FILL_RATE } else { self.rate };
         let options = FleetOptions {
             agents_per_connection: self.agents_per_connection,
             authority: self.tls.then(|| cluster.authority()).transpose()?,
@@ -132,7 +141,7 @@ impl Shape {
             disk_mib: 0.0,
             remembers: false,
             // No faster than launches are to go on, or the rush is what is measured.
-            coming: Duration::from_secs_f64(self.tasks as f64 / self.rate as f64),
+            coming: Duration::from_secs_f64(self.tasks as f64 / fill_rate as f64),
             ..FleetOptions::new(cluster.masters(), self.agents)
         };
         let capacity = (self.agents * shares) as u64;
@@ -144,6 +153,7 @@ impl Shape {
                 mem_mib: MEM_MIB,
                 life: Duration::from_secs_f64(capacity as f64 / self.rate as f64),
                 spread: self.spread,
+                old: if is_slow { capacity } else { 0 },
             },
             &options.freed,
         );
@@ -157,6 +167,7 @@ impl Shape {
             ensure!(began.elapsed() < DEADLINE, "{:?} after {DEADLINE:?}", churn.counts());
             churn.pass(LOOK_EVERY).await?;
         }
+        fleet.all_attached(DEADLINE).await?;
         let filled = began.elapsed().as_secs_f64();
         self.print("registered_and_filled_s", filled, "s", capacity as usize);
         // Until those tasks have ended that were launched in the rush.
@@ -195,8 +206,13 @@ impl Shape {
             address,
             pollers: self.pollers,
             every: Duration::from_secs(self.poll_seconds),
-            media_type: self.polled,
+            asked: self.polled,
         };
+        let mut answers = Vec::new();
+        for _ in 0..ANSWERS_ALONE {
+            answers.extend(pollers::at_once(&polling, 1).await?);
+        }
+        self.print_polled("one_reader", &answers)?;
         let (mut alone, mut polled) = (Window::default(), Window::default());
         let mut answers = Vec::new();
         for _ in 0..self.rounds {
@@ -209,11 +225,7 @@ impl Shape {
         self.compare("polled", &mut alone, &mut polled);
         let before_mib = bench::resident_mib(master)?;
         bench::forget_most_resident(master)?;
-        let at_once = Polling {
-            pollers: READERS_AT_ONCE,
-            ..polling
-        };
-        let answers = pollers::at_once(&at_once).await?;
+        let answers = pollers::at_once(&polling, READERS_AT_ONCE).await?;
         let most_mib = bench::most_resident_mib(master)?;
         self.print_polled("at_once", &answers)?;
         self.print("at_once_extra_mib", most_mib - before_mib, "MiB", answers.len());

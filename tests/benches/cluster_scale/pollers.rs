@@ -1,16 +1,44 @@
 //! Clients that ask for the state of the whole cluster again and again, as dashboards do.
+//!
+//! Real ones are on other machines. So these have a thread of their own that gives way, and let the kernel drop what they read.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use proffer_tests::credential;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rustix::net::{RecvFlags, recv};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 /// What is read at once of an answer, which nobody keeps.
 const READ_BYTES: usize = 256 << 10;
+
+/// As that of the master's readers.
+const NICENESS: i32 = 10;
+
+static THREAD: LazyLock<Runtime> = LazyLock::new(|| {
+    let give_way = || {
+        let _ = rustix::process::nice(NICENESS);
+    };
+    let mut thread = Builder::new_multi_thread();
+    let thread = thread
+        .worker_threads(1)
+        .thread_name("pollers")
+        .on_thread_start(give_way);
+    thread.enable_all().build().expect("a thread can be started")
+});
+
+/// How the state is asked for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Asked {
+    /// GET_STATE, with an answer of this type.
+    Call(&'static str),
+    /// `/state`.
+    Page,
+}
 
 /// What they ask.
 #[derive(Debug, Clone)]
@@ -20,8 +48,7 @@ pub(crate) struct Polling {
     pub(crate) pollers: usize,
     /// How often each of them asks.
     pub(crate) every: Duration,
-    /// The type of the answers.
-    pub(crate) media_type: &'static str,
+    pub(crate) asked: Asked,
 }
 
 /// An answer that was read to its end.
@@ -44,7 +71,7 @@ impl Pollers {
         let mut running = JoinSet::new();
         for poller in 0..polling.pollers {
             let (polling, polled) = (polling.clone(), polled.clone());
-            running.spawn(async move {
+            let poll = async move {
                 let wait = polling.every.mul_f64(poller as f64 / polling.pollers as f64);
                 let mut turns = tokio::time::interval_at(tokio::time::Instant::now() + wait, polling.every);
                 turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -53,7 +80,8 @@ impl Pollers {
                     let answer = ask(&polling).await?;
                     polled.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
                 }
-            });
+            };
+            running.spawn_on(poll, THREAD.handle());
         }
         Pollers { running, polled }
     }
@@ -72,37 +100,40 @@ impl Pollers {
     }
 }
 
-/// All of them ask at once, each for one answer.
-pub(crate) async fn at_once(polling: &Polling) -> anyhow::Result<Vec<Polled>> {
+/// So many ask at once, each for one answer.
+pub(crate) async fn at_once(polling: &Polling, count: usize) -> anyhow::Result<Vec<Polled>> {
     let mut asked = JoinSet::new();
-    for _ in 0..polling.pollers {
+    for _ in 0..count {
         let polling = polling.clone();
-        asked.spawn(async move { ask(&polling).await });
+        asked.spawn_on(async move { ask(&polling).await }, THREAD.handle());
     }
     asked.join_all().await.into_iter().collect()
 }
 
 async fn ask(polling: &Polling) -> anyhow::Result<Polled> {
     let began = Instant::now();
-    let call = r#"{"type":"GET_STATE"}"#;
+    let (line, media_type, call) = match polling.asked {
+        Asked::Call(media_type) => ("POST /api/v1", media_type, r#"{"type":"GET_STATE"}"#),
+        Asked::Page => ("GET /state", "application/json", ""),
+    };
     let request = format!(
-        "POST /api/v1 HTTP/1.1\r\nhost: {}\r\nauthorization: Bearer {}\r\nconnection: close\r\n\
-         content-type: application/json\r\naccept: {}\r\ncontent-length: {}\r\n\r\n{call}",
+        "{line} HTTP/1.1\r\nhost: {}\r\nauthorization: Bearer {}\r\nconnection: close\r\n\
+         content-type: application/json\r\naccept: {media_type}\r\ncontent-length: {}\r\n\r\n{call}",
         polling.address,
         credential::token(&polling.address).unwrap_or_default(),
-        polling.media_type,
         call.len()
     );
     let mut socket = TcpStream::connect(&polling.address).await?;
     socket.write_all(request.as_bytes()).await?;
     let mut read = vec![0; READ_BYTES];
-    let mut bytes = 0;
+    let mut bytes = socket.read(&mut read).await?;
+    ensure!(read.starts_with(b"HTTP/1.1 200"), "the state was refused");
     loop {
-        let more = socket.read(&mut read).await?;
+        let discard = || Ok(recv(&socket, &mut read[..], RecvFlags::TRUNC)?.1);
+        let more = socket.async_io(Interest::READABLE, discard).await?;
         if more == 0 {
             break;
         }
-        ensure!(bytes > 0 || read.starts_with(b"HTTP/1.1 200"), "the state was refused");
         bytes += more;
     }
     Ok(Polled {

@@ -40,6 +40,8 @@ pub struct ChurnOptions {
     pub life: Duration,
     /// By how much of that it may be shorter or longer: tasks that began together do not end together.
     pub spread: f64,
+    /// The first so many tasks have any part of their life left, as if the frameworks had run for long.
+    pub old: u64,
 }
 
 /// Running frameworks.
@@ -133,6 +135,14 @@ impl Books {
     }
 }
 
+/// The part of an average life within which so many of the tasks end that run at one moment.
+fn left_of_life(many: f64, spread: f64) -> f64 {
+    match many <= 1.0 - spread {
+        true => many,
+        false => 1.0 + spread - (4.0 * spread * (1.0 - many)).sqrt(),
+    }
+}
+
 struct Session {
     calls: Calls,
     /// Calls that have no answer yet.
@@ -213,7 +223,11 @@ impl Session {
         self.launched += 1;
         // Spread evenly and without chance, so that runs are alike.
         let place = (self.launched as f64 * 0.618_033_988_75).fract() * 2.0 - 1.0;
-        let seconds = self.options.life.as_secs_f64() * (1.0 + place * self.options.spread);
+        let part = match self.books.launched.load(Ordering::Relaxed) < self.options.old {
+            true => left_of_life((1.0 + place) / 2.0, self.options.spread),
+            false => 1.0 + place * self.options.spread,
+        };
+        let seconds = self.options.life.as_secs_f64() * part;
         let resource = |name: &str, amount: f64| proffer_proto::v1::Resource {
             name: name.to_owned(),
             r#type: value::Type::Scalar as i32,
