@@ -5,7 +5,7 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -18,8 +18,6 @@ use crate::{Cluster, DEADLINE};
 
 /// The name under which WebDriver tells elements.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
-/// What the driver says before the port that it has chosen.
-const STARTED: &str = "was started successfully on port ";
 /// How the driver says that it did nothing, since the page is not or no longer as it was expected.
 const NOT_NOW: [&str; 6] = [
     "no such element",
@@ -97,29 +95,34 @@ impl Browser {
             .prefix("proffer-browser-")
             .tempdir_in("/var/tmp")?;
         let log = profile.path().join("driver.log");
+        // Left to itself, the driver takes a port that is free for IPv6, and ends if another test has it for IPv4.
+        let address = crate::cluster::kept_address()?;
+        let (_, port) = address.rsplit_once(':').context("an address has a port")?;
+        let output = std::fs::File::create(&log)?;
         let driver = Command::new("chromedriver")
-            .arg("--port=0")
+            .arg(format!("--port={port}"))
             .env("HOME", profile.path())
-            .stdout(std::fs::File::create(&log)?)
-            .stderr(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output)
             .process_group(0)
             .spawn()
             .context("the tests of web pages need Chromium: apt-get install chromium chromium-driver")?;
         let mut browser = Self {
             driver,
-            address: String::new(),
+            address,
             session: String::new(),
             _profile: profile,
         };
-        crate::until("the driver of the browser", async || {
-            let told = std::fs::read_to_string(&log)?;
-            let port = told.split_once(STARTED).and_then(|(_, rest)| rest.split_once('.'));
-            let Some((port, _)) = port else { return Ok(false) };
-            browser.address = format!("127.0.0.1:{port}");
+        let started = crate::until("the driver of the browser", async || {
+            ensure!(
+                browser.driver.try_wait()?.is_none(),
+                "the driver of the browser has ended"
+            );
             let ready = Request::get(&browser.address, "/status").send().await;
             Ok(ready.is_ok_and(|answer| answer.status.is_success()))
-        })
-        .await?;
+        });
+        let said = || format!("it said: {}", std::fs::read_to_string(&log).unwrap_or_default());
+        started.await.with_context(said)?;
         let mut args = vec![
             "--headless".to_owned(),
             format!("--user-data-dir={}", browser._profile.path().join("profile").display()),
@@ -314,6 +317,19 @@ impl Browser {
         self.with(text, &find, click).await
     }
 
+    /// Clicks twice at one place, whatever comes there after the first click.
+    ///
+    /// # Errors
+    /// Nothing comes to click.
+    pub async fn click_twice(&self, selector: &str) -> anyhow::Result<()> {
+        self.point(selector).await?;
+        let [down, up] = ["pointerDown", "pointerUp"].map(|kind| json!({ "type": kind, "button": 0 }));
+        let pause = json!({ "type": "pause", "duration": 150 });
+        self.ask("POST", "/actions", mouse(&[down.clone(), up.clone(), pause, down, up]))
+            .await
+            .map(drop)
+    }
+
     /// Moves the pointer onto something.
     ///
     /// # Errors
@@ -321,9 +337,7 @@ impl Browser {
     pub async fn point(&self, selector: &str) -> anyhow::Result<()> {
         let point = |element: &str| {
             let to = json!({ "type": "pointerMove", "duration": 0, "x": 0, "y": 0, "origin": { ELEMENT: element } });
-            let mouse =
-                json!({ "type": "pointer", "id": "mouse", "parameters": { "pointerType": "mouse" }, "actions": [to] });
-            ("/actions".to_owned(), json!({ "actions": [mouse] }))
+            ("/actions".to_owned(), mouse(&[to]))
         };
         self.with(selector, &selected(selector), point).await
     }
@@ -413,6 +427,13 @@ impl Browser {
 /// A script that returns the first element of a selector.
 fn selected(selector: &str) -> String {
     format!("return document.querySelector({})", json!(selector))
+}
+
+/// The request that does these things with the mouse.
+fn mouse(actions: &[Value]) -> Value {
+    let mouse =
+        json!({ "type": "pointer", "id": "mouse", "parameters": { "pointerType": "mouse" }, "actions": actions });
+    json!({ "actions": [mouse] })
 }
 
 /// The request that clicks on an element.

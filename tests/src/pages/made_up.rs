@@ -210,6 +210,9 @@ async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Told>, addre
                     }
                     before = &part.0;
                 }
+                for (id, _) in sent.iter().filter(|(id, _)| parts.iter().all(|part| part.0 != *id)) {
+                    events += &format!("event: part\ndata: {id} \ndata: \n\n");
+                }
                 sent = parts;
             }
             events + &format!("event: beat\ndata: 14:26:08\ndata: {}\n\n", told.build)

@@ -21,14 +21,14 @@ use crate::{proffer, until};
 const SPLITS: u64 = 4;
 
 /// The scheduler of the jobs, and the commands that ask it.
-struct Jobs {
+pub(crate) struct Jobs {
     process: LocalProcess,
     master: String,
     directory: PathBuf,
 }
 
 impl Jobs {
-    async fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
+    pub(crate) async fn start(cluster: &mut Cluster) -> anyhow::Result<Self> {
         let directory = cluster.local().directory().to_owned();
         let master = cluster.local().master_address().to_owned();
         let store = directory.join("streams").display().to_string();
@@ -59,12 +59,18 @@ impl Jobs {
         Ok(jobs)
     }
 
+    pub(crate) async fn stop(mut self) -> anyhow::Result<()> {
+        self.process.signal(Signal::TERM);
+        ensure!(self.process.wait(DEADLINE).await.is_some_and(|status| status.success()));
+        Ok(())
+    }
+
     async fn command(&self, args: &[&str]) -> anyhow::Result<Output> {
         proffer(&self.master, &[&["stream"], args].concat()).await
     }
 
     /// What a command prints that does not fail.
-    async fn ask(&self, args: &[&str]) -> anyhow::Result<String> {
+    pub(crate) async fn ask(&self, args: &[&str]) -> anyhow::Result<String> {
         let output = self.command(args).await?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{args:?} ended with {}: {said}", output.status);
@@ -199,8 +205,7 @@ async fn every_row_is_written_once_whatever_is_killed_and_changed() -> anyhow::R
             "of split {split} something is missing or double: {wrong:?}"
         );
     }
-    jobs.process.signal(Signal::TERM);
-    ensure!(jobs.process.wait(DEADLINE).await.is_some_and(|status| status.success()));
+    jobs.stop().await?;
     cluster.stop().await
 }
 
@@ -209,7 +214,7 @@ async fn a_program_of_ones_own_runs_as_a_service_beside_the_one_whose_log_it_rea
     const REQUESTS: u64 = 1_000;
     require_isolation!();
     let mut cluster = Cluster::builder("streaming_program").start().await?;
-    let mut jobs = Jobs::start(&mut cluster).await?;
+    let jobs = Jobs::start(&mut cluster).await?;
     let [log, clicks, specification] =
         ["access.log", "clicks", "clicks.yaml"].map(|name| jobs.directory.join(name).display().to_string());
     // The program says itself how it is run.
@@ -237,8 +242,7 @@ async fn a_program_of_ones_own_runs_as_a_service_beside_the_one_whose_log_it_rea
     jobs.ask(&["drain", "clicks", "--wait", "30"]).await?;
     let counted = column(Path::new(&clicks), "requests")?;
     ensure!(counted.iter().sum::<u64>() == REQUESTS, "{counted:?}");
-    jobs.process.signal(Signal::TERM);
-    ensure!(jobs.process.wait(DEADLINE).await.is_some_and(|status| status.success()));
+    jobs.stop().await?;
     cluster.stop().await
 }
 
@@ -252,7 +256,7 @@ async fn workers_run_from_an_image() -> anyhow::Result<()> {
         .agent_arg("--host-volumes=/var/tmp")
         .start()
         .await?;
-    let mut jobs = Jobs::start(&mut cluster).await?;
+    let jobs = Jobs::start(&mut cluster).await?;
     let out = jobs.directory.join("out");
     for directory in [&out, &jobs.directory.join("streams")] {
         std::fs::create_dir_all(directory)?;
@@ -281,8 +285,7 @@ async fn workers_run_from_an_image() -> anyhow::Result<()> {
     assert_eq!(written, (0..1000).collect::<Vec<_>>());
     let file = std::fs::read_dir(&out)?.next().context("there are files")??;
     assert_eq!(file.metadata()?.uid(), 500_000, "the root of the image wrote it");
-    jobs.process.signal(Signal::TERM);
-    ensure!(jobs.process.wait(DEADLINE).await.is_some_and(|status| status.success()));
+    jobs.stop().await?;
     cluster.stop().await
 }
 

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use proffer_pages::links;
 use proffer_pages::model::AgentState;
-use proffer_pages::sample::healthy;
+use proffer_pages::sample::{healthy, troubled};
 use proffer_proto::v1::TaskState;
 use proffer_tests::pages::MadeUp;
 use serde_json::json;
@@ -83,6 +83,25 @@ async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> 
         Ok(browser.run_later(same).await? == true)
     })
     .await?;
+    browser.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Result<()> {
+    require_browser!();
+    let mut served = MadeUp::serve(troubled(400, 4000)).await?;
+    let browser = Browser::start().await?;
+    browser.open(&format!("{}/ui/", served.address)).await?;
+    browser.until(LIVE).await?;
+    browser.until_text("do not answer").await?;
+    served.stop();
+    until("the stream to end", async || Ok(served.streams() == 0)).await?;
+    served.change(|model| *model = healthy(40, 400));
+    served.start().await?;
+    browser.until_text("All is well").await?;
+    browser
+        .until("return !document.querySelector('main').textContent.includes('do not answer')")
+        .await?;
     browser.stop().await
 }
 

@@ -4,13 +4,18 @@
 
 mod axe;
 mod changes;
+mod jobs;
+mod lists;
 mod output;
+mod overview;
 mod proxy;
+mod questions;
 mod readers;
 mod real;
 mod sample;
 mod services;
 mod stalled;
 mod tasks;
+mod users_text;
 
 use proffer_tests::pages::browser;

@@ -102,42 +102,6 @@ fn task_framework(framework: &proffer_tests::TestFramework) -> String {
     framework.id().value.clone()
 }
 
-/// An agent is deactivated and drained from its page, and offered again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_agent_is_drained_from_its_page() -> anyhow::Result<()> {
-    require_browser!();
-    require_isolation!();
-    let mut cluster = Cluster::builder("pages-drain").start().await?;
-    let mut operator = cluster.operator();
-    let mut id = String::new();
-    until("the agent to register", async || {
-        let agents = operator.get_agents().await?.agents;
-        let known = agents.first().and_then(|agent| agent.agent_info.id.clone());
-        id = known.unwrap_or_default().value;
-        Ok(!id.is_empty())
-    })
-    .await?;
-    let browser = Browser::start().await?;
-    browser.enter(&mut cluster, 0, &links::agent(&id)).await?;
-    browser.until("return document.querySelector('#fresh i')").await?;
-    browser.click_text("Drain…").await?;
-    browser
-        .until("return document.querySelector('dialog[open] form')")
-        .await?;
-    let host = browser.text("dialog button").await?;
-    browser.click_text(&host).await?;
-    browser.until_text("is drained").await?;
-    browser.click_text("Reactivate…").await?;
-    browser
-        .until("return document.querySelector('dialog[open] form')")
-        .await?;
-    let host = browser.text("dialog button").await?;
-    browser.click_text(&host).await?;
-    browser.until_text("works").await?;
-    browser.stop().await?;
-    cluster.stop().await
-}
-
 /// Every master serves the pages. The leader is killed: a page of another stays, and goes on with the new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
@@ -199,6 +163,33 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
             cluster.local().restart_master(index).await?;
         }
     }
+    cluster.stop().await
+}
+
+/// The master that serves a page stops. The page names the others, and goes on by itself when its master is back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_waits_for_its_own_master() -> anyhow::Result<()> {
+    require_browser!();
+    let mut cluster = Cluster::builder("pages-own").masters(3).agents(0).start().await?;
+    let own = (cluster.leader().await? + 1) % 3;
+    let browser = Browser::start().await?;
+    browser.enter(&mut cluster, own, "/ui/masters").await?;
+    browser.until_text("3 masters agree").await?;
+    browser.until_text("Live").await?;
+    browser.run("window.stays = true").await?;
+    cluster.local().kill_master(own);
+    browser.until_text("Trying again").await?;
+    let others = browser.run("return [...document.querySelectorAll('#band a')].map((link) => link.host).sort()");
+    let mut masters = cluster.local().master_addresses().to_vec();
+    masters.remove(own);
+    masters.sort();
+    ensure!(others.await? == serde_json::json!(masters));
+    cluster.local().restart_master(own).await?;
+    browser
+        .until("return window.stays && document.querySelector('#band').hidden")
+        .await?;
+    browser.until_text("Live").await?;
+    browser.stop().await?;
     cluster.stop().await
 }
 

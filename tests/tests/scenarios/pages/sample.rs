@@ -152,30 +152,3 @@ async fn keys_and_the_search_lead_everywhere() -> anyhow::Result<()> {
     ensure!(browser.text("h1").await?.starts_with(&format!("{} works", agent.host)));
     browser.stop().await
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_question_opens_over_the_page_and_waits_for_the_name() -> anyhow::Result<()> {
-    require_browser!();
-    let model = healthy(40, 400);
-    let address = links::framework(&model.frameworks[0].id);
-    let served = MadeUp::serve(model).await?;
-    let browser = Browser::start().await?;
-    browser.open(&format!("{}{address}", served.address)).await?;
-    browser.until("return document.querySelector('#fresh i')").await?;
-    browser.click_text("Tear down…").await?;
-    browser
-        .until("return document.querySelector('dialog[open] form')")
-        .await?;
-    ensure!(browser.run("return document.activeElement.id").await? == "leave");
-    let is_off = "return document.querySelector('dialog button').disabled";
-    ensure!(browser.run(is_off).await? == true);
-    browser.write("dialog input[name=name]", "service").await?;
-    ensure!(browser.run(is_off).await? == true);
-    browser.write("dialog input[name=name]", "s").await?;
-    ensure!(browser.run(is_off).await? == false);
-    browser.keep("dialog-light-1440").await?;
-    browser.press(ESCAPE).await?;
-    browser.until("return !document.querySelector('dialog[open]')").await?;
-    ensure!(browser.address().await?.ends_with(&address), "Esc changes nothing");
-    browser.stop().await
-}

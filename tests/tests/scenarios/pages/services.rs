@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use proffer_pages::links;
 use proffer_tests::{Cluster, require_isolation, until};
+use serde_json::json;
 
 use super::browser::{Browser, require_browser};
 use crate::services::{AGENTS, Services, kill_instance};
@@ -71,6 +72,35 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     })
     .await?;
     browser.keep("real-instance-output-light-1440").await?;
+    browser.stop().await?;
+    services.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_canary_that_fails_is_shown_with_the_way_back() -> anyhow::Result<()> {
+    require_browser!();
+    require_isolation!();
+    let mut cluster = Cluster::builder("pages-canary").start().await?;
+    let services = Services::start(&mut cluster).await?;
+    let put = async |command: &str| {
+        let update = json!({"canary": {"count": 1, "watch_seconds": 600}});
+        let spec = json!({"id": "web", "command": command, "instances": 2, "mem": 32, "update": update});
+        services.put("web", &spec).await
+    };
+    put("exec sleep 100000").await?;
+    let first = services.running(2).await?;
+    let browser = Browser::start().await?;
+    browser.enter(&mut cluster, 0, "/ui/services").await?;
+    browser.click_text("web").await?;
+    browser.until_text("web has 2 of 2 instances").await?;
+    put("sleep 0.3; exit 7").await?;
+    browser.until_text("A roll-out of web was reverted").await?;
+    browser.until_text("ended by themselves").await?;
+    ensure!(services.running(2).await? == first, "nobody else noticed");
+    browser.keep("real-reverted-light-1440").await?;
+    browser.click_text("Go back…").await?;
+    browser.until_text("Go back to an earlier version of web?").await?;
     browser.stop().await?;
     services.stop().await?;
     cluster.stop().await

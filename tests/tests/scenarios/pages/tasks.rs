@@ -76,3 +76,28 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     browser.stop().await?;
     cluster.stop().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_framework_hears_who_holds_it_up_and_that_it_wants_nothing() -> anyhow::Result<()> {
+    require_browser!();
+    require_isolation!();
+    let builder = Cluster::builder("pages-why").master_arg("--offer-patience=10m");
+    let mut cluster = builder.start().await?;
+    let master = cluster.local().master_address().to_owned();
+    let mut sitter = cluster.framework("sitter").await?;
+    sitter.next_offer().await?;
+    let waiter = cluster.framework("waiter").await?;
+    let browser = Browser::start().await?;
+    let page = links::framework(&waiter.id().value);
+    for reason in ["in the offers of sitter", "it wants no offers (SUPPRESS)"] {
+        until(reason, async || {
+            Ok(succeed(&master, &["why", "waiter"]).await?.0.contains(reason))
+        })
+        .await?;
+        browser.enter(&mut cluster, 0, &page).await?;
+        browser.until_text(reason).await?;
+        waiter.calls().suppress(Vec::new()).await?;
+    }
+    browser.stop().await?;
+    cluster.stop().await
+}

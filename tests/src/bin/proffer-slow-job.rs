@@ -1,0 +1,30 @@
+//! A streaming job with a step that keeps one worker busy, whatever the machine.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use proffer_stream_engine::typed::{Destination, Job, Origin, Record};
+
+const ROWS_A_SECOND: &str = "100";
+/// Enough that workers get about the same.
+const KEYS: i64 = 100;
+const EACH_ROW: Duration = Duration::from_millis(9);
+
+#[derive(Clone, Record)]
+struct Number {
+    n: i64,
+}
+
+fn main() -> ExitCode {
+    proffer_streaming::main(Job::new("slow", |flow| {
+        let numbers = Origin::<Number>::connector("generator").with("kind", "sequence");
+        flow.source("numbers", numbers.with("rate", ROWS_A_SECOND).with("splits", "6"))
+            .key_by(|number| number.n % KEYS)
+            .reduce(|_, number| {
+                std::thread::sleep(EACH_ROW);
+                number.clone()
+            })
+            .named("ponder")
+            .sink("nowhere", Destination::connector("blackhole"));
+    }))
+}
