@@ -348,6 +348,14 @@ impl Task {
     }
 }
 
+/// Whether a task ended by a fault.
+pub(crate) fn is_failed(state: TaskState) -> bool {
+    matches!(
+        state,
+        TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskLost | TaskState::TaskDropped
+    )
+}
+
 /// A role. What roles below it have counts, too.
 #[derive(Debug, Clone, Default)]
 pub struct Role {

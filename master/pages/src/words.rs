@@ -3,7 +3,7 @@
 use proffer_proto::v1::TaskState;
 use proffer_proto::v1::scheduler::subject::Condition;
 
-use crate::model::{AgentState, FrameworkState, Status, Task};
+use crate::model::{AgentState, FrameworkState, Status, Task, is_failed};
 use crate::text;
 
 /// A state is told by a shape, a colour and a word.
@@ -84,14 +84,6 @@ pub(crate) fn task(state: TaskState) -> (Shape, &'static str) {
         TaskState::TaskGone | TaskState::TaskGoneByOperator => (Shape::Away, "gone"),
         TaskState::TaskUnknown => (Shape::Away, "unknown"),
     }
-}
-
-/// Whether a task ended by a fault.
-pub(crate) fn is_failed(state: TaskState) -> bool {
-    matches!(
-        state,
-        TaskState::TaskFailed | TaskState::TaskError | TaskState::TaskLost | TaskState::TaskDropped
-    )
 }
 
 /// Why a task is as it is, such as `it used more memory than its 512 MiB`; nothing where there is nothing to say.

@@ -2,16 +2,14 @@
 
 use proffer_master_core::figures::{Figures as Cluster, Uncounted};
 use proffer_proto::masters::MastersList;
-use tokio::sync::oneshot;
 
 use super::{Driver, Stream};
-use crate::view::aside;
 
 /// What the driver knows at one moment.
 #[derive(Debug, Clone)]
-pub struct Figures {
+pub struct Figures<C = Cluster> {
     /// The cluster's; only the leader has them.
-    pub cluster: Option<Cluster>,
+    pub cluster: Option<C>,
     /// The group of masters.
     pub masters: MastersList,
     /// Messages that were made for agents, schedulers, operators and watches of the frameworks' state, and are not sent yet.
@@ -31,8 +29,19 @@ pub struct Waiting {
     pub operators: u64,
 }
 
+impl Figures<Uncounted> {
+    /// Counts agents and tasks, which takes too long for the driver.
+    pub fn count(self) -> Figures {
+        Figures {
+            cluster: self.cluster.map(Uncounted::count),
+            masters: self.masters,
+            waiting: self.waiting,
+        }
+    }
+}
+
 impl Driver {
-    pub(super) fn tell_figures(&self, reply: oneshot::Sender<Figures>) {
+    pub(super) fn figures(&self) -> Figures<Uncounted> {
         let mut waiting = Waiting::default();
         for outbox in self.agents.values() {
             waiting.agents += outbox.waiting() as u64;
@@ -44,14 +53,10 @@ impl Driver {
                 Stream::Operator(outbox) => waiting.operators += outbox.waiting() as u64,
             }
         }
-        let (cluster, masters) = (self.master.figures(self.clock.now()), self.masters_list());
-        aside(move || {
-            // A reader who did not wait does not need the answer.
-            let _ = reply.send(Figures {
-                cluster: cluster.map(Uncounted::count),
-                masters,
-                waiting,
-            });
-        });
+        Figures {
+            cluster: self.master.figures(self.clock.now()),
+            masters: self.masters_list(),
+            waiting,
+        }
     }
 }

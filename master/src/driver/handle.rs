@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proffer_http::metrics::Histogram;
+use proffer_master_core::figures::Uncounted;
 use proffer_master_core::view::View;
 use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, Image, StreamId};
 use proffer_proto::{access, link, masters, raft, registry, state, v1};
@@ -165,7 +166,7 @@ pub enum Request {
     /// Somebody watches whether the cluster is well.
     Figures {
         /// The answer.
-        reply: oneshot::Sender<Figures>,
+        reply: oneshot::Sender<Figures<Uncounted>>,
     },
     /// An operator wants everything that the masters keep.
     Backup {

@@ -130,7 +130,10 @@ impl Driver {
             }
             Request::View { reply } => self.views.push(reply),
             Request::Masters { call, reply } => self.masters_call(call, reply),
-            Request::Figures { reply } => self.tell_figures(reply),
+            Request::Figures { reply } => {
+                // A reader who did not wait does not need the answer.
+                let _ = reply.send(self.figures());
+            }
             Request::Backup { reply } => {
                 // An operator who did not wait does not need the answer.
                 let _ = reply.send(self.kept());

@@ -17,6 +17,6 @@ mod sketch;
 pub use answer::Answer;
 pub use messages::{is_long, subscribed};
 pub use outline::{Outline, Write};
-pub use places::{Place, aside, discard, place};
+pub use places::{Place, discard, place};
 pub use readers::{Question, Readers};
 pub use sketch::{Listed, Sketch, message, shown};

@@ -53,15 +53,10 @@ impl Place {
     }
 }
 
-/// Has a thread of the readers do what is brief, but too long for one that serves agents.
-pub fn aside(work: impl FnOnce() + Send + 'static) {
-    THREADS.spawn_blocking(work);
-}
-
 /// Frees what is large on a thread of the readers. A million allocations would hold up one that serves agents.
 pub fn discard(large: Option<impl Send + 'static>) {
     if let Some(large) = large {
-        aside(move || drop(large));
+        THREADS.spawn_blocking(move || drop(large));
     }
 }
 

@@ -7,8 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use proffer_proto::v1::TaskState;
 
-use super::{Millis, Task};
-use crate::words;
+use super::{Millis, Task, is_failed};
 
 /// A list that is made at its first use.
 #[derive(Clone, Default)]
@@ -50,7 +49,7 @@ impl TaskList {
             let mut census = Census::default();
             for task in self.iter() {
                 *census.states.entry(task.state).or_default() += 1;
-                if words::is_failed(task.state) {
+                if is_failed(task.state) {
                     census.failures.extend(task.changed());
                 }
             }

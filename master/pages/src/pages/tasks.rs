@@ -9,7 +9,7 @@ use super::{Found, Shown, View, choices, find, frameworks, has, missing, or_else
 use crate::deeds::Deed;
 use crate::links;
 use crate::list::{Column, Key, List};
-use crate::model::{Millis, Status, Task};
+use crate::model::{Millis, Status, Task, is_failed};
 use crate::parts::{self, Answer, Body, Cell, Fact, Filter, Line, Link, Section, Table};
 use crate::query::Query;
 use crate::reader::Right;
@@ -31,10 +31,8 @@ const STATES: [Filtered; 5] = [
     ("unreachable", "Unreachable", |state| {
         state == TaskState::TaskUnreachable
     }),
-    ("failed", "Failed", words::is_failed),
-    ("ended", "Ended", |state| {
-        state.is_terminal() && !words::is_failed(state)
-    }),
+    ("failed", "Failed", is_failed),
+    ("ended", "Ended", |state| state.is_terminal() && !is_failed(state)),
 ];
 
 const HOUR: Millis = 3_600_000;
@@ -308,7 +306,7 @@ fn answer(view: &View<'_>, task: &Task) -> Answer {
         TaskState::TaskStaging | TaskState::TaskStarting => format!("{shown} is starting"),
         TaskState::TaskKilling => format!("{shown} is ending"),
         TaskState::TaskUnreachable => format!("{shown} is unreachable{for_long}"),
-        state if state.is_terminal() && !reason.is_empty() && words::is_failed(state) => {
+        state if state.is_terminal() && !reason.is_empty() && is_failed(state) => {
             format!("{shown} {word}{at}: {reason}")
         }
         _ => format!("{shown} {word}{at}"),

@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::{Context, ask, query, rendering};
 use crate::driver::{Figures, Request};
+use crate::view::place;
 
 const FRESH: Duration = Duration::from_secs(1);
 
@@ -33,7 +34,8 @@ impl Context {
             return Ok(figures.clone());
         }
         let (reply, answered) = oneshot::channel();
-        let figures = Arc::new(ask::send(&self.handle, Request::Figures { reply }, answered).await?);
+        let figures = ask::send(&self.handle, Request::Figures { reply }, answered).await?;
+        let figures = Arc::new(place().await.work(|| figures.count()).await?);
         *latest = Some((Instant::now(), figures.clone()));
         Ok(figures)
     }
