@@ -57,9 +57,12 @@ async fn a_group_shares_its_pod_and_ends_together() -> anyhow::Result<()> {
     let master = FakeMaster::start().await?;
     let mut agent = AgentProcess::start(&master)?;
     master.registered(1).await?;
-    // Each has its own working directory, `/tmp` and memory.
+    // Each has its own working directory, `/tmp` and memory. That `/tmp` is not empty where the agent's program lies below the host's.
     let writer = shell("writer", "echo mine > /tmp/note; echo $MESOS_EXECUTOR_ID; sleep 1000");
-    let reader = shell("reader", "ls /tmp | wc -l; cat /proc/self/cgroup; echo; sleep 1000");
+    let reader = shell(
+        "reader",
+        "ls /tmp | grep -c note; cat /proc/self/cgroup; echo; sleep 1000",
+    );
     master
         .launch_on(executor("pod", Type::Default, None), vec![writer, reader], true, true)
         .await?;
