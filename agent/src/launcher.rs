@@ -1,6 +1,8 @@
 //! Carries out the launch of one task (user, sandbox, artifacts, container) and lets go of those that ended.
 
 mod artifacts;
+mod at_once;
+mod joining;
 mod launches;
 pub(crate) mod queues;
 
@@ -13,7 +15,6 @@ use std::time::Duration;
 use proffer_network::{Network, Networks};
 use proffer_proto::causes::with_causes;
 use proffer_proto::v1;
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::cgroups::Change;
@@ -21,7 +22,7 @@ use crate::checkpoint::layout::{BadId, Layout, SHARED};
 use crate::config::Config;
 use crate::container::User;
 use crate::container::{ContainerId, ContainerSpec, JoinedNetwork, Resources};
-use crate::containerizer::{self, Begun, Containerizer, LaunchError};
+use crate::containerizer::{self, Containerizer, LaunchError};
 use crate::core::{ExecutorOrder, FailureKind, Input, LaunchFailure, LaunchOrder, Part, ResizeOrder, Start};
 use crate::disk::{Disk, Limit};
 use crate::event::Event;
@@ -90,7 +91,7 @@ impl Launcher {
         events: mpsc::Sender<Event>,
     ) {
         let has_artifacts = artifacts::of(&order).next().is_some();
-        match has_artifacts || self.images.is_missing(&order.task) || joins_slowly(&order) {
+        match has_artifacts || self.images.is_missing(&order.task) || joining::is_slow(&order) {
             true => self.fetch(order, gate, events),
             false => self.start(order, None, gate, events),
         }
@@ -175,23 +176,6 @@ impl Launcher {
         Ok(launched.pid)
     }
 
-    /// Begins the container while another thread makes its sandbox: for a launch that is the only one, so that processors are free.
-    fn begin_at_once(self: &Arc<Self>, order: &Arc<LaunchOrder>) -> Result<(Arc<ContainerSpec>, Begun), LaunchFailure> {
-        let spec = Arc::new(self.specify(order)?);
-        let (this, order, of_thread) = (Arc::clone(self), Arc::clone(order), Arc::clone(&spec));
-        let making = tokio::task::spawn_blocking(move || {
-            this.make_sandbox(&order, &of_thread)?;
-            let Some(image) = &of_thread.image else { return Ok(()) };
-            this.images.write_note(&of_thread.id).map_err(failed)?;
-            let made = image.make_upper(&of_thread.sandbox);
-            made.map_err(|error| failed(format!("the writable layer of the image cannot be made: {error}")))
-        });
-        let begun = self.containerizer.begin_blocking(&spec);
-        let made = Handle::current().block_on(making);
-        made.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))?;
-        Ok((spec, begun.map_err(not_launched)?.with_upper()))
-    }
-
     /// What is needed to launch a container, with its sandbox.
     fn prepare(&self, order: &LaunchOrder) -> Result<ContainerSpec, LaunchFailure> {
         let spec = self.specify(order)?;
@@ -202,7 +186,12 @@ impl Launcher {
     /// What the container is made from; its volumes are mounted then, and its pod is there.
     fn specify(&self, order: &LaunchOrder) -> Result<ContainerSpec, LaunchFailure> {
         self.use_image(order)?;
-        self.join_networks(order)?;
+        self.join_networks(joining::wanted(order)?)?;
+        self.describe_with_volumes(order)
+    }
+
+    /// The same with the image and the networks that the container has so far.
+    fn describe_with_volumes(&self, order: &LaunchOrder) -> Result<ContainerSpec, LaunchFailure> {
         let mut spec = self.describe_order(order)?;
         for mount in &order.volumes {
             let mounted = self.persistent.mount(&self.layout, mount, &spec)?;
@@ -234,58 +223,6 @@ impl Launcher {
     fn host_user(&self, name: &str) -> Result<User, LaunchFailure> {
         let found = users::find(name, self.config.default_user.as_deref());
         found.map_err(|error| failed(error.to_string()))
-    }
-
-    /// Connects the container to networks of its own, or the pod to those that its tasks share.
-    fn join_networks(&self, order: &LaunchOrder) -> Result<(), LaunchFailure> {
-        let mut asked = Vec::new();
-        if let Some(executor) = &order.executor {
-            let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
-            let request = networks::of_group(executor.info.container.as_deref(), &resources).map_err(invalid)?;
-            asked.extend(request.map(|request| (&executor.size.container, request)));
-        }
-        if !matches!(&order.executor, Some(executor) if executor.start != Start::Task) {
-            let request = networks::of_task(order.task.container.as_deref(), &order.task.resources);
-            asked.extend(request.map_err(invalid)?.map(|request| (&order.container, request)));
-        }
-        for (container, mut request) in asked {
-            if request.hostname.is_empty() {
-                let own = container.as_str().rsplit('.').next();
-                request.hostname = own.unwrap_or_default().to_owned();
-            }
-            // A pod has no process of its own.
-            request.is_kept = *container != order.container;
-            let connected = self.networks.connect(container.as_str(), &request);
-            let led = connected.and_then(|_| {
-                let ports = request
-                    .networks
-                    .iter()
-                    .filter(|network| network.name == proffer_network::DEFAULT);
-                let ports: Vec<_> = ports.flat_map(|network| network.ports.clone()).collect();
-                self.networks.lead(container.as_str(), &ports)
-            });
-            led.map_err(|error| match error.is_of_request() {
-                true => invalid(format!("container.network_infos: {error}")),
-                false => failed(with_causes(&error)),
-            })?;
-        }
-        Ok(())
-    }
-
-    /// The networks of a container, or those of its pod; none for the host's.
-    fn own_network(&self, container: &ContainerId) -> Option<Network> {
-        let own = self.networks.of(container.as_str());
-        own.or_else(|| self.networks.of(container.pod()?.as_str()))
-    }
-
-    /// The core says in which networks tasks are.
-    fn tell_networks(&self, container: &ContainerId, events: &mpsc::Sender<Event>) {
-        for container in [Some(container.clone()), container.pod()].into_iter().flatten() {
-            if let Some(network) = self.networks.of(container.as_str()) {
-                let joined = Input::Joined(container, networks::infos(&network));
-                let _ = events.blocking_send(Event::Input(joined));
-            }
-        }
     }
 
     fn make_sandbox(&self, order: &LaunchOrder, spec: &ContainerSpec) -> Result<(), LaunchFailure> {
@@ -548,15 +485,6 @@ pub(crate) fn sandbox_path(
         (Some(pod), Some(executor)) => layout.task_in_pod(framework, executor.executor_id.as_str(), pod.as_str(), id),
         _ => layout.sandbox(framework, id, container.as_str()),
     }
-}
-
-/// Whether programs connect the container or its pod.
-fn joins_slowly(order: &LaunchOrder) -> bool {
-    let executor = order
-        .executor
-        .as_ref()
-        .and_then(|executor| executor.info.container.as_deref());
-    networks::is_slow(order.task.container.as_deref()) || networks::is_slow(executor)
 }
 
 /// As Mesos writes durations: `5secs`. The unit is the largest that gives a whole number.

@@ -19,6 +19,8 @@ use proffer_tests::{Cluster, host, place};
 
 const BENCH: &str = "networks";
 const PLUGINS: &str = "/usr/lib/cni";
+/// After so long, agent and kernel have cleared up after a task. A start is not to pay for the one before.
+const SETTLED: Duration = Duration::from_millis(50);
 
 fn main() -> anyhow::Result<()> {
     if !host::can_isolate() || !can_have_hosts() {
@@ -54,7 +56,7 @@ fn measure(hosts: &Hosts, directory: &Path) -> anyhow::Result<()> {
     counted
 }
 
-/// One task after the other, each in another network than the one before.
+/// One task after the other, in the host's network and the default one in turn. Plugins come last: they go on working after a task's end.
 async fn starts(directory: &Path, rounds: usize) -> anyhow::Result<()> {
     let files = directory.join("net.d");
     std::fs::create_dir_all(&files)?;
@@ -75,14 +77,15 @@ async fn starts(directory: &Path, rounds: usize) -> anyhow::Result<()> {
     let mut framework = cluster.framework(BENCH).await?;
     framework.acknowledge_beside();
     let mut took: Vec<Vec<f64>> = vec![Vec::new(); kinds.len()];
-    for round in 0..rounds {
+    for round in 0..rounds + rounds / 10 {
         for (kind, took) in kinds.iter().zip(&mut took) {
             // Plugins take so long that a few do.
-            if *kind == "cni" && round % 10 != 0 {
+            if (*kind == "cni") != (round >= rounds) {
                 continue;
             }
             let offer = framework.next_offer_of(0.1, 32.0).await?;
             let task = task(&offer, kind)?;
+            tokio::time::sleep(if *kind == "cni" { 10 * SETTLED } else { SETTLED }).await;
             let sent = monotonic_nanos();
             framework.launch_infos(&offer, vec![task.clone()]).await?;
             framework.wait_for(&task, TaskState::TaskRunning).await?;

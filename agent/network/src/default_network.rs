@@ -172,10 +172,10 @@ impl DefaultNetwork {
         let sockets = self.sockets().map_err(system("reach the kernel"))?;
         self.prepare(sockets)?;
         let connected = links::connect(&sockets.links, &namespace.links, namespace.as_fd(), interface, address);
-        if connected.map_err(system(format!("connect {address}")))?.is_none() {
+        let Some(link) = connected.map_err(system(format!("connect {address}")))? else {
             return Ok(None);
-        }
-        self.own_link(address);
+        };
+        self.state().links.insert(address, link);
         faults::LINKED.pass();
         self.lead(address, ports)?;
         Ok(Some(()))

@@ -29,6 +29,8 @@ const NAME: u16 = 3;
 const LINK_INFO: u16 = 18;
 const FAMILY_SPECIFIC: u16 = 26;
 const NAMESPACE: u16 = 28;
+const SENDING_QUEUES: u16 = 31;
+const RECEIVING_QUEUES: u16 = 32;
 const INFO_KIND: u16 = 1;
 const INFO_DATA: u16 = 2;
 const VETH_PEER: u16 = 1;
@@ -77,7 +79,7 @@ pub(crate) fn connect(
     namespace: BorrowedFd<'_>,
     interface: &str,
     address: Ipv4Addr,
-) -> io::Result<Option<()>> {
+) -> io::Result<Option<Link>> {
     let name = name_of(address);
     match host.request(vec![pair(&name, namespace, interface, address)]) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
@@ -104,7 +106,10 @@ pub(crate) fn connect(
         ])?,
         made => made?,
     }
-    Ok(Some(()))
+    Ok(Some(Link {
+        address,
+        index: outside,
+    }))
 }
 
 /// The host's end of a container's link. Its name may be another container's later; its index is not.
@@ -177,13 +182,18 @@ pub(crate) fn addresses(socket: &Socket) -> io::Result<Vec<Ipv4Addr>> {
 fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr) -> Message {
     let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
-    Message::new(NEW_LINK, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header)
+    // Unless it is told, the kernel makes a queue for each processor, and then takes all but one away again.
+    let with_one_queue = |end: Message| {
+        let one = 1u32.to_ne_bytes();
+        end.with(SENDING_QUEUES, &one).with(RECEIVING_QUEUES, &one)
+    };
+    with_one_queue(Message::new(NEW_LINK, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header))
         .with_text(NAME, name)
         .with(ADDRESS, &HOST_ETHERNET)
         .with_nested(LINK_INFO, |info| {
             info.with(INFO_KIND, b"veth").with_nested(INFO_DATA, |data| {
                 data.with_nested(VETH_PEER, |peer| {
-                    peer.with_bytes(&header)
+                    with_one_queue(peer.with_bytes(&header))
                         .with_text(NAME, interface)
                         .with(ADDRESS, &[0x02, 0x50, a, b, c, d])
                         .with(NAMESPACE, &namespace.as_raw_fd().to_ne_bytes())

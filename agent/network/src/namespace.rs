@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
@@ -21,6 +22,9 @@ const SETTINGS: [(&str, &str); 3] = [
     ("ipv6/conf/default/disable_ipv6", "1"),
 ];
 
+/// A start is reported within so long after its program runs.
+const REPORTED_WITHIN: Duration = Duration::from_millis(5);
+
 /// A network with nothing but `lo`. It ends with its last process, unless it is bound to a file.
 #[derive(Debug)]
 pub(crate) struct Namespace {
@@ -30,12 +34,13 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// On a thread of its own, as a thread that has left its network cannot be used for anything else.
-    fn making() -> io::Result<JoinHandle<io::Result<Self>>> {
+    /// On a thread of its own, as a thread that has left its network cannot be used for anything else. To unpark it ends the pause.
+    fn making(pause: Duration) -> io::Result<JoinHandle<io::Result<Self>>> {
         thread::Builder::new()
             .name("network".into())
             .stack_size(128 << 10)
-            .spawn(|| {
+            .spawn(move || {
+                thread::park_timeout(pause);
                 #[allow(
                     deprecated,
                     reason = "its successor is unsafe for flags that share descriptors, which this one is not"
@@ -73,18 +78,52 @@ impl AsFd for Namespace {
     }
 }
 
-/// Has the next network ready: to make one takes longer than all the rest.
+/// Has the next network ready: to make one takes as long as to connect it.
+///
+/// The kernel does only one of the two at a time. So the next is made after a start, unless starts follow each other closely.
 #[derive(Debug, Default)]
-pub(crate) struct Stock(Mutex<Option<JoinHandle<io::Result<Namespace>>>>);
+pub(crate) struct Stock(Mutex<Next>);
+
+#[derive(Debug, Default)]
+enum Next {
+    /// Nobody has asked for a network yet.
+    #[default]
+    Unwanted,
+    Owed,
+    Begun(JoinHandle<io::Result<Namespace>>),
+}
 
 impl Stock {
-    /// Returns the one that is ready, and begins the next.
+    /// Returns the one that is ready, or makes one.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        let ready = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let making = ready.map_or_else(Namespace::making, Ok)?;
+        let next = std::mem::replace(&mut *self.next(), Next::Owed);
+        let making = match next {
+            Next::Begun(making) => making,
+            Next::Unwanted | Next::Owed => Namespace::making(Duration::ZERO)?,
+        };
+        let was_ready = making.is_finished();
+        making.thread().unpark();
         let made = making.join().map_err(|_| io::Error::other("the thread panicked"))??;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Namespace::making().ok();
+        if !was_ready {
+            self.refill_after(Duration::ZERO);
+        }
         Ok(made)
+    }
+
+    /// A program runs: the next network is made soon, if the last was taken.
+    pub(crate) fn refill(&self) {
+        self.refill_after(REPORTED_WITHIN);
+    }
+
+    fn refill_after(&self, pause: Duration) {
+        let mut next = self.next();
+        if matches!(*next, Next::Owed) {
+            *next = Namespace::making(pause).map_or(Next::Owed, Next::Begun);
+        }
+    }
+
+    fn next(&self) -> MutexGuard<'_, Next> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -255,6 +255,7 @@ impl Networks {
             .get_mut(container)
             .and_then(|held| held.namespace.take());
         drop(namespace);
+        self.0.stock.refill();
     }
 
     /// Takes over what an earlier process of the agent left; before any other call. Returns the networks of those containers that run.

@@ -228,6 +228,10 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno>
         Step::AttachShared(path) => copy(SHARED, c"", libc::AT_EMPTY_PATH).and_then(|tree| attach(tree, path)),
         Step::Hold(path) => hold(path).map(|tree| held.directory = Some(tree)),
         Step::Attach(path) => attach(held.directory.take().ok_or(libc::EBADF)?, path),
+        Step::AttachOpen { mount, path } => {
+            let tree = system::open(mount, libc::O_PATH, 0)?;
+            attach(tree, path).map(|()| system::close(tree))
+        }
         Step::HoldBeneath {
             slot,
             root,

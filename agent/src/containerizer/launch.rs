@@ -16,7 +16,7 @@ use super::{Inner, LaunchError, network};
 use crate::cgroups::Version;
 use crate::container::{ContainerId, ContainerInput, ContainerSpec, Launched, WindowSize};
 use crate::faults;
-use crate::isolators::{self, LaunchPlan};
+use crate::isolators::{self, LaunchPlan, Overlay};
 
 /// `CLONE_NEWNS` and `CLONE_NEWUTS` (clone(2)).
 const NEW_MOUNTS: u64 = 0x0002_0000;
@@ -58,9 +58,9 @@ impl Begun {
         Ok(begun)
     }
 
-    /// The writable layer of its image, if it has one, was made meanwhile.
-    pub(crate) fn with_upper(mut self) -> Self {
-        self.plan.has_upper = true;
+    /// So much of its root was made meanwhile.
+    pub(crate) fn with_overlay(mut self, overlay: Overlay) -> Self {
+        self.plan.overlay = overlay;
         self
     }
 

@@ -7,6 +7,7 @@
 
 mod dev;
 mod image;
+mod overlay;
 mod program;
 
 use std::ffi::CStr;
@@ -18,6 +19,7 @@ use proffer_shim::plan::Step;
 use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
 
 use self::dev::Dev;
+pub(crate) use self::overlay::Overlay;
 use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, kernel_version, text};
 use crate::container::{ContainerSpec, EnforcementNote};
 

@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use proffer_shim::plan::Steps;
 
+pub(crate) use self::filesystem::Overlay;
 use crate::cgroups::{self, Cgroups, Change};
 use crate::container::{ContainerId, ContainerSpec, EnforcementNote, Resources, Usage};
 
@@ -75,7 +76,7 @@ impl Error {
 }
 
 /// What happens between the creation of the child and its program, in the order of the fields.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct LaunchPlan {
     /// The launcher becomes process 1 of a pid namespace.
     pub pid_namespace: bool,
@@ -85,8 +86,8 @@ pub struct LaunchPlan {
     pub watched: Watched,
     /// The devices that were given to the container, for its `/dev`.
     pub devices: Vec<DeviceNode>,
-    /// The writable layer of its image was made with the sandbox.
-    pub has_upper: bool,
+    /// What is there of its root, if it has an image.
+    pub(crate) overlay: Overlay,
     /// Takes what is mounted later in hand, while all is where the host has it.
     pub holds: Steps,
     /// Prepares the mounts.

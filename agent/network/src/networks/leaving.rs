@@ -30,17 +30,17 @@ pub(super) struct Sweep {
 impl Networks {
     /// Takes a container that has ended from its networks. Plugins do their part in the background, again and again until they succeed.
     pub fn disconnect(&self, container: &str) {
-        if let Some(record) = self.0.begin_to_leave(container, false) {
+        if let Some((record, _)) = self.0.begin_to_leave(container, false) {
             self.leave_alone(record);
         }
     }
 
     /// The same for less: its host ports of the default network are free at once, and all else goes within a second.
     pub fn disconnect_soon(&self, container: &str) {
-        let Some(record) = self.0.begin_to_leave(container, true) else {
+        let Some((record, awaits_sweep)) = self.0.begin_to_leave(container, true) else {
             return;
         };
-        if has_plugins(&record) {
+        if !awaits_sweep {
             return self.leave_alone(record);
         }
         // What fails here is tried again with the rest, and said then.
@@ -74,14 +74,14 @@ fn addresses(record: &Record) -> impl Iterator<Item = Ipv4Addr> {
 }
 
 impl Inner {
-    /// The record of a container, unless it is leaving already.
-    fn begin_to_leave(&self, container: &str, may_wait: bool) -> Option<Record> {
+    /// The record of a container, unless it is leaving already, and whether it waits for others.
+    fn begin_to_leave(&self, container: &str, may_wait: bool) -> Option<(Record, bool)> {
         let mut containers = self.containers();
         let held = containers.get_mut(container).filter(|held| !held.is_leaving)?;
         held.is_leaving = true;
         held.awaits_sweep = may_wait && !has_plugins(&held.record);
         held.namespace = None;
-        Some(held.record.clone())
+        Some((held.record.clone(), held.awaits_sweep))
     }
 
     /// Lets all leave that wait for it.

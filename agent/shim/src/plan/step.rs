@@ -61,6 +61,13 @@ pub enum Step<'a> {
     Hold(&'a CStr),
     /// Attaches the directory in hand.
     Attach(&'a CStr),
+    /// Attaches a mount that is mounted nowhere, and that another process has open.
+    AttachOpen {
+        /// The file of `/proc` that leads to it.
+        mount: &'a CStr,
+        /// Where it goes.
+        path: &'a CStr,
+    },
     /// Keeps what is at a path below a directory in hand.
     HoldBeneath {
         /// Its place among those in hand.
@@ -190,7 +197,7 @@ impl fmt::Display for Step<'_> {
             Step::Device { path, .. } => write!(formatter, "create device {}", text(path)),
             Step::Symlink { path, .. } => write!(formatter, "create link {}", text(path)),
             Step::Hold(path) => write!(formatter, "hold {}", text(path)),
-            Step::Attach(path) => write!(formatter, "attach {}", text(path)),
+            Step::Attach(path) | Step::AttachOpen { path, .. } => write!(formatter, "attach {}", text(path)),
             Step::HoldBeneath { root, path, .. } => write!(formatter, "take {} in {}", text(path), text(root)),
             Step::AttachBeneath { root, path, .. } => write!(formatter, "mount on {} in {}", text(path), text(root)),
             Step::ChangeRoot(path) => write!(formatter, "make {} the root", text(path)),

@@ -3,12 +3,14 @@
 //! What the container has of the host is taken in hand before, and attached after: `/sys` and the host's names read-only, and the
 //! sandbox. Paths are then resolved within the image, so none of its links leads out.
 
+use std::ffi::CStr;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use proffer_images::NAMES;
 use proffer_shim::plan::{OWN_SLOT, Step};
 
-use super::NO_SUID;
+use super::{NO_SUID, Overlay};
 use crate::container::{ContainerSpec, ImageRoot};
 use crate::isolators::{Error, LaunchPlan, text};
 
@@ -18,7 +20,7 @@ const IN_ROOT: u64 = 0x10;
 
 /// Makes the writable layer, and adds the steps to stand on it.
 pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &mut LaunchPlan) -> Result<(), Error> {
-    if !plan.has_upper {
+    if matches!(plan.overlay, Overlay::Nothing) {
         image.make_upper(&container.sandbox).map_err(|source| Error::System {
             attempted: "make the writable layer of the image".into(),
             source,
@@ -33,14 +35,6 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
     // The overlay covers the directory of its own parts: one more to make would cost a start time.
     let root = container.sandbox.join(ImageRoot::OWN);
     let root = text("sandbox", root.as_os_str().as_encoded_bytes())?;
-    let own = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
-    // Nothing of it has to be on the disk when it is unmounted, as nobody mounts it again.
-    let options = format!(
-        "lowerdir={},upperdir={},workdir={},volatile",
-        image.layers.join(":"),
-        own("upper"),
-        own("work")
-    );
     for (slot, (from, _, _)) in (OWN_SLOT..).zip(&attached) {
         plan.holds.push(&Step::HoldBeneath {
             slot,
@@ -49,16 +43,16 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
             resolve: 0,
         });
     }
-    // The names of layers are short, and relative to it.
-    let layers = text("image", image.directory.as_os_str().as_encoded_bytes())?;
-    plan.mounts.push(&Step::WorkingDirectory(&layers));
-    plan.mounts.push(&Step::Mount {
-        source: c"overlay",
-        target: &root,
-        kind: c"overlay",
-        flags: NO_SUID,
-        data: &text("image", options)?,
-    });
+    match &plan.overlay {
+        Overlay::Mounted(mount) => {
+            let mount = format!("/proc/{}/fd/{}", std::process::id(), mount.as_raw_fd());
+            plan.mounts.push(&Step::AttachOpen {
+                mount: &text("image", mount)?,
+                path: &root,
+            });
+        }
+        Overlay::Nothing | Overlay::Upper => mount(container, image, &root, plan)?,
+    }
     plan.mounts.push(&Step::ChangeRoot(&root));
     for (slot, (_, to, read_only)) in (OWN_SLOT..).zip(&attached) {
         plan.mounts.push(&Step::AttachBeneath {
@@ -70,6 +64,29 @@ pub(super) fn change_root(container: &ContainerSpec, image: &ImageRoot, plan: &m
             shifted: false,
         });
     }
+    Ok(())
+}
+
+/// Adds the steps by which the container mounts the overlay itself.
+fn mount(container: &ContainerSpec, image: &ImageRoot, root: &CStr, plan: &mut LaunchPlan) -> Result<(), Error> {
+    let own = |name: &str| escaped(&container.sandbox.join(ImageRoot::OWN).join(name));
+    // Nothing of it has to be on the disk when it is unmounted, as nobody mounts it again.
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={},volatile",
+        image.layers.join(":"),
+        own("upper"),
+        own("work")
+    );
+    // The names of layers are short, and relative to it.
+    let layers = text("image", image.directory.as_os_str().as_encoded_bytes())?;
+    plan.mounts.push(&Step::WorkingDirectory(&layers));
+    plan.mounts.push(&Step::Mount {
+        source: c"overlay",
+        target: root,
+        kind: c"overlay",
+        flags: NO_SUID,
+        data: &text("image", options)?,
+    });
     Ok(())
 }
 
