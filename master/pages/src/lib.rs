@@ -14,6 +14,7 @@ pub mod findings;
 pub mod flow;
 pub mod links;
 mod list;
+pub mod live;
 mod map;
 pub mod model;
 mod pages;

@@ -95,7 +95,7 @@ impl Browser {
             .prefix("proffer-browser-")
             .tempdir_in("/var/tmp")?;
         let log = profile.path().join("driver.log");
-        // Left to itself, the driver takes a port that is free for IPv6, and ends if another test has it for IPv4.
+        // No other test can take this port before the driver listens.
         let address = crate::cluster::kept_address()?;
         let (_, port) = address.rsplit_once(':').context("an address has a port")?;
         let output = std::fs::File::create(&log)?;

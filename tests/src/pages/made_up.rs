@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use proffer_pages::live::{Sent, event, parts};
 use proffer_pages::reader::Reader;
 use proffer_pages::sample::{NOW, extras};
 use proffer_pages::site::{self, Asked, Reply, Theme};
@@ -12,22 +13,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What is told at the moment.
-#[derive(Debug, Clone)]
-struct Told {
-    model: Arc<Model>,
-    /// The version of the pages.
-    build: String,
-    /// What a task has written, for whoever follows its output.
-    log: String,
-}
-
 /// A server; it ends with this.
 #[derive(Debug)]
 pub struct MadeUp {
     /// Where it is, with `http://`.
     pub address: String,
-    told: watch::Sender<Told>,
+    told: watch::Sender<Arc<Model>>,
     streams: Arc<AtomicUsize>,
     serving: Option<tokio::task::JoinHandle<()>>,
 }
@@ -60,11 +51,7 @@ impl MadeUp {
     /// # Errors
     /// It cannot listen.
     pub async fn serve(model: Model) -> anyhow::Result<Self> {
-        let (told, _) = watch::channel(Told {
-            model: Arc::new(model),
-            build: assets::hash().to_owned(),
-            log: String::new(),
-        });
+        let (told, _) = watch::channel(Arc::new(model));
         let mut served = Self {
             address: "127.0.0.1:0".to_owned(),
             told,
@@ -104,17 +91,7 @@ impl MadeUp {
 
     /// Changes the cluster. Open pages hear of it.
     pub fn change(&self, change: impl FnOnce(&mut Model)) {
-        self.told.send_modify(|told| change(Arc::make_mut(&mut told.model)));
-    }
-
-    /// Goes on as another version.
-    pub fn upgrade(&self, build: &str) {
-        self.told.send_modify(|told| build.clone_into(&mut told.build));
-    }
-
-    /// Writes more into the output of the tasks that are followed.
-    pub fn write(&self, text: &str) {
-        self.told.send_modify(|told| told.log += text);
+        self.told.send_modify(|told| change(Arc::make_mut(told)));
     }
 
     /// How many pages are kept up to date.
@@ -123,7 +100,7 @@ impl MadeUp {
     }
 }
 
-fn page(told: &Told, target: &str) -> Reply {
+fn page(model: &Model, target: &str) -> Reply {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let reader = Reader::default();
     let asked = Asked {
@@ -135,12 +112,12 @@ fn page(told: &Told, target: &str) -> Reply {
         version: "0.1.0",
         links: &[],
     };
-    site::reply(&told.model, NOW, asked, &extras(&told.model, target))
+    site::reply(model, NOW, asked, &extras(model, target))
 }
 
 async fn answer(
     mut stream: TcpStream,
-    mut told: watch::Receiver<Told>,
+    mut told: watch::Receiver<Arc<Model>>,
     streams: &Arc<AtomicUsize>,
 ) -> std::io::Result<()> {
     let mut head = Vec::new();
@@ -180,43 +157,20 @@ async fn answer(
 }
 
 /// Sends the parts of a page that have changed, until its reader leaves.
-async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Told>, address: &str) -> std::io::Result<()> {
+async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Arc<Model>>, address: &str) -> std::io::Result<()> {
     stream
         .write_all(b"HTTP/1.1 200 x\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n")
         .await?;
-    let (mut sent, mut written) = (Vec::<(String, String)>::new(), 0);
+    let mut sent = Sent::default();
     loop {
-        let events = {
-            let told = told.borrow_and_update();
-            let mut events = String::new();
-            if told.log.len() > written {
-                let text = told.log[written..].replace('\n', "\ndata: ");
-                written = told.log.len();
-                events += &format!("event: log\ndata: {written}\ndata: {text}\n\n");
-            }
-            // The page of a file hears of the file alone.
-            if !address.contains("/files/")
-                && let Reply::Page(_, html) = page(&told, address)
-            {
-                let parts: Vec<(String, String)> = site::parts(&html)
-                    .into_iter()
-                    .map(|(id, html)| (id.to_owned(), html.to_owned()))
-                    .collect();
-                let mut before = "";
-                for part in &parts {
-                    if !sent.contains(part) {
-                        let html = part.1.replace('\n', "\ndata: ");
-                        events += &format!("event: part\ndata: {} {before}\ndata: {html}\n\n", part.0);
-                    }
-                    before = &part.0;
-                }
-                for (id, _) in sent.iter().filter(|(id, _)| parts.iter().all(|part| part.0 != *id)) {
-                    events += &format!("event: part\ndata: {id} \ndata: \n\n");
-                }
-                sent = parts;
-            }
-            events + &format!("event: beat\ndata: 14:26:08\ndata: {}\n\n", told.build)
-        };
+        let mut events = String::new();
+        // The page of a file hears of the file alone.
+        if let Reply::Page(_, html) = page(&told.borrow_and_update(), address)
+            && !address.contains("/files/")
+        {
+            sent.update(&parts(&html), &mut events);
+        }
+        event(&mut events, "beat", &format!("14:26:08\n{}", assets::hash()));
         stream.write_all(events.as_bytes()).await?;
         let mut byte = [0];
         tokio::select! {

@@ -330,7 +330,7 @@ impl Following {
         let mut out = String::new();
         let written = self.written();
         if !written.is_empty() {
-            live::event(
+            proffer_pages::live::event(
                 &mut out,
                 "log",
                 &format!("{}\n{written}", self.at - self.bytes.len() as u64),

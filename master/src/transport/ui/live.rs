@@ -2,9 +2,8 @@
 //!
 //! The state is sent and not its history, so a reader that comes back gets every part again. Readers of one page share what was written.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::convert::Infallible;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -15,9 +14,10 @@ use futures_util::stream::unfold;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::assets;
+use proffer_pages::live::{Part, Sent, event, parts};
 use proffer_pages::place::Place;
 use proffer_pages::query::Query;
-use proffer_pages::site::{self, Reply};
+use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
 use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 
@@ -52,13 +52,6 @@ type Parts = Vec<Part>;
 /// The first reader writes them, and the others wait for that.
 type Shared = Arc<OnceCell<Arc<Parts>>>;
 
-#[derive(Debug)]
-struct Part {
-    id: String,
-    html: String,
-    hash: u64,
-}
-
 /// The stream of a page; its address is in `page`.
 pub(super) async fn stream(State(site): State<Site>, request: Request) -> Response {
     let Ok(place) = site.live.places.clone().try_acquire_owned() else {
@@ -84,7 +77,7 @@ pub(super) async fn stream(State(site): State<Site>, request: Request) -> Respon
     let reading = Reading {
         site,
         wish,
-        sent: BTreeMap::new(),
+        sent: Sent::default(),
         last: None,
         _place: place,
     };
@@ -102,15 +95,6 @@ fn events_of(events: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'sta
     (headers, Body::from_stream(events)).into_response()
 }
 
-/// Writes an event. Each line of its data has a name of its own.
-pub(super) fn event(out: &mut String, name: &str, data: &str) {
-    *out += &format!("event: {name}\n");
-    for line in data.split('\n') {
-        *out += &format!("data: {line}\n");
-    }
-    out.push('\n');
-}
-
 /// Tells the time and the version of the pages, by which a browser knows that it is heard.
 pub(super) fn beat(out: &mut String) {
     let now = model::now();
@@ -121,9 +105,8 @@ pub(super) fn beat(out: &mut String) {
 struct Reading {
     site: Site,
     wish: Wish,
-    /// What the reader has of each part.
-    sent: BTreeMap<String, u64>,
-    /// When it was sent that.
+    sent: Sent,
+    /// When it was sent the last.
     last: Option<Turn>,
     _place: OwnedSemaphorePermit,
 }
@@ -140,20 +123,7 @@ impl Reading {
         }
         let parts = self.site.parts(&self.wish).await.ok()?;
         let mut out = String::new();
-        let mut before = "";
-        for part in &*parts {
-            if self.sent.insert(part.id.clone(), part.hash) != Some(part.hash) {
-                event(&mut out, "part", &format!("{} {before}\n{}", part.id, part.html));
-            }
-            before = &part.id;
-        }
-        self.sent.retain(|id, _| {
-            let is_there = parts.iter().any(|part| part.id == *id);
-            if !is_there {
-                event(&mut out, "part", &format!("{id} \n"));
-            }
-            is_there
-        });
+        self.sent.update(&parts, &mut out);
         beat(&mut out);
         Some(out.into())
     }
@@ -176,31 +146,9 @@ impl Site {
         let extras = extras(self, &model, &place, &wish.query).await;
         let (site, wish) = (self.clone(), wish.clone());
         let write = move || match wish.reply(&site, &model, &extras) {
-            Reply::Page(_, html) => site::parts(&html).into_iter().map(part).collect(),
+            Reply::Page(_, html) => parts(&html),
             Reply::Elsewhere(_) => Vec::new(),
         };
         Ok(Arc::new(view::place().await.work(write).await?))
-    }
-}
-
-fn part((id, html): (&str, &str)) -> Part {
-    let mut hasher = DefaultHasher::new();
-    html.hash(&mut hasher);
-    Part {
-        id: id.to_owned(),
-        html: html.to_owned(),
-        hash: hasher.finish(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_event_has_its_data_line_by_line() {
-        let mut out = String::new();
-        event(&mut out, "part", "room \n<p>\n</p>");
-        assert_eq!(out, "event: part\ndata: room \ndata: <p>\ndata: </p>\n\n");
     }
 }

@@ -8,7 +8,7 @@ use proffer_proto::v1::TaskState;
 use proffer_tests::pages::MadeUp;
 use serde_json::json;
 
-use super::browser::{Browser, ESCAPE, require_browser};
+use super::browser::{Browser, require_browser};
 use crate::until;
 
 const LIVE: &str = "return document.querySelector('#fresh').textContent === 'Live'";
@@ -146,76 +146,6 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
         browser.run("return window.stays").await? == true,
         "the page was loaded again"
     );
-    browser.stop().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::Result<()> {
-    require_browser!();
-    let model = healthy(6, 10);
-    let address = links::agent(&model.agents[0].id);
-    let served = MadeUp::serve(model).await?;
-    let browser = Browser::start().await?;
-    browser.open(&format!("{}{address}", served.address)).await?;
-    browser.until(LIVE).await?;
-    browser.run("window.stays = true").await?;
-    browser.click_text("Drain…").await?;
-    browser
-        .until("return document.querySelector('dialog[open] form')")
-        .await?;
-    served.upgrade("another");
-    // Two changes that are seen have a beat between them.
-    for version in ["9.0.1", "9.0.2"] {
-        served.change(|model| version.clone_into(&mut model.agents[0].version));
-        browser
-            .until(&format!(
-                "return document.querySelector('#about').textContent.includes('{version}')"
-            ))
-            .await?;
-    }
-    ensure!(browser.run("return window.stays").await? == true, "the dialog is gone");
-    browser.press(ESCAPE).await?;
-    browser.until("return !window.stays").await?;
-    served.upgrade(proffer_pages::assets::hash());
-    browser.until(LIVE).await?;
-    browser.stop().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
-    require_browser!();
-    let model = healthy(6, 10);
-    let address = links::file(&model.tasks[0].framework_id, &model.tasks[0].id, "report.html");
-    let served = MadeUp::serve(model).await?;
-    let browser = Browser::start().await?;
-    browser.open(&format!("{}{address}", served.address)).await?;
-    browser.until(LIVE).await?;
-    ensure!(
-        browser.text(".log").await?.starts_with("<h1>This is text</h1>"),
-        "what a task writes is text"
-    );
-    let lines = |from: usize| {
-        (from..from + 300)
-            .map(|line| format!("line {line}\n"))
-            .collect::<String>()
-    };
-    let at_end =
-        "const log = document.querySelector('.log'); return log.scrollHeight - log.scrollTop - log.clientHeight < 24";
-    served.write(&lines(0));
-    browser.until_text("line 299").await?;
-    browser.until(at_end).await?;
-    browser.run("document.querySelector('.log').scrollTop = 0").await?;
-    browser.until_text("Follow").await?;
-    browser
-        .until("return document.querySelector('.log-tools button').textContent === 'Follow'")
-        .await?;
-    served.write(&lines(300));
-    browser.until_text("300 new lines below").await?;
-    ensure!(browser.run("return document.querySelector('.log').scrollTop").await? == 0);
-    browser.keep("log-light-1440").await?;
-    browser.click_text("Follow").await?;
-    browser.until(at_end).await?;
-    ensure!(!browser.text(".log-tools").await?.contains("new lines"));
     browser.stop().await
 }
 

@@ -16,6 +16,7 @@ mod sample;
 mod services;
 mod stalled;
 mod tasks;
+mod upgrade;
 mod users_text;
 
 use proffer_tests::pages::browser;

@@ -55,6 +55,47 @@ async fn each_line_is_shown_once_over_rotations_and_a_restart_of_the_agent() -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
+    require_browser!();
+    require_isolation!();
+    let mut cluster = Cluster::builder("pages-follow").start().await?;
+    let orders = cluster.local().directory().to_owned();
+    let mut framework = cluster.framework("writer").await?;
+    let offer = framework.next_offer().await?;
+    let line = format!(
+        "echo '<h1>This is text</h1>'; for part in 1 2; do until [ -e {}/part-$part ]; do sleep 0.05; done; \
+         seq -f 'line %g' $((part * 300 - 299)) $((part * 300)); done; sleep 1000",
+        orders.display()
+    );
+    let task = framework.launch(offer, shell(&line).with_id("writer")).await?;
+    framework.wait_for(&task, TaskState::TaskRunning).await?;
+    let browser = Browser::start().await?;
+    let page = links::file(&framework.id().value, "writer", "stdout");
+    browser.enter(&mut cluster, 0, &page).await?;
+    browser.until_text("Following").await?;
+    browser.until_text("<h1>This is text</h1>").await?;
+
+    let at_end =
+        "const log = document.querySelector('.log'); return log.scrollHeight - log.scrollTop - log.clientHeight < 24";
+    std::fs::write(orders.join("part-1"), "")?;
+    browser.until_text("line 300").await?;
+    browser.until(at_end).await?;
+    browser.run("document.querySelector('.log').scrollTop = 0").await?;
+    browser
+        .until("return document.querySelector('.log-tools button').textContent === 'Follow'")
+        .await?;
+    std::fs::write(orders.join("part-2"), "")?;
+    browser.until_text("300 new lines below").await?;
+    ensure!(browser.run("return document.querySelector('.log').scrollTop").await? == 0);
+    browser.keep("log-light-1440").await?;
+    browser.click_text("Follow").await?;
+    browser.until(at_end).await?;
+    ensure!(!browser.text(".log-tools").await?.contains("new lines"));
+    browser.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_passes_by_and_an_agent_that_is_away_is_named() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
