@@ -2,16 +2,17 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use proffer_http::Refusal;
 use proffer_master_core::view::View;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::outline::{Outline, Piece};
-use super::places::{PLACES, failed, place};
+use super::places::{PLACES, failed, in_background, place};
+use super::polls::{Reuse, lock};
 
 /// So many pieces are kept after they were written, for readers that come to them later. Who is slower has them written anew.
 const KEPT: usize = 32;
@@ -23,36 +24,46 @@ const AHEAD: usize = 2 * PLACES;
 pub struct Answer {
     view: Arc<View>,
     length: Option<usize>,
+    is_large: bool,
     pieces: Vec<Piece>,
     /// Those that were written lately, in the order of the pieces.
-    written: Vec<tokio::sync::Mutex<Option<Bytes>>>,
+    written: Vec<tokio::sync::Mutex<Option<Vec<Bytes>>>>,
     /// Their numbers, the oldest first.
     latest: Mutex<VecDeque<usize>>,
     /// Each piece that is being written, or waits for a place, has a copy.
     at_work: Arc<()>,
     /// Others may begin an answer when this is given back.
     turn: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Where its question is polled.
+    reuse: Option<Reuse>,
 }
 
 impl Answer {
-    pub(super) fn new(view: Arc<View>, outline: Outline, turn: Option<OwnedSemaphorePermit>) -> Self {
-        let length = outline.length;
+    pub(super) fn new(
+        view: Arc<View>,
+        outline: Outline,
+        turn: Option<OwnedSemaphorePermit>,
+        reuse: Option<Reuse>,
+    ) -> Self {
+        let (length, is_large) = (outline.length, outline.is_large());
         let pieces = outline.into_pieces();
         let length = length.or_else(|| pieces.iter().map(Piece::length).sum());
         Answer {
             view,
             length,
+            is_large,
             written: pieces.iter().map(|_| tokio::sync::Mutex::default()).collect(),
             pieces,
             latest: Mutex::default(),
             at_work: Arc::default(),
             turn: Mutex::new(turn),
+            reuse,
         }
     }
 
     /// An answer for one reader, which knows its length: where that takes it, everything is written twice.
     pub fn measured(view: Arc<View>, outline: Outline) -> Self {
-        let mut answer = Answer::new(view, outline, None);
+        let mut answer = Answer::new(view, outline, None, None);
         let mut written = Vec::new();
         let length = |piece: &Piece| {
             written.clear();
@@ -75,33 +86,54 @@ impl Answer {
         self.length
     }
 
+    /// Whether it takes long to send.
+    pub fn is_large(&self) -> bool {
+        self.is_large
+    }
+
     /// Whether it waits for its readers, and not for a processor.
     pub(super) fn is_idle(&self) -> bool {
         Arc::strong_count(&self.at_work) == 1
     }
 
+    /// Its readers are slow: it holds up nobody any more.
+    pub(super) fn stand_back(&self) {
+        self.give_turn_back();
+        self.reuse.iter().for_each(Reuse::give_up);
+    }
+
     /// Lets others begin.
-    pub(super) fn give_turn_back(&self) {
+    fn give_turn_back(&self) {
         drop(lock(&self.turn).take());
     }
 
     /// Everything, in order.
     pub fn read(self: Arc<Self>) -> Pin<Box<dyn Stream<Item = Result<Bytes, Refusal>> + Send>> {
-        let count = self.pieces.len();
+        let (count, answer) = (self.pieces.len(), self.clone());
         let pieces = stream::iter(0..count).map(move |index| {
             // Others may wait for the same piece: it goes on while this reader takes nothing.
-            let piece = tokio::spawn(self.clone().piece(index));
+            let piece = answer.clone().piece(index);
+            let piece = match answer.is_large() {
+                true => in_background(piece),
+                false => tokio::spawn(piece),
+            };
             async { piece.await.unwrap_or_else(|_| Err(failed())) }
         });
-        pieces.buffered(AHEAD).boxed()
+        let pieces = pieces.buffered(AHEAD).enumerate().map(move |(index, texts)| {
+            if index + 1 == count && texts.is_ok() {
+                self.reuse.iter().for_each(Reuse::finish);
+            }
+            texts.map(|texts| stream::iter(texts).map(Ok))
+        });
+        pieces.try_flatten().boxed()
     }
 
-    async fn piece(self: Arc<Self>, index: usize) -> Result<Bytes, Refusal> {
+    async fn piece(self: Arc<Self>, index: usize) -> Result<Vec<Bytes>, Refusal> {
         if index + 1 == self.pieces.len() {
             self.give_turn_back();
         }
         if let Piece::Text(text) = &self.pieces[index] {
-            return Ok(text.clone());
+            return Ok(vec![text.clone()]);
         }
         let mut written = self.written[index].lock().await;
         if let Some(written) = &*written {
@@ -109,16 +141,19 @@ impl Answer {
         }
         let _at_work = self.at_work.clone();
         let answer = self.clone();
-        let write = move || {
-            let mut out = Vec::new();
-            answer.pieces[index].write(&answer.view, &mut out);
-            Bytes::from(out)
+        let write = move || match (&answer.pieces[index], &answer.reuse) {
+            (Piece::Entries(some), Some(reuse)) => reuse.write(some),
+            (piece, _) => {
+                let mut out = Vec::new();
+                piece.write(&answer.view, &mut out);
+                vec![out.into()]
+            }
         };
-        let bytes = place().await.work(write).await?;
-        *written = Some(bytes.clone());
+        let texts = place().await.work(write).await?;
+        *written = Some(texts.clone());
         drop(written);
         self.forget_old(index);
-        Ok(bytes)
+        Ok(texts)
     }
 
     /// A piece was written: the oldest of too many is not kept any more.
@@ -132,9 +167,4 @@ impl Answer {
             *written = None;
         }
     }
-}
-
-/// Nothing panics while it holds these locks.
-fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

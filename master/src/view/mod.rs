@@ -3,7 +3,8 @@
 //!
 //! A long answer is never in memory as a whole: it is written piece by piece, as its reader takes it. Readers who ask
 //! for the same before an answer begins share it. Each piece is written once for all who read at about the same speed.
-//! So a hundred readers cost little more than a few, and a slow one delays nobody.
+//! So a hundred readers cost little more than a few, and a slow one delays nobody. Only while the same is asked without a pause, what
+//! was written is kept for the next answer.
 //!
 //! [`View`]: proffer_master_core::view::View
 
@@ -11,12 +12,13 @@ mod answer;
 mod messages;
 mod outline;
 mod places;
+mod polls;
 mod readers;
 mod sketch;
 
 pub use answer::Answer;
 pub use messages::{is_long, subscribed};
 pub use outline::{Outline, Write};
-pub use places::{Place, discard, place};
+pub use places::{Place, discard, in_background, place};
 pub use readers::{Question, Readers};
-pub use sketch::{Listed, Sketch, message, shown};
+pub use sketch::{Listed, Sketch, message, shown, shown_agents};

@@ -1,7 +1,8 @@
 //! Those who read at the same time.
 
+use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use http::StatusCode;
@@ -15,6 +16,7 @@ use super::answer::Answer;
 use super::messages;
 use super::outline::Outline;
 use super::places::place;
+use super::polls::{Poll, lock};
 use crate::driver::Handle;
 
 /// So many answers are begun at a time. Who comes later waits, and shares the next with all who ask for the same.
@@ -25,7 +27,7 @@ const HOLDS_UP: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// What is asked: equal questions of one moment have the same answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Question {
     /// A call whose answer [`is_long`](super::is_long).
     Call(Type, Encoding),
@@ -47,6 +49,8 @@ struct State {
     beginning: tokio::sync::Mutex<()>,
     begun: Mutex<Vec<Begun>>,
     has_begun: Notify,
+    /// Those with large answers that were asked lately.
+    polls: Mutex<HashMap<Question, Arc<Poll>>>,
 }
 
 #[derive(Debug)]
@@ -64,6 +68,7 @@ impl Readers {
             beginning: tokio::sync::Mutex::default(),
             begun: Mutex::default(),
             has_begun: Notify::new(),
+            polls: Mutex::default(),
         };
         Self {
             handle,
@@ -120,13 +125,12 @@ impl Readers {
         }
         let at = Instant::now();
         let view = self.view().await?;
-        let begin = move || {
-            let outline = outline(&view);
-            Arc::new(Answer::new(view, outline, turn))
-        };
-        let answer = place().await.work(begin).await?;
+        let (outline, view) = place().await.work(move || (outline(&view), view)).await?;
+        let is_worth_it = outline.is_reusable && outline.is_large();
+        let reuse = is_worth_it.then(|| self.poll(&question).begin(&view)).flatten();
+        let answer = Arc::new(Answer::new(view, outline, turn, reuse));
         let is_there = |begun: &Begun| begun.answer.strong_count() > 0;
-        let mut all = state.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&state.begun);
         all.retain(is_there);
         all.push(Begun {
             question,
@@ -138,6 +142,20 @@ impl Readers {
         tokio::spawn(watch_over(Arc::downgrade(&answer)));
         Ok(answer)
     }
+
+    fn poll(&self, question: &Question) -> Arc<Poll> {
+        let mut polls = lock(&self.state.polls);
+        let poll = polls.entry(question.clone()).or_insert_with(|| {
+            let poll = Arc::<Poll>::default();
+            let (state, question, watched) = (self.state.clone(), question.clone(), poll.clone());
+            tokio::spawn(async move {
+                watched.over().await;
+                lock(&state.polls).remove(&question);
+            });
+            poll
+        });
+        poll.clone()
+    }
 }
 
 /// Gives the turn of an answer to others where its readers are slow.
@@ -148,14 +166,14 @@ async fn watch_over(begun: Weak<Answer>) {
         let Some(answer) = begun.upgrade() else { return };
         idle += LOOK_EVERY * u32::from(answer.is_idle());
         if idle >= HOLDS_UP {
-            return answer.give_turn_back();
+            return answer.stand_back();
         }
     }
 }
 
 impl State {
     fn find(&self, question: &Question, asked: Instant) -> Option<Arc<Answer>> {
-        let all = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = lock(&self.begun);
         let mut fitting = all
             .iter()
             .filter(|begun| begun.at >= asked && begun.question == *question);

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use proffer_master_core::view::{Entry, View};
+use proffer_proto::v1::master::response::get_agents::Agent;
 use prost::Message;
 use serde::{Serialize, Serializer};
 
@@ -87,12 +88,21 @@ impl Serialize for Listed<'_> {
 
 /// Writes each entry as `show` makes it of its message.
 pub fn shown<M: Message + Default>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
+    each(move |view, entry, out| show(&message(view, entry), out))
+}
+
+/// The same for agents, whose messages need not be encoded first.
+pub fn shown_agents(show: impl Fn(&Agent, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
+    each(move |view, entry, out| show(&view.agent(entry).map(|agent| agent.message()).unwrap_or_default(), out))
+}
+
+fn each(write: impl Fn(&View, Entry, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
     Arc::new(move |view, entries, out| {
         for (index, entry) in entries.iter().enumerate() {
             if index > 0 {
                 out.push(b',');
             }
-            show(&message(view, *entry), out);
+            write(view, *entry, out);
         }
     })
 }

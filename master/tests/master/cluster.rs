@@ -60,21 +60,26 @@ impl Cluster {
 
     /// Launches a task on the next offer, and waits until the agent has heard of it.
     pub(crate) async fn launch(&mut self, id: &str) -> anyhow::Result<()> {
+        self.launch_all(&[id.to_owned()], (1.0, 64.0)).await
+    }
+
+    /// The same for many, each with so many cpus and so much memory.
+    pub(crate) async fn launch_all(&mut self, ids: &[String], (cpus, mem): (f64, f64)) -> anyhow::Result<()> {
         let offer = self.offer().await?;
         let variable = v1::environment::Variable {
             name: "PASSWORD".to_owned(),
             value: Some(SECRET.to_owned()),
             ..v1::environment::Variable::default()
         };
-        let task = TaskInfo {
+        let task = |id: &String| TaskInfo {
             name: format!("{id} of first"),
-            task_id: id.into(),
+            task_id: id.as_str().into(),
             agent_id: offer.agent_id.clone(),
-            resources: vec![scalar("cpus", 1.0), scalar("mem", 64.0)],
+            resources: vec![scalar("cpus", cpus), scalar("mem", mem)],
             command: Some(CommandInfo {
                 value: Some("sleep 1000".to_owned()),
                 environment: Some(v1::Environment {
-                    variables: vec![variable],
+                    variables: vec![variable.clone()],
                 }),
                 ..CommandInfo::default()
             }),
@@ -82,7 +87,9 @@ impl Cluster {
         };
         let launch = offer::Operation {
             r#type: Some(offer::operation::Type::Launch as i32),
-            launch: Some(offer::operation::Launch { task_infos: vec![task] }),
+            launch: Some(offer::operation::Launch {
+                task_infos: ids.iter().map(task).collect(),
+            }),
             ..offer::Operation::default()
         };
         let accept = Call {
@@ -97,7 +104,12 @@ impl Cluster {
         };
         let mut client = scheduler(&self.server).await?;
         client.submit(on_stream(&self.framework.stream_id, accept)).await?;
-        while !matches!(heard(&mut self.messages).await?, master_message::Body::Launch(_)) {}
+        let mut launched = 0;
+        while launched < ids.len() {
+            if let master_message::Body::Launch(launch) = heard(&mut self.messages).await? {
+                launched += launch.tasks.len();
+            }
+        }
         Ok(())
     }
 

@@ -13,6 +13,7 @@ mod operator_events;
 mod operator_http;
 mod pages;
 mod plain;
+mod polled;
 mod program;
 mod scheduler_api;
 mod scheduler_http;

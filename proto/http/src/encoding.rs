@@ -7,7 +7,7 @@ use prost::{Message, Name};
 use crate::Refusal;
 
 /// How messages are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Encoding {
     /// JSON, as the v1 API maps it.
     Json,

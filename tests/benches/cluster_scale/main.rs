@@ -17,8 +17,8 @@
 //! the figure to compare.
 //!
 //! Pollers ask for the state of the whole cluster, each every 10 s if nothing else is said. They come and go in turn, so that it is
-//! seen what they cost: in launches, and in the time that a freed share waits. Before them one asks alone. In the end twenty ask at once,
-//! which tells how much memory that takes. `--polled=page` asks for `/state`, and not by GET_STATE. Browsers have the overview of the web
+//! seen what they cost: in launches, and in the time that a freed share waits. Before them twenty ask at once,
+//! which tells how much memory that takes, and then one alone. `--polled=page` asks for `/state`, and not by GET_STATE. Browsers have the overview of the web
 //! pages open, and are compared in the same way. A `--rate` that leaves some of the processors free tells what readers cost the master.
 
 use std::time::{Duration, Instant};
@@ -43,8 +43,10 @@ const MEM_MIB: f64 = 32.0;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// So many readers ask at once when their memory is measured.
 const READERS_AT_ONCE: usize = 20;
-/// So often one reader asks alone.
-const ANSWERS_ALONE: usize = 9;
+/// So often one reader asks alone: too seldom for the master to keep an answer for the next.
+const ANSWERS_ALONE: usize = 7;
+/// After so long the master has forgotten what was asked.
+const FORGOTTEN: Duration = Duration::from_secs(5);
 /// Where fewer launches a second are asked for, the cluster is still filled so fast.
 const FILL_RATE: usize = 5_000;
 
@@ -208,6 +210,13 @@ impl Shape {
             every: Duration::from_secs(self.poll_seconds),
             asked: self.polled,
         };
+        let before_mib = bench::resident_mib(master)?;
+        bench::forget_most_resident(master)?;
+        let answers = pollers::at_once(&polling, READERS_AT_ONCE).await?;
+        let extra_mib = bench::most_resident_mib(master)? - before_mib;
+        self.print_polled("at_once", &answers)?;
+        self.print("at_once_extra_mib", extra_mib, "MiB", answers.len());
+        churn.pass(FORGOTTEN).await?;
         let mut answers = Vec::new();
         for _ in 0..ANSWERS_ALONE {
             answers.extend(pollers::at_once(&polling, 1).await?);
@@ -222,13 +231,9 @@ impl Shape {
             answers.extend(pollers.stop()?);
         }
         self.print_polled("polled", &answers)?;
+        let extra_mib = bench::most_resident_mib(master)? - before_mib;
+        self.print("polled_extra_mib", extra_mib, "MiB", answers.len());
         self.compare("polled", &mut alone, &mut polled);
-        let before_mib = bench::resident_mib(master)?;
-        bench::forget_most_resident(master)?;
-        let answers = pollers::at_once(&polling, READERS_AT_ONCE).await?;
-        let most_mib = bench::most_resident_mib(master)?;
-        self.print_polled("at_once", &answers)?;
-        self.print("at_once_extra_mib", most_mib - before_mib, "MiB", answers.len());
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use super::Context;
 use super::query::{self, Asked, Selection, answered, seconds};
 use super::resources::{Sums, full, text_of_ranges, text_of_set};
-use crate::view::{Listed, Sketch, Write, shown};
+use crate::view::{Listed, Sketch, Write, shown, shown_agents};
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Wanted {
@@ -40,11 +40,12 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
             entries
         };
         let sketch = Sketch::default();
-        let whole = shown(|agent: &Agent, out| json::append(&Whole(agent), out));
-        sketch.write(&Page {
+        let whole = shown_agents(|agent: &Agent, out| json::append(&Whole(agent), out));
+        let page = Page {
             slaves: sketch.list(selected(List::Agents), &whole),
             recovered_slaves: sketch.list(selected(List::RecoveredAgents), &recovered()),
-        })
+        };
+        sketch.write(&page).reusable()
     });
     page.await
 }
@@ -148,16 +149,10 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     if let Some(time) = &agent.reregistered_time {
         map.serialize_entry("reregistered_time", &seconds(Some(time)))?;
     }
-    let total = Resources::from_wire(&agent.total_resources).unwrap_or_default();
     map.serialize_entry("resources", &Sums(&agent.total_resources))?;
     map.serialize_entry("used_resources", &Sums(&agent.allocated_resources))?;
     map.serialize_entry("offered_resources", &Sums(&agent.offered_resources))?;
-    let reserved: Vec<(&str, Vec<v1::Resource>)> = by_role(&total)
-        .map(|(role, resources)| (role, resources.to_wire()))
-        .collect();
-    let reserved: BTreeMap<&str, Sums<'_>> = reserved.iter().map(|(role, list)| (*role, Sums(list))).collect();
-    map.serialize_entry("reserved_resources", &reserved)?;
-    map.serialize_entry("unreserved_resources", &Sums(&total.unreserved().to_wire()))?;
+    reservations(map, &agent.total_resources)?;
     map.serialize_entry("active", &agent.active)?;
     map.serialize_entry("deactivated", &agent.deactivated())?;
     if let Some(drain) = &agent.drain_info {
@@ -170,6 +165,21 @@ pub(super) fn registered<M: SerializeMap>(map: &mut M, agent: &Agent) -> Result<
     let capabilities = agent.capabilities.iter();
     let capabilities: Vec<&str> = capabilities.map(|known| known.r#type().as_str_name()).collect();
     map.serialize_entry("capabilities", &capabilities)
+}
+
+/// What of an agent's resources is reserved for whom, and the rest.
+fn reservations<M: SerializeMap>(map: &mut M, total: &[v1::Resource]) -> Result<(), M::Error> {
+    if total.iter().all(|resource| resource.reservations.is_empty()) {
+        map.serialize_entry("reserved_resources", &BTreeMap::<&str, Sums<'_>>::new())?;
+        return map.serialize_entry("unreserved_resources", &Sums(total));
+    }
+    let total = Resources::from_wire(total).unwrap_or_default();
+    let reserved: Vec<(&str, Vec<v1::Resource>)> = by_role(&total)
+        .map(|(role, resources)| (role, resources.to_wire()))
+        .collect();
+    let reserved: BTreeMap<&str, Sums<'_>> = reserved.iter().map(|(role, list)| (*role, Sums(list))).collect();
+    map.serialize_entry("reserved_resources", &reserved)?;
+    map.serialize_entry("unreserved_resources", &Sums(&total.unreserved().to_wire()))
 }
 
 fn by_role(resources: &Resources) -> impl Iterator<Item = (&str, Resources)> {

@@ -7,6 +7,7 @@ use axum::response::Response;
 use http::header;
 use proffer_http::Encoding;
 
+use crate::transport::lanes::Large;
 use crate::view::Answer;
 
 /// Messages that are no larger are written where they are.
@@ -22,8 +23,11 @@ pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Respons
 
 /// A long answer, which is written as it is read.
 pub(super) fn long(encoding: Encoding, long: Arc<Answer>) -> Response {
-    let length = long.length();
+    let (length, is_large) = (long.length(), long.is_large());
     let mut response = answer(encoding.media_type(), Body::from_stream(long.read()));
+    if is_large {
+        response.extensions_mut().insert(Large);
+    }
     if let Some(length) = length {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }

@@ -25,6 +25,9 @@ impl Serialize for Sums<'_> {
                 None => others.push(resource.clone()),
             }
         }
+        if others.is_empty() {
+            return serializer.collect_map(usual.map(|(name, thousandths)| (name, thousandths as f64 / 1000.0)));
+        }
         // What the core tells of is valid.
         let resources = Resources::from_wire(&others).unwrap_or_default();
         let mut amounts = BTreeMap::from(usual);

@@ -17,7 +17,7 @@ use super::agents::{self, Registered};
 use super::frameworks::Frameworks;
 use super::query::{Selection, answered};
 use crate::transport::About;
-use crate::view::{Listed, Sketch, shown};
+use crate::view::{Listed, Sketch, shown_agents};
 
 pub(super) async fn page(context: Context) -> Response {
     answered(write(&context).await)
@@ -32,7 +32,7 @@ async fn write(context: &Context) -> Result<Response, Refusal> {
     let page = move |view: &View| {
         let info = view.master_info().cloned().unwrap_or_default();
         let sketch = Sketch::default();
-        sketch.write(&Page::of(&sketch, &about, &info, view))
+        sketch.write(&Page::of(&sketch, &about, &info, view)).reusable()
     };
     context.page(("/state", has_flags), page).await
 }
@@ -66,7 +66,7 @@ struct Page<'a> {
 impl<'a> Page<'a> {
     fn of(sketch: &'a Sketch, about: &'a About, master: &'a MasterInfo, view: &'a View) -> Self {
         let (activated_slaves, deactivated_slaves, unreachable_slaves) = agents::counts(view);
-        let registered = shown(|agent: &Agent, out| json::append(&Registered(agent), out));
+        let registered = shown_agents(|agent: &Agent, out| json::append(&Registered(agent), out));
         let flag = |flag: &'a Flag| (flag.name.as_str(), flag.value());
         Page {
             version: about.plain_version(),

@@ -12,13 +12,13 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::query::answered;
 use super::{Context, agents, frameworks};
-use crate::view::{Listed, Sketch, shown};
+use crate::view::{Listed, Sketch, shown_agents};
 
 pub(super) async fn page(context: Context) -> Response {
     let about = context.about.clone();
     let page = context.page(("/state-summary", ()), move |view| {
         let (by_agent, by_framework) = tallies(view);
-        let in_short = shown(move |agent: &Agent, out| {
+        let in_short = shown_agents(move |agent: &Agent, out| {
             let tally = by_agent.get(agents::id(&agent.agent_info));
             json::append(&InShort(Subject::Agent(agent), tally), out);
         });

@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::{Agent, View, messages};
 use crate::ground::agent::Phase;
-use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::ground::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
 use crate::ground::task_record::Record;
 
 const CACHE_LINE_BYTES: usize = 64;
@@ -40,10 +40,10 @@ pub enum List {
 }
 
 /// An entry of a list.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Entry(Place);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Place {
     Task(TaskSlot),
     Ended(FrameworkSlot, u64),
@@ -52,6 +52,21 @@ enum Place {
     Removed(u32),
     Agent(AgentSlot),
     Recovered(AgentSlot),
+}
+
+impl Entry {
+    /// Whether a run of neighbours begins here. That depends on the entry alone, so one that comes or goes changes only its own run.
+    /// Agents change more often than tasks, and have shorter runs.
+    pub fn begins_run(self) -> bool {
+        let (number, length) = match self.0 {
+            Place::Task(slot) => (slot.index() as u64, 64),
+            Place::Ended(_, place) => (place, 64),
+            Place::Executor(slot, _) | Place::Agent(slot) | Place::Recovered(slot) => (slot.index() as u64, 16),
+            Place::Framework(_) | Place::Removed(_) => return true,
+        };
+        // Scattered, as the tasks of one framework may have every tenth slot.
+        (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32).is_multiple_of(length)
+    }
 }
 
 impl View {
@@ -134,6 +149,30 @@ impl View {
         }
     }
 
+    /// Whether an entry is in both views, with the same message. It may deny that where it is so.
+    pub fn is_as_in(&self, other: &View, entry: Entry) -> bool {
+        let (own, other) = (&self.market, &other.market);
+        let is_same_task = |slot: TaskSlot| is_shared(own.tasks.get(slot), other.tasks.get(slot));
+        let is_same_agent = |slot: AgentSlot| is_shared(own.agents.get(slot), other.agents.get(slot));
+        match entry.0 {
+            Place::Task(slot) => is_same_task(slot),
+            Place::Ended(framework, place) => {
+                let [own, other] = [own, other].map(|market| market.frameworks.get(framework)?.completed.at(place));
+                is_shared(own, other)
+            }
+            Place::Executor(slot, _) | Place::Recovered(slot) => is_same_agent(slot),
+            Place::Agent(slot) => {
+                let is_same_offer = |number| own.offers[number].resources == other.offers[number].resources;
+                is_same_agent(slot)
+                    && std::ptr::eq(&own.in_use[slot], &other.in_use[slot])
+                    && own.in_use[slot].parked.is_empty()
+                    && own.in_use[slot].offers.iter().all(is_same_offer)
+                    && own.agents[slot].tasks.iter().copied().all(is_same_task)
+            }
+            Place::Framework(_) | Place::Removed(_) => false,
+        }
+    }
+
     /// Brings entries into the processor's cache before they are written. The reads overlap here, which they would not then.
     pub fn reach_for(&self, entries: &[Entry]) {
         let record = |entry: &Entry| match entry.0 {
@@ -201,4 +240,9 @@ impl View {
             _ => None,
         }
     }
+}
+
+/// What a view holds is copied before it changes, so what two views share is the same in both.
+fn is_shared<T>(one: Option<&T>, other: Option<&T>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| std::ptr::eq(one, other))
 }
