@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
@@ -82,7 +82,10 @@ impl AsFd for Namespace {
 ///
 /// The kernel does only one of the two at a time. So the next is made after a start, unless starts follow each other closely.
 #[derive(Debug, Default)]
-pub(crate) struct Stock(Mutex<Next>);
+pub(crate) struct Stock {
+    next: Mutex<Next>,
+    last_taken: Mutex<Option<Instant>>,
+}
 
 #[derive(Debug, Default)]
 enum Next {
@@ -101,10 +104,15 @@ impl Stock {
             Next::Begun(making) => making,
             Next::Unwanted | Next::Owed => Namespace::making(Duration::ZERO)?,
         };
-        let was_ready = making.is_finished();
         making.thread().unpark();
         let made = making.join().map_err(|_| io::Error::other("the thread panicked"))??;
-        if !was_ready {
+        let now = Instant::now();
+        let last = self
+            .last_taken
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .replace(now);
+        if last.is_some_and(|last| now.duration_since(last) < REPORTED_WITHIN) {
             self.refill_after(Duration::ZERO);
         }
         Ok(made)
@@ -123,7 +131,7 @@ impl Stock {
     }
 
     fn next(&self) -> MutexGuard<'_, Next> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
