@@ -1,12 +1,13 @@
 //! What agents tell of tasks, and what the master tells of them by itself.
 //!
-//! An update of an agent carries a uuid and comes again until it is acknowledged; the master passes both on. Updates that
-//! the master makes have no uuid and are sent once: who misses one asks by RECONCILE.
+//! An update of an agent carries a uuid and comes again until it is acknowledged; the master passes both on. It keeps a repeat from a
+//! scheduler that has acknowledged the update, or is about to. Updates that the master makes have no uuid and are sent once: who misses
+//! one asks by RECONCILE.
 
 use proffer_proto::Rejection;
 use proffer_proto::link::{self, master_message};
 use proffer_proto::v1::task_status::Reason;
-use proffer_proto::v1::{TaskState, TaskStatus, scheduler};
+use proffer_proto::v1::{TaskId, TaskState, TaskStatus, scheduler};
 use prost::Message as _;
 
 use crate::cluster::{Cluster, orphans, tasks};
@@ -14,7 +15,7 @@ use crate::ground::config::PlantedBug;
 use crate::ground::effect::Answer;
 use crate::ground::fault::Fault;
 use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
+use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::ground::step::Step;
 use crate::ground::task::Lent;
 use crate::ground::{events, send};
@@ -48,14 +49,65 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         // The agent does not know why.
         status.reason = Some(Reason::ContainerPreempted as i32);
     }
-    task.record.tell(Some(status.state), status.uuid.clone());
-    task.pending = Some(status.encode_to_vec().into());
+    // An end is always passed on: only its acknowledgement completes the task.
+    let passed = status.uuid.as_ref().filter(|_| !status.state().is_terminal());
+    let is_due = match passed.filter(|uuid| task.is_acknowledged(uuid)) {
+        // The acknowledgement is on its way to the agent, or was lost there.
+        Some(uuid) => {
+            if task.record.unacknowledged() == Some(uuid) {
+                task.record.acknowledge();
+            }
+            tell_acknowledged(cluster, step, framework, agent, status.task_id.clone(), uuid.clone());
+            false
+        }
+        None => await_acknowledgement(cluster, step, slot, &status),
+    };
     cluster.record(slot, &status);
     if latest.is_terminal() {
         holding::release(cluster, slot);
     }
-    send::event(cluster, step, framework, events::update(status));
+    if is_due {
+        send::event(cluster, step, framework, events::update(status));
+    }
     gangs::advanced(cluster, step, slot);
+}
+
+/// Notes an update that waits for its acknowledgement. False for a repeat that its scheduler does not need.
+fn await_acknowledgement(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot, status: &TaskStatus) -> bool {
+    let task = &cluster.tasks[slot];
+    let waiting = task.pending.as_ref().and(task.record.unacknowledged());
+    let is_repeat = waiting.is_some() && waiting == status.uuid.as_ref();
+    let (framework, turn) = (task.framework, task.turn);
+    let backlog = &mut cluster.frameworks[framework].backlog;
+    let (turn, is_due) = match is_repeat {
+        true => (turn, !backlog.is_nearing(turn, step.now)),
+        false => (backlog.push(), true),
+    };
+    let task = &mut cluster.tasks[slot];
+    task.turn = turn;
+    task.record.tell(Some(status.state), status.uuid.clone());
+    task.pending = Some(status.encode_to_vec().into());
+    is_due
+}
+
+fn tell_acknowledged(
+    cluster: &Cluster,
+    step: &mut Step<'_>,
+    framework: FrameworkSlot,
+    agent: AgentSlot,
+    task_id: TaskId,
+    uuid: Vec<u8>,
+) {
+    let connection = cluster.agents[agent].connection();
+    if let Some(connection) = connection.filter(|_| !step.config.plants(PlantedBug::AcknowledgementsKeptBack)) {
+        let acknowledge = link::Acknowledge {
+            framework_id: cluster.frameworks[framework].id.clone(),
+            task_id,
+            uuid,
+        };
+        step.effects
+            .send_agent(connection, master_message::Body::Acknowledge(acknowledge));
+    }
 }
 
 /// The container of a task has gone; its last state follows.
@@ -77,14 +129,8 @@ fn unknown_task(
     status: TaskStatus,
 ) {
     if cluster.frameworks[framework].completed.contains(&status.task_id) {
-        if let (Some(connection), Some(uuid)) = (cluster.agents[agent].connection(), status.uuid) {
-            let acknowledge = link::Acknowledge {
-                framework_id: cluster.frameworks[framework].id.clone(),
-                task_id: status.task_id,
-                uuid,
-            };
-            step.effects
-                .send_agent(connection, master_message::Body::Acknowledge(acknowledge));
+        if let Some(uuid) = status.uuid {
+            tell_acknowledged(cluster, step, framework, agent, status.task_id, uuid);
         }
         return;
     }
@@ -114,25 +160,19 @@ pub(crate) fn acknowledge(
         // The agent was told, and has not sent the update again since.
         return;
     }
-    let Some(connection) = cluster.agents[agent].connection() else {
+    if cluster.agents[agent].connection().is_none() {
         // The agent will send the update again when it is back.
         return;
-    };
-    let acknowledge = link::Acknowledge {
-        framework_id: cluster.frameworks[framework].id.clone(),
-        task_id: call.task_id,
-        uuid: call.uuid.clone(),
-    };
-    if !step.config.plants(PlantedBug::AcknowledgementsKeptBack) {
-        step.effects
-            .send_agent(connection, master_message::Body::Acknowledge(acknowledge));
     }
+    tell_acknowledged(cluster, step, framework, agent, call.task_id, call.uuid.clone());
     let Some(task) = task else { return };
     let state = &mut cluster.tasks[task];
     let ended = state.record.told().is_some_and(TaskState::is_terminal);
     state.pending = None;
     state.record.acknowledge();
     state.acknowledged = call.uuid.try_into().ok();
+    let turn = state.turn;
+    cluster.frameworks[framework].backlog.acknowledge(turn, step.now);
     if ended {
         tasks::complete(cluster, step, task);
     }
