@@ -141,19 +141,23 @@ impl Answer {
         }
         let _at_work = self.at_work.clone();
         let answer = self.clone();
-        let write = move || match (&answer.pieces[index], &answer.reuse) {
-            (Piece::Entries(some), Some(reuse)) => reuse.write(some),
-            (piece, _) => {
-                let mut out = Vec::new();
-                piece.write(&answer.view, &mut out);
-                vec![out.into()]
-            }
-        };
-        let texts = place().await.work(write).await?;
+        let texts = place().await.work(move || answer.texts(index)).await?;
         *written = Some(texts.clone());
         drop(written);
         self.forget_old(index);
         Ok(texts)
+    }
+
+    fn texts(&self, index: usize) -> Vec<Bytes> {
+        let piece = &self.pieces[index];
+        if let (Piece::Entries(some), Some(reuse)) = (piece, &self.reuse)
+            && let Some(texts) = reuse.write(some)
+        {
+            return texts;
+        }
+        let mut out = Vec::new();
+        piece.write(&self.view, &mut out);
+        vec![out.into()]
     }
 
     /// A piece was written: the oldest of too many is not kept any more.

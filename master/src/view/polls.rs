@@ -1,12 +1,13 @@
 //! Questions that are asked again and again. Little changes between their answers, so each answer keeps what it wrote for the next.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use proffer_master_core::view::{Entry, View};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 use super::outline::{Entries, Run};
 use super::places::discard;
@@ -15,6 +16,8 @@ use super::places::discard;
 const IN_A_ROW: usize = 8;
 /// After so long without a new answer, a question is forgotten.
 const PAUSE: Duration = Duration::from_secs(2);
+/// Text is forgotten where no later answer was written to its end for so long.
+const STALE: Duration = Duration::from_secs(30);
 /// What all questions keep together. The JSON of 10,000 agents with 100,000 tasks fits twice, as a run that has changed is there twice
 /// for a moment. What does not fit is written anew each time.
 const KEPT_BYTES_MAX: usize = 160 << 20;
@@ -29,8 +32,10 @@ pub(super) struct Poll(Mutex<State>);
 struct State {
     answers: usize,
     is_over: bool,
-    /// Of the last answer that was written to its end.
-    latest: Option<Arc<Memo>>,
+    /// Of the last answer that was written to its end, and when that was.
+    latest: Option<(Instant, Arc<Memo>)>,
+    /// Of the last answer that began to keep its text.
+    begun: Weak<Memo>,
 }
 
 /// What one answer wrote.
@@ -75,18 +80,20 @@ struct Memos {
 }
 
 impl Poll {
-    /// An answer begins. None while the question is not polled yet.
+    /// An answer begins. None while the question is not polled yet, or another answer writes the first text: two would keep it twice.
     pub(super) fn begin(self: &Arc<Self>, view: &Arc<View>) -> Option<Reuse> {
         let mut state = lock(&self.0);
         state.answers += 1;
-        if state.answers < IN_A_ROW {
+        let is_first_under_way = state.latest.is_none() && state.begun.strong_count() > 0;
+        if state.answers < IN_A_ROW || is_first_under_way {
             return None;
         }
         let own = Arc::new(Memo {
             view: view.clone(),
             runs: Mutex::default(),
         });
-        let earlier = state.latest.clone();
+        state.begun = Arc::downgrade(&own);
+        let earlier = state.latest.as_ref().map(|(_, latest)| latest.clone());
         Some(Reuse {
             poll: self.clone(),
             view: view.clone(),
@@ -104,18 +111,16 @@ impl Poll {
                 state.is_over = true;
                 return discard(state.latest.take());
             }
+            // A view that stays makes the core keep all that changes twice.
+            discard(state.latest.take_if(|(written, _)| written.elapsed() > STALE));
         }
     }
 }
 
 impl Reuse {
-    /// The text of entries: of an earlier answer where they are as they were then.
-    pub(super) fn write(&self, some: &Entries) -> Vec<Bytes> {
-        let Some(Memos { own, earlier }) = lock(&self.memos).clone() else {
-            let mut out = Vec::new();
-            some.runs().for_each(|run| some.write(&self.view, run, &mut out));
-            return vec![out.into()];
-        };
+    /// The text of entries: of an earlier answer where they are as they were then. None when this answer keeps nothing any more.
+    pub(super) fn write(&self, some: &Entries) -> Option<Vec<Bytes>> {
+        let Memos { own, earlier } = lock(&self.memos).clone()?;
         let mut out = Vec::new();
         let text = |run: Run<'_>| {
             let before = earlier.as_ref().and_then(|earlier| earlier.find(run, &self.view));
@@ -129,7 +134,7 @@ impl Reuse {
             }
             text
         };
-        some.runs().map(text).collect()
+        Some(some.runs().map(text).collect())
     }
 
     /// Writes the entries of a run that have changed, and copies the others.
@@ -166,9 +171,9 @@ impl Reuse {
         let is_newest = state
             .latest
             .as_ref()
-            .is_none_or(|latest| latest.view.at() <= own.view.at());
+            .is_none_or(|(_, latest)| latest.view.at() <= own.view.at());
         let unused = match is_newest && !state.is_over {
-            true => state.latest.replace(own),
+            true => state.latest.replace((Instant::now(), own)).map(|(_, older)| older),
             false => Some(own),
         };
         discard(Some((unused, earlier)));
@@ -210,4 +215,146 @@ impl Before {
 /// Nothing panics while it holds these locks.
 pub(super) fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use proffer_master_core::view::List;
+    use proffer_master_core::{Config, ConnectionId, Effect, Effects, Input, Master, Timestamp};
+    use proffer_proto::resources::Resources;
+    use proffer_proto::{link, v1};
+
+    use super::*;
+    use crate::view::outline::{Outline, Piece, Write};
+
+    const AGENTS: usize = 40;
+
+    /// A leader whose list of agents is polled.
+    struct Polled {
+        master: Master,
+        /// Counts steps, connections and entries of the log.
+        count: u64,
+        poll: Arc<Poll>,
+    }
+
+    impl Polled {
+        /// The next answer is the first that keeps its text.
+        fn new() -> Self {
+            let mut polled = Polled {
+                master: Master::new(Config::default()),
+                count: 0,
+                poll: Arc::default(),
+            };
+            let incarnation = "m1".to_owned();
+            polled.step(Input::BecameLeader { incarnation });
+            (0..AGENTS).for_each(|_| polled.add_agent());
+            (1..IN_A_ROW).for_each(|_| assert!(polled.begin().is_none()));
+            polled
+        }
+
+        fn step(&mut self, input: Input) {
+            let (mut inputs, mut effects) = (VecDeque::from([input]), Effects::new());
+            while let Some(input) = inputs.pop_front() {
+                self.count += 1;
+                self.master.step(Timestamp(self.count), input, &mut effects);
+                for effect in effects.drain() {
+                    if let Effect::Propose { id, change } = effect {
+                        self.count += 1;
+                        inputs.push_back(Input::Committed {
+                            index: self.count,
+                            proposal: Some(id),
+                            change: *change,
+                        });
+                    }
+                }
+            }
+        }
+
+        fn add_agent(&mut self) {
+            let agent = v1::AgentInfo {
+                hostname: format!("host-{}", self.count),
+                resources: Resources::parse("cpus:1;mem:64").unwrap().to_wire(),
+                ..v1::AgentInfo::default()
+            };
+            self.step(Input::AgentRegister {
+                connection: ConnectionId(self.count),
+                register: Box::new(link::Register {
+                    protocol: 1,
+                    agent,
+                    ..link::Register::default()
+                }),
+                address: "127.0.0.1:1".to_owned(),
+                credential: None,
+            });
+        }
+
+        fn begin(&self) -> Option<Reuse> {
+            self.poll.begin(&Arc::new(self.master.view().unwrap()))
+        }
+
+        fn kept(&self) -> bool {
+            lock(&self.poll.0).latest.is_some()
+        }
+    }
+
+    /// Writes an answer to its end, and says how many entries were written anew.
+    fn finish(reuse: &Reuse) -> usize {
+        let anew = Arc::new(AtomicUsize::new(0));
+        let counted = anew.clone();
+        let write: Write = Arc::new(move |view, entries, out| {
+            counted.fetch_add(entries.len(), Ordering::Relaxed);
+            out.extend(view.write_all(entries).0);
+        });
+        let (entries, mut outline) = (reuse.view.entries(List::Agents), Outline::default());
+        outline.list(&entries, "", &write);
+        let [Piece::Entries(all)] = &outline.into_pieces()[..] else {
+            panic!("so few agents are one piece");
+        };
+        assert_eq!(reuse.write(all).unwrap().concat(), reuse.view.write_all(&entries).0);
+        reuse.finish();
+        anew.load(Ordering::Relaxed)
+    }
+
+    #[test]
+    fn only_what_has_changed_is_written_anew() {
+        let mut polled = Polled::new();
+        let first = polled.begin().unwrap();
+        assert!(polled.begin().is_none(), "the first text is kept once");
+        assert_eq!(finish(&first), AGENTS);
+        assert_eq!(finish(&polled.begin().unwrap()), 0);
+        polled.add_agent();
+        assert_eq!(finish(&polled.begin().unwrap()), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn text_is_forgotten_within_four_seconds_of_the_last_question() {
+        let polled = Polled::new();
+        let ask = async {
+            tokio::time::advance(Duration::from_millis(1)).await;
+            finish(&polled.begin().unwrap());
+            assert!(polled.kept());
+            Instant::now()
+        };
+        let ((), asked) = tokio::join!(polled.poll.over(), ask);
+        assert!(!polled.kept() && asked.elapsed() <= Duration::from_secs(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn text_is_forgotten_where_no_poller_reads_to_the_end() {
+        let polled = Polled::new();
+        finish(&polled.begin().unwrap());
+        let ask = async {
+            for _ in 0..(STALE + 2 * PAUSE).as_secs() {
+                polled.begin().iter().for_each(Reuse::give_up);
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+        };
+        tokio::select! {
+            () = polled.poll.over() => panic!("it is still asked"),
+            () = ask => assert!(!polled.kept()),
+        }
+    }
 }
