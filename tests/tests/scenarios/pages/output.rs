@@ -74,6 +74,7 @@ async fn output_is_followed_until_somebody_reads_above() -> anyhow::Result<()> {
     browser.enter(&mut cluster, 0, &page).await?;
     browser.until_text("Following").await?;
     browser.until_text("<h1>This is text</h1>").await?;
+    ensure!(browser.text(".log").await?.starts_with("<h1>This is text</h1>"));
 
     let at_end =
         "const log = document.querySelector('.log'); return log.scrollHeight - log.scrollTop - log.clientHeight < 24";

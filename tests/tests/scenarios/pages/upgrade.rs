@@ -27,6 +27,7 @@ async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::R
     browser.enter(&mut cluster, 0, &page).await?;
     browser.until_text("Live").await?;
     let before = browser.run(BUILD).await?;
+    browser.run("window.stays = true").await?;
     browser.click_text("Drain…").await?;
     browser
         .until("return document.querySelector('dialog[open] form')")
@@ -43,11 +44,14 @@ async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::R
         let is_listed = format!("return document.querySelector('main').textContent.includes('{id}')");
         browser.until(&is_listed).await?;
     }
-    ensure!(browser.run(BUILD).await? == before, "the page was loaded again");
+    ensure!(
+        browser.run("return window.stays").await? == true,
+        "the page was loaded again"
+    );
     ensure!(browser.run("return !!document.querySelector('dialog[open]')").await? == true);
 
     browser.press(ESCAPE).await?;
-    browser.until(&format!("{BUILD} !== {before}")).await?;
+    browser.until(&format!("{BUILD} !== {before} && !window.stays")).await?;
     browser.until_text("Live").await?;
     browser.stop().await?;
     cluster.stop().await
