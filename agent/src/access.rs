@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::whole_file::write_secretly;
 use proffer_proto::{link, utc};
-use prost::Message as _;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
@@ -51,7 +51,7 @@ impl Access {
     /// The file cannot be read, or holds something else.
     pub(crate) fn open(file: PathBuf) -> io::Result<Self> {
         let access = match std::fs::read(&file) {
-            Ok(bytes) => link::Access::decode(&bytes[..])?,
+            Ok(bytes) => link::Access::decode_from(&bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => link::Access::default(),
             Err(error) => return Err(error),
         };
@@ -98,7 +98,7 @@ impl Access {
         }
         tracing::info!(closed = access.closed, "heard who may call this agent");
         let file = self.0.file.clone();
-        let written = tokio::task::spawn_blocking(move || write_secretly(&file, access.encode_to_vec())).await;
+        let written = tokio::task::spawn_blocking(move || write_secretly(&file, access.encoded())).await;
         if let Ok(Err(error)) = written {
             let path = self.0.file.display();
             tracing::warn!(%error, %path, "cannot remember who may call this agent: after a restart everybody may until a master answers");

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::ServiceExt;
 use proffer_http::guard::Hosts;
 use proffer_network::Networks;
 use proffer_proto::causes::with_causes;
@@ -239,15 +238,11 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         access: access.clone(),
         meter: driver.meter(),
     };
-    let local = socket.map(|socket| {
-        let service = mesos_paths::also(executor_api.clone());
-        let serve = axum::serve(socket, service.into_make_service_with_connect_info::<Caller>());
-        tokio::spawn(async move { serve.await })
-    });
+    let for_executors = mesos_paths::also(executor_api.clone());
+    let local = socket.map(|socket| proffer_http::serve(socket, for_executors, |stream, _| Caller::at_socket(stream)));
     let router = mesos_paths::also(server::router(api, executor_api));
     let port = Port::open(listener, access).map_err(system("learn the address listened on"))?;
-    let serve = axum::serve(port, router.into_make_service_with_connect_info::<Caller>());
-    let server = tokio::spawn(async move { serve.await });
+    let server = proffer_http::serve(port, router, Caller::at_port);
     if let Some(path) = &config.address_file {
         whole_file::write_whole(path, address.to_string()).map_err(system(format!("write {}", path.display())))?;
     }

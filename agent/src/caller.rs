@@ -12,14 +12,12 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
 use proffer_network::{Networks, Origin};
-use tokio::net::UnixListener;
+use tokio::net::UnixStream;
 
 use crate::cgroups::Hierarchy;
 use crate::container::ContainerId;
-use crate::port::Port;
+use crate::port::Connection;
 
 /// The other end of a connection.
 #[derive(Clone, Debug, Default)]
@@ -43,20 +41,20 @@ enum Place {
     Unknown,
 }
 
-impl Connected<IncomingStream<'_, Port>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Port>) -> Self {
-        let own = stream.io().local_addr();
+impl Caller {
+    /// Of a connection to the agent's port.
+    pub(crate) fn at_port(connection: &Connection, address: SocketAddr) -> Self {
+        let own = connection.local_addr();
         Caller {
-            addresses: own.ok().map(|own| (unmapped(*stream.remote_addr()), unmapped(own))),
-            is_encrypted: stream.io().is_encrypted(),
+            addresses: own.ok().map(|own| (unmapped(address), unmapped(own))),
+            is_encrypted: connection.is_encrypted(),
             ..Caller::default()
         }
     }
-}
 
-impl Connected<IncomingStream<'_, UnixListener>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, UnixListener>) -> Self {
-        let process = stream.io().peer_cred().ok().and_then(|peer| peer.pid());
+    /// Of a connection to the executors' socket.
+    pub(crate) fn at_socket(stream: &UnixStream) -> Self {
+        let process = stream.peer_cred().ok().and_then(|peer| peer.pid());
         // Before the process can end, and another have its number.
         let cgroup =
             process.and_then(|process| cgroup_of(&std::fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?));
@@ -65,9 +63,7 @@ impl Connected<IncomingStream<'_, UnixListener>> for Caller {
             ..Caller::default()
         }
     }
-}
 
-impl Caller {
     /// Whether it is in a container of this tree's, or may be.
     pub(crate) fn is_contained(&self, tree: Option<&Hierarchy>, networks: &Networks) -> bool {
         *self.place(tree, networks) != Place::Outside

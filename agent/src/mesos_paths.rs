@@ -10,8 +10,8 @@ use tower::util::MapRequest;
 const NAMES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
 
 /// Answers requests for other paths, too.
-pub(crate) fn also(router: Router) -> MapRequest<Router, fn(Request) -> Request> {
-    MapRequest::new(router, plain)
+pub(crate) fn also(router: Router) -> Router {
+    Router::new().fallback_service(MapRequest::new(router.with_state(()), plain))
 }
 
 fn plain(mut request: Request) -> Request {

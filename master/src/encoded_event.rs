@@ -1,7 +1,7 @@
 //! Events as they wait for those who read them over HTTP, and for operators: encoded, which takes a fifth of the memory. They are
 //! written as JSON only when they leave.
 
-use prost::Message;
+use proffer_proto::compiled::Compiled;
 
 use crate::stream_queue::Weigh;
 
@@ -17,8 +17,8 @@ pub struct Encoded(pub Vec<u8>);
 
 impl Encoded {
     /// Encodes an event.
-    pub fn new(event: &impl Message) -> Self {
-        Encoded(event.encode_to_vec())
+    pub fn new(event: &impl Compiled) -> Self {
+        Encoded(event.encoded())
     }
 }
 

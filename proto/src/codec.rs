@@ -9,36 +9,8 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstCodec;
 
+pub use crate::compiled::Compiled;
 use crate::required::{self, Required};
-
-/// A message that the services of this crate take or give. What encodes and decodes it is compiled here, and not once more in
-/// each crate that calls them.
-pub trait Compiled: Message + Name + Default {
-    /// As [`Message::encode_to_vec`].
-    fn encoded(&self) -> Vec<u8>;
-
-    /// As [`Message::decode`].
-    ///
-    /// # Errors
-    /// The bytes are no such message.
-    fn decode_from(bytes: &[u8]) -> Result<Self, DecodeError>;
-}
-
-macro_rules! compiled {
-    ($($path:path,)*) => {$(
-        impl Compiled for $path {
-            fn encoded(&self) -> Vec<u8> {
-                self.encode_to_vec()
-            }
-
-            fn decode_from(bytes: &[u8]) -> Result<Self, DecodeError> {
-                Self::decode(bytes)
-            }
-        }
-    )*};
-}
-
-include!("generated/service_types.rs");
 
 /// The codec of [`Compiled`] messages.
 pub struct CompiledCodec<T, U>(PhantomData<(T, U)>);

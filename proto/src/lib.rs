@@ -12,6 +12,7 @@ pub mod agent_rights;
 pub mod causes;
 #[cfg(feature = "grpc")]
 pub mod codec;
+pub mod compiled;
 pub mod domain;
 pub mod ids;
 pub mod json;

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proffer_master_core::{OWNED_PREFIX, REMOVED_MEMBERS_MAX, WEIGHT_DEFAULT, is_forgotten, spend};
+use proffer_proto::compiled::Compiled;
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{
     AdmitAgent, Agent, Change, Completed, Framework, Gone, Maintenance, MarkGone, Member, PutFramework, Quota,
     RaiseLevel, RemoveFramework, SetAccess, SetPrincipals, SpendToken, SpentToken, UpdateAgent, Weight, WriteState,
 };
 use proffer_proto::v1;
-use prost::Message;
 
 use super::{Error, keys, ordered, values};
 
@@ -334,11 +334,11 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn put(&mut self, key: Vec<u8>, message: &impl Message) {
-        self.writes.insert(key, Write::Record(message.encode_to_vec()));
+    fn put(&mut self, key: Vec<u8>, message: &impl Compiled) {
+        self.writes.insert(key, Write::Record(message.encoded()));
     }
 
-    fn put_ordered(&mut self, key: Vec<u8>, order: u64, message: &impl Message) {
+    fn put_ordered(&mut self, key: Vec<u8>, order: u64, message: &impl Compiled) {
         self.writes.insert(key, Write::Record(ordered_record(order, message)));
     }
 
@@ -363,11 +363,11 @@ impl<'a> Batch<'a> {
         }
     }
 
-    fn get<T: Message + Default>(&self, key: &[u8]) -> Result<Option<T>, Error> {
+    fn get<T: Compiled>(&self, key: &[u8]) -> Result<Option<T>, Error> {
         let Some(record) = self.record(key)? else {
             return Ok(None);
         };
-        let decoded = T::decode(&record[..]).map_err(|_| Error::NotWhole("a record cannot be decoded"))?;
+        let decoded = T::decode_from(&record).map_err(|_| Error::NotWhole("a record cannot be decoded"))?;
         Ok(Some(decoded))
     }
 
@@ -389,8 +389,8 @@ impl<'a> Batch<'a> {
 }
 
 /// A record whose place among others of its kind counts.
-pub(super) fn ordered_record(order: u64, message: &impl Message) -> Vec<u8> {
+pub(super) fn ordered_record(order: u64, message: &impl Compiled) -> Vec<u8> {
     let mut record = order.to_be_bytes().to_vec();
-    record.extend_from_slice(&message.encode_to_vec());
+    record.extend_from_slice(&message.encoded());
     record
 }

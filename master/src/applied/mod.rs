@@ -37,10 +37,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_proto::access::Principal;
+use proffer_proto::compiled::Compiled;
 use proffer_proto::registry::{
     Agent, Change, Completed, Framework, Gone, Member, Quota, Registry, SpentToken, StateEntry, Weight,
 };
-use prost::Message;
 
 use batch::{Batch, Write, ordered_record};
 use summary::Summary;
@@ -352,11 +352,11 @@ fn whole(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
     let record = |message: Vec<u8>| Write::Record(message);
     let agents = registry.agents.iter().filter_map(move |agent| {
         let id = agent.info.id.as_ref()?;
-        Some((keys::agent(id), record(agent.encode_to_vec())))
+        Some((keys::agent(id), record(agent.encoded())))
     });
     let frameworks = registry.frameworks.iter().filter_map(move |framework| {
         let id = framework.info.id.as_ref()?;
-        Some((keys::framework(id), record(framework.encode_to_vec())))
+        Some((keys::framework(id), record(framework.encoded())))
     });
     // These come before everything of a later index: there are never more of them than the log had entries.
     let completed = (0..).zip(&registry.completed_frameworks);
@@ -367,24 +367,23 @@ fn whole(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
     let gone = (0..).zip(&registry.gone_agents);
     let gone = gone.map(move |(order, gone)| (keys::gone(&gone.agent_id), record(ordered_record(order, gone))));
     let members = registry.members.iter();
-    let members = members.map(move |member| (keys::member(member.id), record(member.encode_to_vec())));
+    let members = members.map(move |member| (keys::member(member.id), record(member.encoded())));
     let removed = (0u64..).zip(&registry.removed_members);
     let removed = removed.map(move |(order, id)| (keys::removed(*id), record(order.to_be_bytes().to_vec())));
     let level = registry.level.iter();
     let level = level.map(move |level| (keys::LEVEL.to_vec(), record(level.to_be_bytes().to_vec())));
     let maintenance = registry.maintenance.iter();
-    let maintenance = maintenance.map(move |plan| (keys::MAINTENANCE.to_vec(), record(plan.encode_to_vec())));
+    let maintenance = maintenance.map(move |plan| (keys::MAINTENANCE.to_vec(), record(plan.encoded())));
     let quotas = registry.quotas.iter();
-    let quotas = quotas.map(move |quota| (keys::quota(&quota.role), record(quota.encode_to_vec())));
+    let quotas = quotas.map(move |quota| (keys::quota(&quota.role), record(quota.encoded())));
     let weights = registry.weights.iter();
-    let weights = weights.map(move |weight| (keys::weight(&weight.role), record(weight.encode_to_vec())));
+    let weights = weights.map(move |weight| (keys::weight(&weight.role), record(weight.encoded())));
     let access = registry.access.iter();
-    let access = access.map(move |access| (keys::ACCESS.to_vec(), record(access.encode_to_vec())));
+    let access = access.map(move |access| (keys::ACCESS.to_vec(), record(access.encoded())));
     let principals = registry.principals.iter();
-    let principals =
-        principals.map(move |principal| (keys::principal(&principal.name), record(principal.encode_to_vec())));
+    let principals = principals.map(move |principal| (keys::principal(&principal.name), record(principal.encoded())));
     let spent = registry.spent_tokens.iter();
-    let spent = spent.map(move |token| (keys::spent(&token.id), record(token.encode_to_vec())));
+    let spent = spent.map(move |token| (keys::spent(&token.id), record(token.encoded())));
     let revoked = registry.revoked_credentials.iter();
     let revoked = revoked.map(move |credential| (keys::revoked(credential), record(Vec::new())));
     let state = registry.state.iter().map(|entry| {
@@ -415,8 +414,8 @@ fn ordered(value: &[u8]) -> Result<(u64, &[u8]), Error> {
     Ok((u64::from_be_bytes(*order), body))
 }
 
-fn decode<T: Message + Default>(record: &[u8]) -> Result<T, Error> {
-    T::decode(record).map_err(|_| Error::NotWhole("a record cannot be decoded"))
+fn decode<T: Compiled>(record: &[u8]) -> Result<T, Error> {
+    T::decode_from(record).map_err(|_| Error::NotWhole("a record cannot be decoded"))
 }
 
 fn mark_of(directory: &Path) -> PathBuf {

@@ -395,7 +395,7 @@ fn a_missing_or_changed_record_is_noticed() {
             info: agent(3, "other"),
             ..Agent::default()
         }
-        .encode_to_vec();
+        .encoded();
         let old = if remove {
             applied.db.remove("aa3")
         } else {

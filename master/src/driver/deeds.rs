@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proffer_master_core::access::right_name;
 use proffer_proto::access::{Grants, PassRequest, call as access};
-use proffer_proto::json::encode;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use serde_json::{Value, json};
@@ -89,7 +89,10 @@ fn of_operator(call: &Call) -> Option<Deed> {
             r#type: None,
             ..call.clone()
         };
-        deed(name, serde_json::from_slice(&encode(&whole)).unwrap_or_default())
+        deed(
+            name,
+            serde_json::from_slice(&whole.encoded_as_json()).unwrap_or_default(),
+        )
     })
 }
 

@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::{io, thread};
 
 use proffer_master_core::Image;
+use proffer_proto::compiled::Compiled as _;
 use proffer_replication::Mark;
-use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::{Driver, Kept, MastersError};
@@ -140,7 +140,7 @@ fn encode_apart(image: Image, bell: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>
 pub(crate) fn encode(image: &Image) -> Vec<u8> {
     let mut data = Vec::with_capacity(image.state_bytes() as usize);
     for piece in image.pieces() {
-        piece.encode_raw(&mut data);
+        data.extend_from_slice(&piece.encoded());
     }
     data
 }
@@ -185,7 +185,7 @@ mod tests {
         };
         let mut master = Master::new(Config::default());
         master.restore(registry.clone());
-        assert_eq!(encode(&master.image()), registry.encode_to_vec());
+        assert_eq!(encode(&master.image()), registry.encoded());
         assert_eq!(master.registry(), registry);
     }
 

@@ -12,9 +12,9 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use proffer_http::Encoding;
 use proffer_proto::api::operator_server::OperatorServer;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
-use prost::Message as _;
 use tonic::Status;
 use tower::ServiceExt as _;
 
@@ -68,7 +68,7 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
 /// What is asked, if it can be read.
 fn kind(body: &Bytes) -> Option<Type> {
     let message = body.get(HEAD_BYTES..).filter(|_| body[0] == 0)?;
-    Some(Call::decode(message).ok()?.r#type())
+    Some(Call::decode_from(message).ok()?.r#type())
 }
 
 fn written(answer: std::sync::Arc<Answer>) -> Response {

@@ -4,9 +4,9 @@ use std::pin::Pin;
 
 use proffer_master_core::Answer;
 use proffer_proto::api::operator_server::Operator;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Event, Response as CallResponse};
-use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
@@ -80,7 +80,7 @@ impl Operator for Service {
         let first = place().await.work(begin).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
         let decoded = |event: Result<Encoded, Status>| {
-            let event = Event::decode(event?.0.as_slice());
+            let event = Event::decode_from(&event?.0);
             event.map_err(|error| Status::internal(error.to_string()))
         };
         let events = tokio_stream::once(Ok(first)).chain(events.into_stream().map(decoded));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use proffer_http::Encoding;
 use proffer_master_core::view::{List, View};
+use proffer_proto::compiled::Compiled;
 use proffer_proto::json::{self, Form};
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::event::{self, Subscribed};
@@ -13,7 +14,6 @@ use proffer_proto::v1::master::response::{self, get_agents, get_executors, get_f
 use proffer_proto::v1::master::{Event, Response};
 use proffer_proto::v1::{AgentInfo, Task};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use prost::{Message, Name};
 
 use super::outline::{Outline, Write};
 
@@ -29,10 +29,10 @@ enum Part {
 
 impl Part {
     /// The fields that are set in a message.
-    fn of<M: Message + Name>(message: &M) -> Self {
-        let json = json::encode(message);
+    fn of<M: Compiled>(message: &M) -> Self {
+        let json = message.encoded_as_json();
         Part::Fields {
-            encoded: message.encode_to_vec(),
+            encoded: message.encoded(),
             json: json[1..json.len() - 1].to_vec(),
         }
     }

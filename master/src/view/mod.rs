@@ -21,4 +21,4 @@ pub use messages::{is_long, subscribed};
 pub use outline::{Outline, Write};
 pub use places::{Place, discard, in_background, place};
 pub use readers::{Question, Readers};
-pub use sketch::{Listed, Sketch, message, shown, shown_agents};
+pub use sketch::{Listed, Sketch, shown, shown_agents};

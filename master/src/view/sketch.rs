@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 
 use proffer_master_core::view::{Entry, View};
+use proffer_proto::compiled::Compiled;
 use proffer_proto::v1::master::response::get_agents::Agent;
-use prost::Message;
 use serde::{Serialize, Serializer};
 
 use super::outline::{Outline, Write};
@@ -87,7 +87,7 @@ impl Serialize for Listed<'_> {
 }
 
 /// Writes each entry as `show` makes it of its message.
-pub fn shown<M: Message + Default>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
+pub fn shown<M: Compiled>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
     each(move |view, entry, out| show(&message(view, entry), out))
 }
 
@@ -108,8 +108,8 @@ fn each(write: impl Fn(&View, Entry, &mut Vec<u8>) + Send + Sync + 'static) -> W
 }
 
 /// The message of an entry.
-pub fn message<M: Message + Default>(view: &View, entry: Entry) -> M {
+fn message<M: Compiled>(view: &View, entry: Entry) -> M {
     let mut encoded = Vec::with_capacity(512);
     view.write(entry, &mut encoded);
-    M::decode(encoded.as_slice()).unwrap_or_default()
+    M::decode_from(&encoded).unwrap_or_default()
 }

@@ -23,10 +23,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use proffer_identity::Pin;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::registry::{Member, Registry};
 use proffer_replication::eraftpb::{HardState, Snapshot};
 use proffer_replication::{bootstrap, position};
-use prost::Message as _;
 
 pub use first_registry::{CLOSED_FROM_LEVEL, begins_closed, first_registry};
 pub use identity::{Apart, Identity, Standing, Way};
@@ -166,7 +166,7 @@ impl WorkDirectory {
     /// It has no id yet or is of a cluster, or the file system failed.
     pub fn found(&mut self, cluster_id: &str, cluster: &str, members: &[Member]) -> Result<(), Error> {
         let voters: Vec<u64> = first_registry(members).members.iter().map(|member| member.id).collect();
-        let data = first_registry(members).encode_to_vec();
+        let data = first_registry(members).encoded();
         let mut state = HardState::default();
         (state.term, state.commit) = (1, 1);
         let founders = if members.len() > 1 { members } else { &[] };
@@ -194,7 +194,7 @@ impl WorkDirectory {
         cluster: &str,
     ) -> Result<(), Error> {
         let voters: Vec<u64> = registry.members.iter().map(|member| member.id).collect();
-        let mut snapshot = bootstrap(&voters, registry.encode_to_vec());
+        let mut snapshot = bootstrap(&voters, registry.encoded());
         snapshot.mut_metadata().index = position.index;
         snapshot.mut_metadata().term = position.term;
         let mut state = HardState::default();

@@ -56,7 +56,7 @@ fn all_founders_begin_with_the_same_snapshot() {
     });
     assert_eq!(homes[0].snapshot, homes[1].snapshot);
     assert_eq!(homes[0].identity.founders, members);
-    let registry = Registry::decode(&homes[0].snapshot.data[..]).unwrap();
+    let registry = Registry::decode_from(&homes[0].snapshot.data).unwrap();
     assert_eq!((registry.level, registry.members.len()), (Some(2), 2));
     let mut sorted = ids;
     sorted.sort_unstable();

@@ -2,10 +2,10 @@
 //!
 //! The code is kept in the repository, so that who builds Proffer need not build a compiler for .proto files first.
 
+mod compiled;
 mod json;
 mod names;
 mod required;
-mod services;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -132,7 +132,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     json::attributes(&descriptors, &mut config);
     fs::write(out.join("json_table.rs"), json::table(&descriptors))?;
     fs::write(out.join("json_types.rs"), json::types(&descriptors))?;
-    fs::write(out.join("service_types.rs"), services::types(&descriptors))?;
+    fs::write(out.join("compiled_types.rs"), compiled::types(&descriptors))?;
     fs::write(out.join("required_table.rs"), required::table(&descriptors))?;
     fs::write(
         out.join("descriptors.bin"),

@@ -4,6 +4,7 @@
 //! for the connection, one for the answer, and one for the length of a body that is read whole.
 
 use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -16,10 +17,10 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
+use crate::Duplex;
 use crate::tls::{self, Connector};
 
 /// How long a connection may take unless told otherwise.
@@ -197,7 +198,13 @@ impl Request {
         connected.unwrap_or(Err(ClientError::NoConnection(limit)))
     }
 
-    async fn ask(self, connection: Box<dyn Duplex>) -> Result<Stream, ClientError> {
+    /// In a box, it is compiled here and not in each crate that awaits it.
+    #[inline(never)]
+    fn ask(self, connection: Box<dyn Duplex>) -> Pin<Box<dyn Future<Output = Result<Stream, ClientError>> + Send>> {
+        Box::pin(self.speak(connection))
+    }
+
+    async fn speak(self, connection: Box<dyn Duplex>) -> Result<Stream, ClientError> {
         let request = self.head.body(Full::new(self.body)).map_err(ClientError::Impossible)?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(connection))
             .await
@@ -213,11 +220,6 @@ impl Request {
         })
     }
 }
-
-/// A connection, encrypted or not.
-trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// What works on a connection, for as long as its answer is read.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
-use prost::{Message, Name};
+use proffer_proto::compiled::Compiled;
 
 use crate::Refusal;
 
@@ -75,22 +75,19 @@ impl Encoding {
     ///
     /// # Errors
     /// 400 with the path of the field that is wrong.
-    pub fn decode<M>(self, body: Bytes) -> Result<M, Refusal>
-    where
-        M: Message + Name + Default,
-    {
+    pub fn decode<M: Compiled>(self, body: Bytes) -> Result<M, Refusal> {
         let message = match self {
-            Self::Json => proffer_proto::json::decode(&body),
-            Self::Protobuf => proffer_proto::required::decode(body),
+            Self::Json => M::decode_json(&body),
+            Self::Protobuf => M::decode_checked(&body),
         };
         message.map_err(|rejection| Refusal::new(StatusCode::BAD_REQUEST, rejection.to_string()))
     }
 
     /// Writes a message.
-    pub fn encode<M: Message + Name>(self, message: &M) -> Vec<u8> {
+    pub fn encode<M: Compiled>(self, message: &M) -> Vec<u8> {
         match self {
-            Self::Json => proffer_proto::json::encode(message),
-            Self::Protobuf => message.encode_to_vec(),
+            Self::Json => message.encoded_as_json(),
+            Self::Protobuf => message.encoded(),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! | [`Encoding`] | reads and writes the messages of the v1 API as JSON or protobuf |
 //! | [`guard`] | refuses requests that a foreign web page makes a browser send |
 //! | [`listen()`] | opens a port for many callers at once |
+//! | [`serve()`] | answers at a port |
 //! | [`metrics`] | writes what Prometheus reads |
 //! | [`tls`] | opens encrypted connections |
 //! | [`first_byte`], [`newcomers`] | take encrypted connections beside others, and never too many |
@@ -21,12 +22,20 @@ pub mod guard;
 mod listen;
 pub mod metrics;
 pub mod newcomers;
+mod serve;
 pub mod tls;
 
 pub use encoding::Encoding;
 pub use listen::listen;
+pub use serve::serve;
 
 use http::StatusCode;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A connection, encrypted or not.
+trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Why a request is refused: the status of the answer, and a sentence for its reader.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -20,7 +20,7 @@ mod write;
 
 use std::marker::PhantomData;
 
-use prost::{Message, Name};
+use prost::{DecodeError, Message, Name};
 use serde::de::{self, DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -28,6 +28,7 @@ use crate::Rejection;
 use read::Reader;
 pub use schema::{schema_of, schemas};
 use text::Escape;
+pub use wire::{Part, parts};
 use write::Encoded;
 
 /// JSON has about so many times the bytes of protobuf.
@@ -46,17 +47,21 @@ pub trait NamedEnum: Copy + Into<i32> + TryFrom<i32> {
 /// # Errors
 /// As [`from_slice`].
 pub fn decode<T: Message + Name + Default>(text: &[u8]) -> Result<T, Rejection> {
-    let encoded = to_protobuf(&T::full_name(), text)?;
-    T::decode(bytes::Bytes::from(encoded))
+    decode_by(text, |encoded| T::decode(bytes::Bytes::from(encoded)))
+}
+
+/// Turns JSON into protobuf, and that into a message by `decode`.
+pub(crate) fn decode_by<T: Name>(
+    text: &[u8],
+    decode: impl FnOnce(Vec<u8>) -> Result<T, DecodeError>,
+) -> Result<T, Rejection> {
+    decode(to_protobuf(&T::full_name(), text)?)
         .map_err(|error| Rejection::new("", format!("is wrong: {error}"), "JSON as the v1 API describes it"))
 }
 
 /// Encodes a v1 message as JSON. Other types that hold such messages are written by [`to_vec`].
 pub fn encode<T: Message + Name>(message: &T) -> Vec<u8> {
-    let encoded = message.encode_to_vec();
-    let mut out = Vec::with_capacity(encoded.len() * GROWTH);
-    Form::of::<T>().write(&encoded, &mut out);
-    out
+    Form::of::<T>().to_vec(&message.encode_to_vec())
 }
 
 /// How messages of one type are written as JSON: what [`encode`] looks up for each.
@@ -87,6 +92,12 @@ impl Form {
         self.write_all(&[encoded], out);
     }
 
+    pub(crate) fn to_vec(self, encoded: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(encoded.len() * GROWTH);
+        self.write(encoded, &mut out);
+        out
+    }
+
     /// Appends several, with commas between them. What neighbours have in common costs less so.
     pub fn write_all(self, encoded: &[&[u8]], out: &mut Vec<u8>) {
         text::write(self.0, encoded, Escape::Necessary, out);
@@ -99,6 +110,11 @@ impl Form {
 /// The bytes are no such message.
 pub fn write_ascii<T: Message + Name>(encoded: &[u8], out: &mut Vec<u8>) {
     text::write(Form::of::<T>().0, &[encoded], Escape::NotAscii, out);
+}
+
+/// Appends the value of a string field as JSON.
+pub fn write_text(text: Part<'_>, out: &mut Vec<u8>) {
+    text::text(text, Escape::Necessary, out);
 }
 
 fn to_protobuf(name: &str, text: &[u8]) -> Result<Vec<u8>, Rejection> {

@@ -108,7 +108,7 @@ impl<'a> Writer<'a> {
             self.out.push(b'{');
             for entry in all.of(field) {
                 let (key, value) = entry.entry();
-                self.text(key);
+                text(key, self.escape, self.out);
                 self.out.push(b':');
                 self.value(kind, value);
                 self.out.push(b',');
@@ -142,7 +142,7 @@ impl<'a> Writer<'a> {
                 value if value.is_finite() => self.serde(&value),
                 value => self.quoted(not_finite(value)),
             },
-            Kind::Text => self.text(value),
+            Kind::Text => text(value, self.escape, self.out),
             Kind::Bytes => self.bytes(value.bytes()),
             Kind::Duration => {
                 let duration = prost_types::Duration::decode(value.bytes()).unwrap_or_default();
@@ -172,21 +172,6 @@ impl<'a> Writer<'a> {
         self.out.push(b'"');
     }
 
-    fn text(&mut self, value: Part<'_>) {
-        let bytes = value.bytes();
-        if is_plain(bytes) {
-            self.out.push(b'"');
-            self.out.extend_from_slice(bytes);
-            self.out.push(b'"');
-        } else if self.escape == Escape::Necessary {
-            self.serde(value.text());
-        } else {
-            let mut serializer = serde_json::Serializer::with_formatter(&mut *self.out, Ascii);
-            let written = value.text().serialize(&mut serializer);
-            written.expect("text is written to a vector without failing");
-        }
-    }
-
     fn bytes(&mut self, bytes: &[u8]) {
         self.out.push(b'"');
         let begin = self.out.len();
@@ -200,6 +185,22 @@ impl<'a> Writer<'a> {
         let written = serde_json::to_writer(&mut *self.out, value);
         written.expect("numbers and text are written to a vector without failing");
     }
+}
+
+pub(super) fn text(value: Part<'_>, escape: Escape, out: &mut Vec<u8>) {
+    let bytes = value.bytes();
+    if is_plain(bytes) {
+        out.push(b'"');
+        out.extend_from_slice(bytes);
+        return out.push(b'"');
+    }
+    let written = match escape {
+        Escape::Necessary => serde_json::to_writer(out, value.text()),
+        Escape::NotAscii => value
+            .text()
+            .serialize(&mut serde_json::Serializer::with_formatter(out, Ascii)),
+    };
+    written.expect("text is written to a vector without failing");
 }
 
 /// Each byte of a word is 1.

@@ -49,28 +49,49 @@ pub(super) fn fields<'a>(
 pub(super) struct Wire<'a>(&'a [u8]);
 
 /// The value of a field.
-#[derive(Clone, Copy)]
-pub(super) enum Part<'a> {
+#[derive(Debug, Clone, Copy)]
+pub enum Part<'a> {
+    /// An integer, an enum, or the bits of a double.
     Number(u64),
+    /// Text, bytes or a message.
     Bytes(&'a [u8]),
 }
 
+impl Default for Part<'_> {
+    /// Zero, or nothing.
+    fn default() -> Self {
+        Part::Number(0)
+    }
+}
+
+/// The numbers and values of a message's fields, for JSON of another form. `encoded` is a v1 message as prost encodes it.
+///
+/// # Panics
+/// The bytes are no such message.
+pub fn parts(encoded: &[u8]) -> impl Iterator<Item = (u32, Part<'_>)> {
+    let mut rest = Wire(encoded);
+    std::iter::from_fn(move || Some((rest.peek()?, rest.take())))
+}
+
 impl<'a> Part<'a> {
-    pub(super) fn number(self) -> u64 {
+    /// 0 for bytes.
+    pub fn number(self) -> u64 {
         match self {
             Part::Number(number) => number,
             Part::Bytes(_) => 0,
         }
     }
 
-    pub(super) fn bytes(self) -> &'a [u8] {
+    /// Empty for a number.
+    pub fn bytes(self) -> &'a [u8] {
         match self {
             Part::Number(_) => &[],
             Part::Bytes(bytes) => bytes,
         }
     }
 
-    pub(super) fn text(self) -> &'a str {
+    /// Empty for what is no text.
+    pub fn text(self) -> &'a str {
         std::str::from_utf8(self.bytes()).unwrap_or_default()
     }
 
@@ -99,11 +120,13 @@ impl<'a> Wire<'a> {
     }
 
     /// The number of the next field.
+    #[inline]
     fn peek(self) -> Option<u32> {
         let mut rest = self;
         (!self.0.is_empty()).then(|| (rest.varint() >> 3) as u32)
     }
 
+    #[inline]
     fn take(&mut self) -> Part<'a> {
         match self.varint() & 7 {
             0 => Part::Number(self.varint()),
@@ -121,6 +144,7 @@ impl<'a> Wire<'a> {
         }
     }
 
+    #[inline]
     fn varint(&mut self) -> u64 {
         let mut value = 0;
         for shift in (0..).step_by(7) {

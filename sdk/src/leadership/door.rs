@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::serve::{Listener, ListenerExt as _};
+use axum::serve::Listener;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -39,14 +39,7 @@ impl Door {
     pub fn open(listener: impl Listener<Addr = SocketAddr>) -> Self {
         let (behind, entered) = watch::channel(Behind::Closed);
         let router = Router::new().fallback(enter).with_state(entered);
-        let server = tokio::spawn(async move {
-            let router = router.into_make_service_with_connect_info::<SocketAddr>();
-            // A listener of this kind tells handlers from where a request comes, whatever is behind it.
-            let listener = listener.tap_io(|_| {});
-            if let Err(error) = axum::serve(listener, router).await {
-                tracing::error!(%error, "control port failed");
-            }
-        });
+        let server = proffer_http::serve(listener, router, |_, address| address);
         Self { behind, server }
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::body::Bytes;
 use futures_util::Stream;
 use proffer_http::Encoding;
+use proffer_proto::compiled::Compiled as _;
 use proffer_proto::v1::scheduler::{Event, event};
 use proffer_proto::{json, recordio};
-use prost::Message as _;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -73,7 +73,7 @@ fn heartbeat() -> Event {
 
 /// An event as one record.
 pub(super) fn of(event: &Event, encoding: Encoding) -> Bytes {
-    record(&event.encode_to_vec(), encoding)
+    record(&event.encoded(), encoding)
 }
 
 fn record(event: &[u8], encoding: Encoding) -> Bytes {

@@ -1,129 +1,94 @@
 //! One task as tools of Mesos read it.
 //!
-//! Tasks are most of a large cluster's pages. So only those of their fields are decoded that are shown, and resources are summed once for
-//! neighbours that have the same.
+//! Tasks are most of a large cluster's pages. So they are written from their encoded fields, and resources are summed once for neighbours
+//! that have the same.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use proffer_proto::json;
+use proffer_proto::compiled::Compiled as _;
+use proffer_proto::json::{self, Form, Part, parts};
 use proffer_proto::v1::{self, TaskState};
-use prost::Message;
-use serde::Serialize;
 
 use super::resources::{Sums, role};
 use crate::view::Write;
 
 /// What is shown of a [`v1::Task`].
-#[derive(Message)]
-pub(super) struct Task {
-    #[prost(string, required, tag = "1")]
-    name: String,
-    #[prost(message, required, tag = "2")]
-    pub(super) task_id: v1::TaskId,
-    #[prost(message, required, tag = "3")]
-    pub(super) framework_id: v1::FrameworkId,
-    #[prost(message, optional, tag = "4")]
-    executor_id: Option<v1::ExecutorId>,
-    #[prost(message, required, tag = "5")]
-    agent_id: v1::AgentId,
-    #[prost(enumeration = "TaskState", required, tag = "6")]
-    state: i32,
-    /// Encoded.
-    #[prost(bytes = "bytes", repeated, tag = "7")]
-    resources: Vec<Bytes>,
-    #[prost(message, repeated, tag = "8")]
-    pub(super) statuses: Vec<Status>,
-    #[prost(message, optional, tag = "11")]
-    labels: Option<v1::Labels>,
-    #[prost(message, optional, boxed, tag = "12")]
-    discovery: Option<Box<v1::DiscoveryInfo>>,
-    #[prost(message, optional, boxed, tag = "13")]
-    container: Option<Box<v1::ContainerInfo>>,
-    #[prost(string, optional, tag = "14")]
-    user: Option<String>,
+#[derive(Debug, Default)]
+pub(super) struct Task<'a> {
+    name: Part<'a>,
+    pub(super) id: Part<'a>,
+    pub(super) framework_id: Part<'a>,
+    executor_id: Part<'a>,
+    agent_id: Part<'a>,
+    state: Part<'a>,
+    resources: Vec<&'a [u8]>,
+    statuses: Vec<Status<'a>>,
+    labels: Option<Part<'a>>,
+    discovery: Option<Part<'a>>,
+    container: Option<Part<'a>>,
+    user: Option<Part<'a>>,
 }
 
 /// What is shown of a [`v1::TaskStatus`].
-#[derive(Message)]
-pub(super) struct Status {
-    #[prost(enumeration = "TaskState", required, tag = "2")]
-    state: i32,
-    #[prost(double, optional, tag = "6")]
-    pub(super) timestamp: Option<f64>,
-    #[prost(bool, optional, tag = "8")]
-    healthy: Option<bool>,
-    #[prost(message, optional, tag = "12")]
-    labels: Option<v1::Labels>,
-    #[prost(message, optional, boxed, tag = "13")]
-    container_status: Option<Box<v1::ContainerStatus>>,
-}
-
-#[derive(Serialize)]
-struct Shown<'a> {
-    id: &'a str,
-    name: &'a str,
-    framework_id: &'a str,
-    executor_id: &'a str,
-    slave_id: &'a str,
-    state: &'a str,
-    statuses: Vec<ShownStatus<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    labels: Option<&'a [v1::Label]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    discovery: Option<&'a v1::DiscoveryInfo>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container: Option<&'a v1::ContainerInfo>,
-}
-
-#[derive(Serialize)]
-struct ShownStatus<'a> {
-    state: &'a str,
+#[derive(Debug, Default)]
+struct Status<'a> {
+    state: Part<'a>,
     timestamp: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    labels: Option<&'a [v1::Label]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_status: Option<&'a v1::ContainerStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     healthy: Option<bool>,
+    labels: Option<Part<'a>>,
+    container_status: Option<Part<'a>>,
 }
 
-#[derive(Serialize)]
-struct ShownResources<'a> {
-    resources: Sums<'a>,
-    role: &'a str,
-}
-
-impl Task {
-    /// All but its resources.
-    fn shown(&self) -> Shown<'_> {
-        Shown {
-            id: &self.task_id.value,
-            name: &self.name,
-            framework_id: &self.framework_id.value,
-            executor_id: self.executor_id.as_ref().map_or("", |id| &id.value),
-            slave_id: &self.agent_id.value,
-            state: self.state().as_str_name(),
-            statuses: self.statuses.iter().map(Status::shown).collect(),
-            user: self.user.as_deref(),
-            labels: self.labels.as_ref().map(|labels| &*labels.labels),
-            discovery: self.discovery.as_deref(),
-            container: self.container.as_deref(),
+impl<'a> Task<'a> {
+    /// Becomes this task, and keeps its room.
+    pub(super) fn read(&mut self, encoded: &'a [u8]) {
+        self.resources.clear();
+        self.statuses.clear();
+        *self = Task {
+            resources: std::mem::take(&mut self.resources),
+            statuses: std::mem::take(&mut self.statuses),
+            ..Task::default()
+        };
+        let value = |id: Part<'a>| parts(id.bytes()).next().unwrap_or_default().1;
+        for (number, part) in parts(encoded) {
+            match number {
+                1 => self.name = part,
+                2 => self.id = value(part),
+                3 => self.framework_id = value(part),
+                4 => self.executor_id = value(part),
+                5 => self.agent_id = value(part),
+                6 => self.state = part,
+                7 => self.resources.push(part.bytes()),
+                8 => self.statuses.push(Status::read(part.bytes())),
+                11 => self.labels = Some(part),
+                12 => self.discovery = Some(part),
+                13 => self.container = Some(part),
+                14 => self.user = Some(part),
+                _ => {}
+            }
         }
+    }
+
+    /// The time of its first status; 0 if it has none.
+    pub(super) fn began(&self) -> f64 {
+        self.statuses.first().map_or(0.0, |status| status.timestamp)
     }
 }
 
-impl Status {
-    fn shown(&self) -> ShownStatus<'_> {
-        ShownStatus {
-            state: self.state().as_str_name(),
-            timestamp: self.timestamp(),
-            labels: self.labels.as_ref().map(|labels| &*labels.labels),
-            container_status: self.container_status.as_deref(),
-            healthy: self.healthy,
+impl<'a> Status<'a> {
+    fn read(encoded: &'a [u8]) -> Self {
+        let mut status = Status::default();
+        for (number, part) in parts(encoded) {
+            match number {
+                2 => status.state = part,
+                6 => status.timestamp = f64::from_bits(part.number()),
+                8 => status.healthy = Some(part.number() != 0),
+                12 => status.labels = Some(part),
+                13 => status.container_status = Some(part),
+                _ => {}
+            }
         }
+        status
     }
 }
 
@@ -131,48 +96,137 @@ impl Status {
 pub(super) fn write() -> Write {
     Arc::new(|view, entries, out| {
         let (encoded, places) = view.write_all(entries);
-        let encoded = Bytes::from(encoded);
-        append(places.into_iter().map(|place| encoded.slice(place)), out);
+        out.reserve(encoded.len() * 2);
+        append(places.into_iter().map(|place| &encoded[place]), out);
     })
 }
 
 /// Appends encoded tasks, with commas between them.
-fn append(tasks: impl Iterator<Item = Bytes>, out: &mut Vec<u8>) {
+fn append<'a>(tasks: impl Iterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
+    let mut writer = Writer {
+        out,
+        label: Form::of::<v1::Label>(),
+        discovery: Form::of::<v1::DiscoveryInfo>(),
+        container: Form::of::<v1::ContainerInfo>(),
+        container_status: Form::of::<v1::ContainerStatus>(),
+    };
     let mut task = Task::default();
-    let (mut resources, mut summed) = (Vec::new(), Vec::new());
+    let (mut resources, mut sums) = (Vec::new(), Vec::new());
     for (index, encoded) in tasks.enumerate() {
-        task.clear();
-        // What the core has encoded can be decoded.
-        let _ = task.merge(encoded);
+        task.read(encoded);
         if index == 0 || task.resources != resources {
             resources.clone_from(&task.resources);
-            let decoded = resources.iter().filter_map(|one| v1::Resource::decode(&**one).ok());
-            let decoded: Vec<v1::Resource> = decoded.collect();
-            summed = json::to_vec(&ShownResources {
-                resources: Sums(&decoded),
-                role: role(&decoded),
-            });
+            sums = summed(&resources);
         }
         if index > 0 {
-            out.push(b',');
+            writer.put(",");
         }
-        // Two objects become one.
-        json::append(&task.shown(), out);
-        out.pop();
-        out.push(b',');
-        out.extend_from_slice(&summed[1..]);
+        writer.task(&task, &sums);
+    }
+}
+
+/// The fields of a task that tell of its resources.
+fn summed(resources: &[&[u8]]) -> Vec<u8> {
+    let decoded = resources.iter().filter_map(|one| v1::Resource::decode_from(one).ok());
+    let decoded: Vec<v1::Resource> = decoded.collect();
+    let mut fields = br#","resources":"#.to_vec();
+    json::append(&Sums(&decoded), &mut fields);
+    fields.extend_from_slice(br#","role":"#);
+    json::append(&role(&decoded), &mut fields);
+    fields
+}
+
+struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    label: Form,
+    discovery: Form,
+    container: Form,
+    container_status: Form,
+}
+
+impl Writer<'_> {
+    fn task(&mut self, task: &Task<'_>, sums: &[u8]) {
+        self.text(r#"{"id":"#, task.id);
+        self.text(r#","name":"#, task.name);
+        self.text(r#","framework_id":"#, task.framework_id);
+        self.text(r#","executor_id":"#, task.executor_id);
+        self.text(r#","slave_id":"#, task.agent_id);
+        self.state(r#","state":"#, task.state);
+        self.put(r#","statuses":["#);
+        for (index, status) in task.statuses.iter().enumerate() {
+            if index > 0 {
+                self.put(",");
+            }
+            self.status(status);
+        }
+        self.put("]");
+        if let Some(user) = task.user {
+            self.text(r#","user":"#, user);
+        }
+        self.labels(task.labels);
+        self.message(r#","discovery":"#, self.discovery, task.discovery);
+        self.message(r#","container":"#, self.container, task.container);
+        self.out.extend_from_slice(sums);
+        self.put("}");
+    }
+
+    fn status(&mut self, status: &Status<'_>) {
+        self.state(r#"{"state":"#, status.state);
+        self.put(r#","timestamp":"#);
+        json::append(&status.timestamp, self.out);
+        self.labels(status.labels);
+        self.message(
+            r#","container_status":"#,
+            self.container_status,
+            status.container_status,
+        );
+        if let Some(healthy) = status.healthy {
+            self.put(r#","healthy":"#);
+            json::append(&healthy, self.out);
+        }
+        self.put("}");
+    }
+
+    fn state(&mut self, before: &str, state: Part<'_>) {
+        let state = TaskState::try_from(state.number() as i32).unwrap_or_default();
+        self.text(before, Part::Bytes(state.as_str_name().as_bytes()));
+    }
+
+    fn labels(&mut self, labels: Option<Part<'_>>) {
+        let Some(labels) = labels else { return };
+        let labels: Vec<&[u8]> = parts(labels.bytes()).map(|(_, label)| label.bytes()).collect();
+        self.put(r#","labels":["#);
+        self.label.write_all(&labels, self.out);
+        self.put("]");
+    }
+
+    fn message(&mut self, before: &str, form: Form, message: Option<Part<'_>>) {
+        if let Some(message) = message {
+            self.put(before);
+            form.write(message.bytes(), self.out);
+        }
+    }
+
+    fn text(&mut self, before: &str, text: Part<'_>) {
+        self.put(before);
+        json::write_text(text, self.out);
+    }
+
+    fn put(&mut self, json: &str) {
+        self.out.extend_from_slice(json.as_bytes());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
     use serde_json::{Value, json};
 
     use super::*;
 
     #[test]
     fn each_task_has_its_own_fields_and_none_of_its_neighbour() {
-        let labels = json!([{"key": "team", "value": "web"}]);
+        let labels = json!([{"key": "team", "value": "web"}, {"key": "bare"}]);
         let container_status = json!({"executor_pid": 7});
         let cpus = |value: f64| json!([{"name": "cpus", "type": "SCALAR", "scalar": {"value": value}, "allocation_info": {"role": "ads"}}]);
         let plain = |id: &str, value| {
@@ -201,24 +255,17 @@ mod tests {
         full["statuses"] = json!([{
             "task_id": {"value": "full"}, "state": "TASK_FAILED", "timestamp": 1.5, "healthy": false, "message": "not shown",
             "labels": {"labels": labels}, "container_status": container_status,
-        }]);
+        }, {"task_id": {"value": "full"}, "state": "TASK_STAGING", "labels": {}}]);
         full_shown["statuses"] = json!([{
             "state": "TASK_FAILED", "timestamp": 1.5, "healthy": false, "labels": labels, "container_status": container_status,
-        }]);
+        }, {"state": "TASK_STAGING", "timestamp": 0.0, "labels": []}]);
 
-        let encode = |task: Value| {
-            json::decode::<v1::Task>(&json::to_vec(&task))
-                .unwrap()
-                .encode_to_vec()
-                .into()
-        };
+        let encode = |task: Value| json::decode::<v1::Task>(&json::to_vec(&task)).unwrap().encode_to_vec();
+        let tasks = [full, plain("same", 1.0), plain("\"öther\"\n", 2.0)].map(encode);
         let mut out = b"[".to_vec();
-        append(
-            [full, plain("same", 1.0), plain("other", 2.0)].into_iter().map(encode),
-            &mut out,
-        );
+        append(tasks.iter().map(Vec::as_slice), &mut out);
         out.push(b']');
-        let expected = json!([full_shown, plain_shown("same", 1.0), plain_shown("other", 2.0)]);
+        let expected = json!([full_shown, plain_shown("same", 1.0), plain_shown("\"öther\"\n", 2.0)]);
         assert_eq!(serde_json::from_slice::<Value>(&out).unwrap(), expected);
     }
 }

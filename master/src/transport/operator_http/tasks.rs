@@ -7,7 +7,7 @@ use proffer_master_core::view::{Entry, List, View};
 use super::Context;
 use super::query::{self, Asked, Selection, answered};
 use super::task_entries::{self, Task};
-use crate::view::{Listed, Sketch, message};
+use crate::view::{Listed, Sketch};
 
 /// How many are listed if the question does not say.
 const LISTED: usize = 100;
@@ -31,11 +31,14 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
     let page = context.page(("/tasks", wanted.clone()), move |view| {
         let (framework, task) = (Selection(wanted.framework_id), Selection(wanted.task_id));
         let mut tasks: Vec<(f64, Entry)> = Vec::new();
+        let mut encoded = Vec::new();
         for entry in all(view) {
-            let known: Task = message(view, entry);
-            if framework.accepts(&known.framework_id.value) && task.accepts(&known.task_id.value) {
-                let began = known.statuses.first().and_then(|status| status.timestamp);
-                tasks.push((began.unwrap_or_default(), entry));
+            encoded.clear();
+            view.write(entry, &mut encoded);
+            let mut known = Task::default();
+            known.read(&encoded);
+            if framework.accepts(known.framework_id.text()) && task.accepts(known.id.text()) {
+                tasks.push((known.began(), entry));
             }
         }
         tasks.sort_by(|(one, _), (other, _)| one.total_cmp(other));
