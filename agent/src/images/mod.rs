@@ -147,6 +147,11 @@ impl Images {
         })
     }
 
+    /// The store on disk.
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Bounds how many tasks wait for images.
     pub(crate) fn permits(&self) -> Arc<Semaphore> {
         Arc::clone(&self.permits)
