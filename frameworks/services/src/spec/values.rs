@@ -61,10 +61,29 @@ pub(super) fn at_most(field: &str, len: usize, max: usize) -> Result<(), Rejecti
 /// Checks a path within the sandbox.
 pub(super) fn sandbox_path(field: &str, path: &str) -> Result<(), Rejection> {
     text(field, path, 1, 4096)?;
-    let inside = path.split('/').all(|part| !matches!(part, "" | "." | ".."));
-    if inside {
+    if is_normalized(path) {
         return Ok(());
     }
     let accepted = "a path below the sandbox such as `conf/app.conf`, without `.`, `..` and empty parts";
     Err(Rejection::new(field, format!("is {path:?}"), accepted))
+}
+
+/// Checks the path of a file: within the sandbox, or absolute in an image.
+pub(super) fn file_path(field: &str, path: &str, has_image: bool) -> Result<(), Rejection> {
+    let Some(relative) = path.strip_prefix('/') else {
+        return sandbox_path(field, path);
+    };
+    text(field, path, 1, 4096)?;
+    let accepted = if !has_image {
+        "a path below the sandbox such as `conf/app.conf`; an absolute path needs `image`"
+    } else if !is_normalized(relative) || matches!(relative.split('/').next(), Some("proc" | "sys" | "dev")) {
+        "a path outside of /proc, /sys and /dev, without `.`, `..` and empty parts"
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::new(field, format!("is {path:?}"), accepted))
+}
+
+fn is_normalized(relative: &str) -> bool {
+    relative.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
