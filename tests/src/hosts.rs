@@ -75,7 +75,7 @@ impl Hosts {
         format!("{}-{name}", self.prefix)
     }
 
-    fn namespace_file(&self, name: &str) -> PathBuf {
+    pub(crate) fn namespace_file(&self, name: &str) -> PathBuf {
         Path::new("/run/netns").join(self.namespace(name))
     }
 
