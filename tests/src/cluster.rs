@@ -55,6 +55,7 @@ pub struct Builder {
     agent_args: Vec<String>,
     faults: bool,
     has_key: bool,
+    default_offer_patience: bool,
     program: Option<PathBuf>,
 }
 
@@ -133,13 +134,20 @@ impl Builder {
         }
     }
 
+    /// Leaves `--offer-patience` at its default. Other test clusters wait a minute for an answer to an offer.
+    pub fn default_offer_patience(mut self) -> Self {
+        self.default_offer_patience = true;
+        self
+    }
+
     /// Starts it, and waits until its agents have registered.
     ///
     /// # Errors
     /// A process did not come up; the error holds the end of its log.
     pub async fn start(mut self) -> anyhow::Result<Cluster> {
         // Frameworks that a test plays by hand hold offers while it looks at something else.
-        if !self.master_args.iter().any(|arg| arg.starts_with("--offer-patience")) {
+        let is_set = self.master_args.iter().any(|arg| arg.starts_with("--offer-patience"));
+        if !is_set && !self.default_offer_patience {
             self.master_args.push("--offer-patience=1min".to_owned());
         }
         let ports: Vec<(u16, u16)> = (0..self.agents).map(|_| own_ports()).collect();
@@ -199,6 +207,7 @@ impl Cluster {
             agent_args: vec!["--allow-root-tasks".to_owned()],
             faults: false,
             has_key: true,
+            default_offer_patience: false,
             program: None,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proffer_proto::registry as wire;
@@ -126,6 +127,12 @@ impl Master {
     /// True while this master leads.
     pub fn is_leader(&self) -> bool {
         self.leading.is_some()
+    }
+
+    /// The pause before the next `Input::Probe`; none while no offer has to age.
+    pub fn next_probe(&self) -> Option<Duration> {
+        let leading = self.leading.as_deref().filter(|leading| !leading.offers.is_empty())?;
+        leading.offer_clock.next_probe(&self.config)
     }
 
     /// The cluster as it is now; none while this master does not lead. Costs next to nothing, however large the cluster is.
@@ -343,6 +350,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
         Input::WatchEnded { stream } => state::ended(leading, stream),
         Input::Readable { read } => state::readable(leading, step, read),
         Input::Unreadable { read } => state::unreadable(leading, step, read),
+        Input::Probe => leading.offer_clock.advance(step.config),
         Input::Tick => tick(leading, step),
         Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockSet => {}
     }

@@ -196,6 +196,8 @@ pub enum Request {
     },
     /// Sends a message that is not the core's to all agents that are connected.
     TellAgents(Box<link::MasterMessage>),
+    /// A probe of the driver's own, which advances the offer clock.
+    Probe,
     /// Stop in order.
     Stop,
 }

@@ -14,6 +14,7 @@ mod handle;
 mod join_tokens;
 mod launches;
 pub(crate) mod log_entry;
+mod probe;
 mod raft_ticks;
 mod registry_writer;
 mod requests;
@@ -47,6 +48,7 @@ pub use join_tokens::NotCounted;
 use join_tokens::Spending;
 pub use launches::LaunchLog;
 use launches::Launches;
+use probe::Prober;
 use raft_ticks::Ticks;
 use registry_writer::Keeper;
 use runtime_load::Turns;
@@ -220,6 +222,8 @@ struct Driver {
     snapshots: SnapshotPolicy,
     ticks: Ticks,
     turns: Turns,
+    /// None without a transport.
+    prober: Option<Prober>,
     /// Changes up to here were restored and are not told to the core again.
     restored: u64,
     clock: Clock,

@@ -2,7 +2,7 @@
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 
-use super::{Driver, Ended, Request, Stream, Waiting};
+use super::{Driver, Ended, Prober, Request, Stream, Waiting};
 
 impl Driver {
     /// Takes a request over. Where the master stops, the request is dropped, and its caller hears that.
@@ -145,6 +145,10 @@ impl Driver {
             Request::Join { newcomer, reply } => self.join(newcomer, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
             Request::TellAgents(message) => self.tell_agents(&message),
+            Request::Probe => {
+                self.prober.iter_mut().for_each(Prober::arrived);
+                self.inputs.push_back(Input::Probe);
+            }
             Request::Stop => self.begin_to_stop(),
         }
     }

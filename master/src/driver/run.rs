@@ -206,6 +206,9 @@ impl Driver {
             bell.ring();
         }
         self.wake_readers();
+        if let (Some(prober), Some(pause)) = (&mut self.prober, self.master.next_probe()) {
+            prober.send_after(pause);
+        }
         Ok(())
     }
 

@@ -55,6 +55,7 @@ fn kind(input: &Input) -> &'static str {
         Input::Readable { .. } => "readable",
         Input::Unreadable { .. } => "unreadable",
         Input::ClockSet => "clock set",
+        Input::Probe => "probe",
         Input::Tick => "tick",
     }
 }

@@ -11,6 +11,7 @@ use super::backpressure::Room;
 use super::handle::PEER_EVENTS_LENGTH;
 use super::join_tokens::Spending;
 use super::launches::Launches;
+use super::probe::Prober;
 use super::raft_ticks::Ticks;
 use super::run::Inbox;
 use super::runtime_load::Turns;
@@ -38,7 +39,7 @@ pub struct Running {
 ///
 /// # Errors
 /// What is in the work directory cannot be used.
-pub fn start(home: Home, core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
+pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
     let (requests, requests_of_driver) = mpsc::channel(QUEUE_LENGTH);
     let (ended_streams, ended_streams_of_driver) = mpsc::unbounded_channel();
     let (peer_events, peer_events_of_driver) = mpsc::channel(PEER_EVENTS_LENGTH);
@@ -57,7 +58,10 @@ pub fn start(home: Home, core: proffer_master_core::Config, settings: Settings) 
     let peers = Peers::start(me.clone(), peer_events, settings.dial.clone()).map_err(Error::Thread)?;
     let incoming = peers.incoming();
     let told = Told { leader, latest, access };
-    let driver = Driver::new(home, core, settings, me, peers, told)?;
+    let prober = Prober::new(&requests);
+    core.probes = prober.is_some();
+    let mut driver = Driver::new(home, core, settings, me, peers, told)?;
+    driver.prober = prober;
     let written = driver.writer.written().clone();
     let inbox = Inbox {
         requests: requests_of_driver,
@@ -168,6 +172,7 @@ impl Driver {
             snapshots,
             ticks: Ticks::start(),
             turns: Turns::of_current(),
+            prober: None,
             restored,
             clock: Clock::start(),
             inputs: VecDeque::new(),

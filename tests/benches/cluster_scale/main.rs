@@ -126,6 +126,7 @@ impl Shape {
         let mut cluster = Cluster::builder("bench-cluster-scale")
             .masters(1)
             .agents(0)
+            .default_offer_patience()
             .program(bench::program())
             .start()
             .await?;

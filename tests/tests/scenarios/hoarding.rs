@@ -1,10 +1,13 @@
 //! Offers that nobody answers: they end at their deadline, and earlier where another framework waits.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{Offer, TaskState};
 use proffer_sdk::offers::{deadline, patient_until};
 use proffer_tests::{Cluster, require_isolation};
+use rustix::process::Signal;
 
 use crate::{shell, succeed};
 
@@ -46,6 +49,28 @@ async fn an_offer_that_is_not_answered_goes_to_who_waits() -> anyhow::Result<()>
     );
     let task = worker.launch(offer, shell("true")).await?;
     worker.wait_for(&task, TaskState::TaskFinished).await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_that_waits_for_the_master_is_in_time() -> anyhow::Result<()> {
+    require_isolation!();
+    let builder = Cluster::builder("paused-master").master_arg("--offer-patience=3s");
+    let mut cluster = builder.start().await?;
+    let mut first = cluster.framework("first").await?;
+    let offer = first.next_offer().await?;
+    let mut second = cluster.framework("second").await?;
+
+    cluster.master().signal(Signal::STOP);
+    let pause = async {
+        let listened = second.listen_for(Duration::from_millis(3500)).await;
+        cluster.master().signal(Signal::CONT);
+        listened
+    };
+    let (task, paused) = tokio::join!(first.launch(offer.clone(), shell("true")), pause);
+    paused?;
+    first.wait_for(&task?, TaskState::TaskFinished).await?;
+    ensure!(!first.rescinded().contains(&offer.id));
     cluster.stop().await
 }
 

@@ -30,6 +30,8 @@ pub struct Config {
     pub offer_timeout: Option<Duration>,
     /// Offers that are held for so long are rescinded as soon as another framework waits for them; never early if unset.
     pub offer_patience: Option<Duration>,
+    /// The driver sends `Input::Probe`, and offers age only as probes arrive. Otherwise they age with real time.
+    pub probes: bool,
     /// What is kept for somebody is lent to others when nobody who refused it may want it within so long.
     pub idle_after: Duration,
     /// What was lent is taken back by force so long after the borrower was asked for it.
@@ -121,6 +123,7 @@ impl Default for Config {
             decline_pause: Duration::from_secs(1),
             offer_timeout: Some(Duration::from_secs(300)),
             offer_patience: Some(Duration::from_secs(1)),
+            probes: false,
             idle_after: Duration::from_secs(60),
             revocable_grace: Duration::from_secs(10),
             gang_wait_max: Duration::from_secs(3600),

@@ -223,6 +223,8 @@ pub enum Input {
     /// The clock by which steps are timed was set ahead or back. A leader lets everyone come anew, as after an election: what it
     /// waits for would come at a wrong time.
     ClockSet,
+    /// A probe has come through the transport and the request queue, after the pause that `Master::next_probe` asked for.
+    Probe,
     /// Time passed: the last `Effect::Wake` is due. A tick that comes early or unasked does no harm.
     Tick,
 }

@@ -31,7 +31,7 @@ use crate::ground::time::Timestamp;
 use crate::ground::timers::Timer;
 use crate::market::allocator::Turn;
 use crate::market::offers::{self, Offer};
-use crate::market::{Market, optimistic};
+use crate::market::{Market, offer_clock, optimistic};
 
 /// A framework comes last for so many times as long as it held what others waited for.
 const PRICE: u32 = 30;
@@ -118,23 +118,23 @@ pub(crate) fn apply(market: &mut Market, slot: FrameworkSlot) {
     }
 }
 
-/// An offer is made, of what another would have taken where it is the framework's turn; says until when it is held patiently.
+/// An offer is made, of what another would have taken where it is the framework's turn; returns how long it may be held.
 pub(crate) fn made(
     market: &mut Market,
     step: &Step<'_>,
     slot: FrameworkSlot,
     number: OfferNumber,
     in_turn: bool,
-) -> Option<Timestamp> {
+) -> Option<Duration> {
     let patience = step.config.offer_patience?;
     let trust = &mut market.bidders[slot].trust;
     if !in_turn || trust.standing != Standing::Trial(None) {
-        return Some(step.now.plus(patience));
+        return Some(patience);
     }
     trust.standing = Standing::Trial(Some(number));
     let allowance = trust.allowance(patience);
     apply(market, slot);
-    Some(step.now.plus(allowance))
+    Some(allowance)
 }
 
 /// The framework accepted or declined an offer.
@@ -142,13 +142,13 @@ pub(crate) fn answered(market: &mut Market, step: &mut Step<'_>, number: OfferNu
     let Some(patience) = step.config.offer_patience else {
         return;
     };
-    let trust = &mut market.bidders[offer.framework].trust;
-    if trust.standing != Standing::Trial(Some(number)) {
+    if market.bidders[offer.framework].trust.standing != Standing::Trial(Some(number)) {
         return;
     }
-    if step.now > offer.made.plus(patience) {
+    if step.now > offer.made.plus(patience) && offers::is_held_for(market, step, offer, patience) {
         return pay(market, step, offer, patience);
     }
+    let trust = &mut market.bidders[offer.framework].trust;
     trust.standing = Standing::Trusted;
     trust.restored = step.now;
     market.hoarding.next_trial = step.now;
@@ -237,7 +237,9 @@ pub(crate) fn due(market: &Market, step: &Step<'_>) -> Option<Timestamp> {
     let Some(patience) = patience.filter(|_| market.allocator.active_claims() > 1) else {
         return deadline;
     };
+    // After that time the offer waits for probes, and each of those is a step.
     let young = young(market).map(|(_, offer)| offer.made.plus(patience));
+    let young = young.filter(|at| *at > step.now);
     let stirred = (hoarding.stirred && *first <= hoarding.aged).then_some(hoarding.next);
     let all = [deadline, young, stirred, hoarding.trial_ends];
     all.into_iter().flatten().min()
@@ -268,7 +270,7 @@ pub(super) fn find(market: &mut Market, step: &Step<'_>, stirred: bool) -> Held 
     }
     let mut aged = false;
     while let Some((number, offer)) = young(market)
-        && offer.made.plus(patience) <= step.now
+        && offers::is_held_for(market, step, offer, patience)
     {
         market.hoarding.aged = *number;
         aged = true;
@@ -286,10 +288,10 @@ pub(super) fn find(market: &mut Market, step: &Step<'_>, stirred: bool) -> Held 
     }
     hoarding.stirred = false;
     hoarding.next = step.now.plus(patience / 4);
-    list(market, step.now)
+    list(market, step)
 }
 
-fn list(market: &mut Market, now: Timestamp) -> Held {
+fn list(market: &mut Market, step: &Step<'_>) -> Held {
     let mut by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>> = BTreeMap::new();
     let mut holders: BTreeSet<FrameworkSlot> = BTreeSet::new();
     let mut trial_ends: Option<Timestamp> = None;
@@ -297,7 +299,11 @@ fn list(market: &mut Market, now: Timestamp) -> Held {
         match offer.patient_until {
             // What is lent is called back by whose it is.
             _ if offer.loan.is_some() => {}
-            Some(until) if until > now => {
+            Some(until) if !offers::is_held_for(market, step, offer, until.since(offer.made)) => {
+                let until = match until > step.now {
+                    true => until,
+                    false => offer_clock::next_reading(step.config, step.now),
+                };
                 trial_ends = Some(trial_ends.map_or(until, |first| first.min(until)));
             }
             _ => {

@@ -12,6 +12,7 @@ pub(crate) mod in_use;
 pub(crate) mod inverse_offers;
 pub(crate) mod launch;
 pub(crate) mod leaving;
+mod offer_clock;
 pub(crate) mod offers;
 pub(crate) mod optimistic;
 pub(crate) mod parked;
@@ -40,6 +41,7 @@ use hoarding::Hoarding;
 use in_use::InUse;
 use inverse_offers::InverseOffers;
 use leaving::Leaving;
+use offer_clock::OfferClock;
 use offers::Offer;
 use optimistic::Optimistic;
 use parked::Parked;
@@ -56,6 +58,7 @@ pub(crate) struct Market {
     pub(crate) in_use: Beside<AgentSlot, InUse>,
     pub(crate) bidders: Beside<FrameworkSlot, Bidder>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
+    pub(crate) offer_clock: OfferClock,
     pub(crate) parked: BTreeMap<ParkedNumber, Parked>,
     pub(crate) gangs: Gangs,
     inverse: InverseOffers,
@@ -93,6 +96,7 @@ impl Market {
             in_use: Beside::default(),
             bidders: Beside::default(),
             offers: BTreeMap::new(),
+            offer_clock: OfferClock::default(),
             parked: BTreeMap::new(),
             gangs: Gangs::default(),
             inverse: InverseOffers::default(),

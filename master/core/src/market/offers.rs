@@ -4,6 +4,7 @@
 //! has no stream on which it could hear it). Every way goes through [`take`].
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
@@ -27,6 +28,8 @@ pub(crate) struct Offer {
     /// Without allocation role.
     pub(crate) resources: Resources,
     pub(crate) made: Timestamp,
+    /// The reading of the offer clock when it was made.
+    pub(crate) made_reading: Duration,
     /// It is rescinded then.
     pub(crate) deadline: Option<Timestamp>,
     /// From then on it is rescinded when somebody waits for it.
@@ -62,14 +65,16 @@ pub(crate) fn make(
     market.made.offers += 1;
     let number = OfferNumber(market.made.offers);
     let framework = market.claims[claim].framework;
+    let allowance = hoarding::made(market, step, framework, number, in_turn);
     let offer = Offer {
         framework,
         claim,
         agent,
         resources,
         made: step.now,
+        made_reading: market.offer_clock.start(allowance),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
-        patient_until: hoarding::made(market, step, framework, number, in_turn),
+        patient_until: allowance.map(|allowance| step.now.plus(allowance)),
         loan: None,
     };
     market.in_use[agent].offers.insert(number);
@@ -77,6 +82,11 @@ pub(crate) fn make(
     in_use::hold(market, agent, &offer.resources);
     market.offers.insert(number, offer);
     number
+}
+
+/// Whether the framework has had an offer for this long, without the time that was lost in the master.
+pub(crate) fn is_held_for(market: &Market, step: &Step<'_>, offer: &Offer, age: Duration) -> bool {
+    offer.made.plus(age) <= step.now && market.offer_clock.has_passed(step.config, offer.made_reading, age)
 }
 
 /// Takes offers back whose deadline is over.

@@ -218,6 +218,7 @@ fn show(market: &mut Market, step: &Step<'_>, number: OfferNumber, claim: ClaimS
         agent: copy.agent,
         resources: copy.resources.clone(),
         made: step.now,
+        made_reading: offer.made_reading,
         deadline: offer.deadline,
         patient_until: offer.patient_until,
         loan: None,

@@ -24,6 +24,7 @@ mod hoarding;
 mod maintenance;
 mod malformed;
 mod mesos;
+mod offer_clock;
 mod operations;
 mod operator;
 mod optimistic;
@@ -262,6 +263,7 @@ impl World {
         let number = value.parse::<u64>().unwrap_or_default();
         match key {
             "offer_patience" => config.offer_patience = (number > 0).then(|| Duration::from_millis(number)),
+            "probes" => config.probes = number > 0,
             "revocable_grace" => config.revocable_grace = Duration::from_millis(number),
             "idle_after" => config.idle_after = Duration::from_millis(number),
             "offer_timeout" => config.offer_timeout = (number > 0).then(|| Duration::from_millis(number)),
@@ -474,6 +476,7 @@ impl World {
         let (verb, rest) = rest.split_once(' ').unwrap_or((rest, ""));
         match who {
             "tick" => return Some(Input::Tick),
+            "probe" => return Some(Input::Probe),
             "clock" => return Some(Input::ClockSet),
             "commit" => return self.commit(),
             "commit-dropped" => {

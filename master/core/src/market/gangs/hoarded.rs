@@ -1,7 +1,6 @@
 //! Takes offers back that nobody answers where a gang has no other place.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use proffer_proto::resources::Resources;
 
@@ -9,10 +8,7 @@ use super::{GangNumber, review};
 use crate::ground::numbers::OfferNumber;
 use crate::ground::slots::AgentSlot;
 use crate::ground::step::Step;
-use crate::market::{Market, offers};
-
-/// Who has had an offer for so long has been asked for long enough.
-const PATIENCE: Duration = Duration::from_secs(1);
+use crate::market::{Market, offer_clock, offers};
 
 /// Rescinds offers that would give a place to a member that has none.
 pub(super) fn rescind(market: &mut Market, step: &mut Step<'_>) {
@@ -47,7 +43,7 @@ fn unanswered(market: &Market, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNu
     let offers = market.in_use[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
         let offer = &market.offers[number];
-        offer.loan.is_none() && step.now.since(offer.made) >= PATIENCE
+        offer.loan.is_none() && offers::is_held_for(market, step, offer, offer_clock::AGE_MIN)
     };
     offers.filter(is_old).copied().collect()
 }

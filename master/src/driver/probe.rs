@@ -1,0 +1,48 @@
+//! Probes that advance the core's offer clock. A probe waits wherever a scheduler's answer waits: for a turn of the transport's
+//! runtime, and in the request queue.
+
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use super::Request;
+
+/// Sends one probe at a time.
+#[derive(Debug)]
+pub(super) struct Prober {
+    runtime: Handle,
+    /// Weak, because the driver stops when the last handle is dropped.
+    requests: mpsc::WeakSender<Request>,
+    in_flight: bool,
+}
+
+impl Prober {
+    /// A prober on the caller's runtime, if there is one.
+    pub(super) fn new(requests: &mpsc::Sender<Request>) -> Option<Self> {
+        Some(Self {
+            runtime: Handle::try_current().ok()?,
+            requests: requests.downgrade(),
+            in_flight: false,
+        })
+    }
+
+    /// Sends a probe after a pause, unless one is in flight.
+    pub(super) fn send_after(&mut self, pause: Duration) {
+        if std::mem::replace(&mut self.in_flight, true) {
+            return;
+        }
+        let requests = self.requests.clone();
+        self.runtime.spawn(async move {
+            tokio::time::sleep(pause).await;
+            if let Some(requests) = requests.upgrade() {
+                // A driver that has stopped has no offers.
+                let _ = requests.send(Request::Probe).await;
+            }
+        });
+    }
+
+    pub(super) fn arrived(&mut self) {
+        self.in_flight = false;
+    }
+}
