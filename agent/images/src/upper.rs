@@ -106,6 +106,14 @@ impl Upper {
         Ok(())
     }
 
+    /// The metadata of what the image has at a path. Links are followed within the image.
+    ///
+    /// # Errors
+    /// A layer cannot be read.
+    pub fn metadata(&self, path: &Path) -> io::Result<Option<fs::Metadata>> {
+        Ok(self.stack.find(path, true)?.map(|seen| seen.metadata))
+    }
+
     /// Makes a place where the image has none. Links are followed within the image.
     ///
     /// # Errors

@@ -263,7 +263,8 @@ impl Run<'_> {
             self.progress.say("unpacked");
             return Ok(());
         }
-        let mode = if artifact.executable { 0o750 } else { 0o640 };
+        // Every user of the container may read it; the sandbox keeps other users out.
+        let mode = if artifact.executable { 0o755 } else { 0o644 };
         let given = self.destination.give(file, mode);
         given.map_err(|error| format!("cannot be given to the task's user: {error}"))?;
         self.progress.say(&format!("is in `{}`", artifact.name.display()));

@@ -211,7 +211,7 @@ fn a_file_of_a_server_comes_and_belongs_to_the_user() {
     };
     place.fetch("s", &program).unwrap();
     assert_eq!(place.read("s/program"), "content");
-    assert_eq!(place.path("s/program").metadata().unwrap().mode() & 0o7777, 0o750);
+    assert_eq!(place.path("s/program").metadata().unwrap().mode() & 0o7777, 0o755);
     let log = place.read("s/fetch.log");
     assert!(
         log.contains(&server.url("a/program")) && log.contains("sha256:"),
