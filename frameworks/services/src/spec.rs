@@ -348,7 +348,7 @@ impl ServiceSpec {
             problems.note(text(&format!("labels.{name}"), value, 0, values::TEXT_BYTES_MAX));
         }
         problems.note(artifacts::validate(&self.artifacts));
-        problems.note(volumes::validate(&self.volumes, &self.files));
+        problems.note(volumes::validate(&self.volumes, &self.files, self.image.is_some()));
         if let Some(check) = &self.health {
             problems.note(check.validate(&self.ports).within("health"));
         }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::Fields;
 use super::problems::Problems;
-use super::values::{at_most, sandbox_path, text, within};
+use super::values::{at_most, file_path, sandbox_path, text, within};
 
 /// The most volumes and files of one service: what an agent mounts.
 pub const MOUNTS_MAX: usize = 32;
@@ -56,7 +56,7 @@ pub enum Mode {
 /// A file whose content is in the specification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FileSpec {
-    /// Where the instance finds it: a path in its sandbox.
+    /// Where the instance finds it: a path in its sandbox, or an absolute path in its image.
     pub path: String,
     /// What it holds.
     pub content: String,
@@ -132,14 +132,14 @@ impl FileSpec {
     pub(super) fn read(value: Value) -> Result<Self, Problems> {
         let mut fields = Fields::of(value)?;
         let file = Self {
-            path: fields.required("path", "a path in the sandbox"),
+            path: fields.required("path", "a path in the sandbox, or an absolute path in the image"),
             content: fields.required("content", "text"),
         };
         fields.end(file)
     }
 }
 
-pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec]) -> Problems {
+pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec], has_image: bool) -> Problems {
     let mut problems = Problems::from(at_most("volumes", volumes.len(), MOUNTS_MAX));
     problems.note(at_most("files", files.len(), MOUNTS_MAX));
     if volumes.len() + files.len() > MOUNTS_MAX {
@@ -154,7 +154,7 @@ pub(super) fn validate(volumes: &[VolumeSpec], files: &[FileSpec]) -> Problems {
         problems.note(of_volume.at(index).within("volumes"));
     }
     for (index, file) in files.iter().enumerate() {
-        let mut of_file = Problems::from(sandbox_path("path", &file.path));
+        let mut of_file = Problems::from(file_path("path", &file.path, has_image));
         of_file.note(only_once(&mut paths, &file.path));
         problems.note(of_file.at(index).within("files"));
     }
