@@ -27,11 +27,12 @@ async fn frameworks_of_mesos_go_outlive_a_leader() -> anyhow::Result<()> {
     let directory = cluster.local().directory().to_owned();
     let program = directory.join("mesos-go");
     let built = Command::new("go")
-        .args(["build", "-o"])
+        // Since 1.20 Go compiles its standard library too, which is faster without optimization.
+        .args(["build", "-gcflags=all=-N -l", "-o"])
         .args([&program, Path::new(SOURCE)])
         .env("GOPATH", LIBRARIES)
         .env("GO111MODULE", "off")
-        .env("GOCACHE", directory.join("go-cache"))
+        .env("GOCACHE", concat!(env!("CARGO_TARGET_TMPDIR"), "/go-cache"))
         .output()
         .await?;
     ensure!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
