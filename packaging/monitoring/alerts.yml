@@ -1,7 +1,16 @@
-# Alert rules for Prometheus. docs/metrics.md explains the metrics.
+# Alert rules for Prometheus. docs/metrics.md explains the metrics, and alerts-test.yml tests each rule.
 groups:
   - name: proffer
     rules:
+      - alert: target-down
+        expr: up{job=~"proffer.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}
+          description: Alerts that need its metrics cannot fire. The targets page of Prometheus shows the error.
+
       - alert: no-leader
         expr: max(proffer_master_has_leader) == 0 or absent(proffer_master_has_leader)
         for: 15s
@@ -12,13 +21,22 @@ groups:
           description: Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.
 
       - alert: no-spare-master
-        expr: proffer_master_members_spare == 0 and proffer_master_members{role="voter"} > 1
+        expr: proffer_master_members_spare == 0 and on (instance) proffer_master_members{role="voter"} > 1
         for: 15s
         labels:
           severity: critical
         annotations:
           summary: The group of masters survives no further loss
           description: A master is away. `proffer masters ls` shows which one.
+
+      - alert: master-away
+        expr: proffer_master_members_away > 0
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} masters do not answer'
+          description: '`proffer masters ls` shows which ones.'
 
       - alert: agents-returning
         expr: proffer_master_agents{state="recovered"} > 0
@@ -29,12 +47,21 @@ groups:
           summary: '{{ $value }} agents have not come back since the last election'
 
       - alert: agent-away
-        expr: proffer_master_agents{state="unreachable"} > 0
+        expr: proffer_master_agents_silent > 0
+        for: 15s
         labels:
           severity: critical
         annotations:
           summary: '{{ $value }} agents do not answer'
           description: '`proffer agents` shows which ones, and since when.'
+
+      - alert: agent-disk-full
+        expr: proffer_master_agents_disk_full > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} agents have a full disk, and start no tasks'
+          description: '`proffer status` shows which ones.'
 
       - alert: drain-slow
         expr: proffer_master_agents_draining_late > 0
@@ -113,24 +140,33 @@ groups:
           summary: Service {{ $labels.service }} fails again and again, or its update did
           description: '`proffer service show {{ $labels.service }}` tells why.'
 
+      - alert: service-restarts
+        expr: increase(proffer_services_restarts_total[10m]) >= 5
+        labels:
+          severity: warning
+        annotations:
+          summary: Instances of service {{ $labels.service }} restart frequently
+          description: '`proffer service show {{ $labels.service }}` tells why.'
+
+      # Prometheus stores the label `job` of a streaming job as `exported_job`.
       - alert: job-failed
         expr: proffer_stream_job_failed > 0
         labels:
           severity: critical
         annotations:
-          summary: Job {{ $labels.job }} has failed, and is not started again
-          description: '`proffer stream show {{ $labels.job }}` tells why.'
+          summary: Job {{ $labels.exported_job }} has failed, and is not started again
+          description: '`proffer stream show {{ $labels.exported_job }}` tells why.'
 
       - alert: job-behind
         expr: |
-          max by (job) (proffer_stream_lag_seconds) > 60 and max by (job) (deriv(proffer_stream_lag_seconds[5m])) > 0
+          max without (vertex) (proffer_stream_lag_seconds) > 60 and max without (vertex) (deriv(proffer_stream_lag_seconds[5m])) > 0
           or proffer_stream_committed_age_seconds > 120
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: Job {{ $labels.job }} falls further behind, or makes no snapshots
-          description: '`proffer stream show {{ $labels.job }}` shows its steps.'
+          summary: Job {{ $labels.exported_job }} falls further behind, or makes no snapshots
+          description: '`proffer stream show {{ $labels.exported_job }}` shows its steps.'
 
       - alert: job-restarts
         expr: increase(proffer_stream_job_restarts_total[10m]) >= 3 or proffer_stream_troubles > 0
@@ -138,5 +174,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Job {{ $labels.job }} restarts again and again, or reports trouble
-          description: '`proffer stream show {{ $labels.job }}` tells why.'
+          summary: Job {{ $labels.exported_job }} restarts again and again, or reports trouble
+          description: '`proffer stream show {{ $labels.exported_job }}` tells why.'

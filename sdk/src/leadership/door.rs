@@ -16,6 +16,9 @@ use tower::ServiceExt as _;
 /// How long whoever asks waits until it is known which scheduler is active.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Prometheus and compatible collectors send this header with each scrape.
+const SCRAPE_HEADER: &str = "x-prometheus-scrape-timeout-seconds";
+
 /// Answers at the control port of a scheduler. Dropping it ends that.
 #[derive(Debug)]
 pub struct Door {
@@ -96,6 +99,11 @@ async fn enter(State(mut behind): State<watch::Receiver<Behind>>, request: Reque
             return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();
         }
     };
+    // A collector scrapes the active scheduler too. If it followed a redirect, it would store each series twice.
+    if request.uri().path() == "/metrics" && request.headers().contains_key(SCRAPE_HEADER) {
+        let page = "# This scheduler is on standby. The active one has the metrics.\n";
+        return ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response();
+    }
     let body = json!({ "error": format!("this scheduler stands by; the active one is at {active}"), "active": active });
     if request.uri().path() == "/health" {
         return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response();

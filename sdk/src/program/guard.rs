@@ -135,7 +135,7 @@ impl Guard {
         Ok(me)
     }
 
-    fn permit(&self, method: &Method, me: Me) -> Result<Asker, (StatusCode, String)> {
+    fn permit(&self, method: &Method, path: &str, me: Me) -> Result<Asker, (StatusCode, String)> {
         let role = &self.0.role;
         let roles = |right: Right| {
             let grants = me.grants.rights.iter().filter(|grant| grant.right() == right);
@@ -147,7 +147,8 @@ impl Guard {
             Method::GET | Method::HEAD => Right::List,
             _ => Right::Run,
         };
-        if !(covers(&runs, role) || right == Right::List && covers(&roles(right), role)) {
+        let scrapes = path == "/metrics" && me.grants.rights.iter().any(|grant| grant.right() == Right::Metrics);
+        if !(covers(&runs, role) || right == Right::List && (scrapes || covers(&roles(right), role))) {
             let right = right.as_str_name().to_ascii_lowercase();
             let why = format!(
                 "{name} may not {right} the role {role}; an administrator can run \"proffer access grant {name} {right} {role}\""
@@ -171,7 +172,7 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
         return refuse((StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()));
     };
     let me = guard.identify(&shown).await;
-    match me.and_then(|me| guard.permit(request.method(), me)) {
+    match me.and_then(|me| guard.permit(request.method(), request.uri().path(), me)) {
         Ok(asker) => {
             request.extensions_mut().insert(asker);
             next.run(request).await

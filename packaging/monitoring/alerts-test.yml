@@ -1,0 +1,324 @@
+# promtool test rules alerts-test.yml
+#
+# Each test is healthy for 20 minutes and then has its fault. Series have the labels that the configuration in docs/metrics.md gives them.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: 'target-down'
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="n1:5050",job="proffer-master"}', values: 1x20 0x20}
+      - {series: 'up{instance="db:9100",job="node"}', values: 0x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: target-down, exp_alerts: []}
+      - eval_time: 35m
+        alertname: target-down
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'Prometheus cannot scrape n1:5050'
+              description: 'Alerts that need its metrics cannot fire. The targets page of Prometheus shows the error.'
+  - name: 'no-leader: masters have no leader'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_has_leader{instance="n1:5050",job="proffer-master"}', values: 1x20 0x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: no-leader, exp_alerts: []}
+      - eval_time: 35m
+        alertname: no-leader
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 'No master leads'
+              description: 'Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.'
+  - name: 'no-leader: no master is scraped'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_has_leader{instance="n1:5050",job="proffer-master"}', values: 1x20 stale}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: no-leader, exp_alerts: []}
+      - eval_time: 35m
+        alertname: no-leader
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 'No master leads'
+              description: 'Running tasks go on, but nothing new starts. `proffer masters ls` shows the group.'
+  - name: 'no-spare-master'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_members_spare{instance="n1:5050",job="proffer-master"}', values: 1x20 0x20}
+      - {series: 'proffer_master_members{instance="n1:5050",job="proffer-master",role="voter"}', values: 3x41}
+      - {series: 'proffer_master_members_spare{instance="alone:5050",job="proffer-master"}', values: 0x41}
+      - {series: 'proffer_master_members{instance="alone:5050",job="proffer-master",role="voter"}', values: 1x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: no-spare-master, exp_alerts: []}
+      - eval_time: 35m
+        alertname: no-spare-master
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The group of masters survives no further loss'
+              description: 'A master is away. `proffer masters ls` shows which one.'
+  - name: 'master-away'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_members_away{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: master-away, exp_alerts: []}
+      - eval_time: 35m
+        alertname: master-away
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 masters do not answer'
+              description: '`proffer masters ls` shows which ones.'
+  - name: 'agents-returning'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agents{instance="n1:5050",job="proffer-master",state="recovered"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agents-returning, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agents-returning
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, state: recovered}
+            exp_annotations:
+              summary: '2 agents have not come back since the last election'
+  - name: 'agent-away'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agents_silent{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-away, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-away
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents do not answer'
+              description: '`proffer agents` shows which ones, and since when.'
+  - name: 'agent-disk-full'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agents_disk_full{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: agent-disk-full, exp_alerts: []}
+      - eval_time: 35m
+        alertname: agent-disk-full
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents have a full disk, and start no tasks'
+              description: '`proffer status` shows which ones.'
+  - name: 'drain-slow'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agents_draining_late{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: drain-slow, exp_alerts: []}
+      - eval_time: 35m
+        alertname: drain-slow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 agents still have tasks after the grace period of their drain'
+  - name: 'framework-away'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_tasks_unattended{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: framework-away, exp_alerts: []}
+      - eval_time: 35m
+        alertname: framework-away
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The schedulers of 2 tasks are not connected'
+              description: 'The tasks are killed when the failover timeout of their framework ends.'
+  - name: 'role-starved'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_role_quota_used_cpus{instance="n1:5050",job="proffer-master",role="web"}', values: 1x41}
+      - {series: 'proffer_master_role_guaranteed_cpus{instance="n1:5050",job="proffer-master",role="web"}', values: 4x41}
+      - {series: 'proffer_master_role_waiting_frameworks{instance="n1:5050",job="proffer-master",role="web"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: role-starved, exp_alerts: []}
+      - eval_time: 35m
+        alertname: role-starved
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master, role: web}
+            exp_annotations:
+              summary: 'Role web waits for resources that its quota guarantees'
+              description: '`proffer why` tells the reason.'
+  - name: 'role-waits'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_role_waiting_frameworks{instance="n1:5050",job="proffer-master",role="web"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: role-waits, exp_alerts: []}
+      - eval_time: 35m
+        alertname: role-waits
+        exp_alerts:
+          - exp_labels: {severity: info, instance: 'n1:5050', job: proffer-master, role: web}
+            exp_annotations:
+              summary: '2 frameworks of role web wait for offers'
+  - name: 'offers-held'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_frameworks_held_back{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: offers-held, exp_alerts: []}
+      - eval_time: 35m
+        alertname: offers-held
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: '2 frameworks hold offers that others wait for, or read too slowly'
+  - name: 'space-low'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_state_bytes{instance="n1:5050",job="proffer-master"}', values: 70x20 90x20}
+      - {series: 'proffer_master_state_max_bytes{instance="n1:5050",job="proffer-master"}', values: 100x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: space-low, exp_alerts: []}
+      - eval_time: 35m
+        alertname: space-low
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The state of frameworks has used 80 % of its space in the masters'
+              description: 'Raise `state-bytes-max` of all masters, or let frameworks delete what they do not need.'
+  - name: 'service-short'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_instances_ready{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 3x20 2x20}
+      - {series: 'proffer_services_instances_wanted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 3x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-short, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-short
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web has only 2 ready instances'
+              description: '`proffer service show web` tells what each of the others waits for.'
+  - name: 'service-failing: crash loop'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_instances_crash_looping{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-failing, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-failing
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web fails again and again, or its update did'
+              description: '`proffer service show web` tells why.'
+  - name: 'service-failing: paused update'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_update_paused{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-failing, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-failing
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web fails again and again, or its update did'
+              description: '`proffer service show web` tells why.'
+  - name: 'service-failing: reverted update'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_update_reverted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-failing, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-failing
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Service web fails again and again, or its update did'
+              description: '`proffer service show web` tells why.'
+  - name: 'service-restarts'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_restarts_total{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x14 1x5 2+1x20}
+      - {series: 'proffer_services_instances_wanted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 1x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-restarts, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-restarts
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Instances of service web restart frequently'
+              description: '`proffer service show web` tells why.'
+  - name: 'job-failed'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_failed{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-failed, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-failed
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids has failed, and is not started again'
+              description: '`proffer stream show bids` tells why.'
+  - name: 'job-behind: growing lag, beside a job that catches up'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_lag_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids",vertex="source"}', values: 1x20 30+30x20}
+      - {series: 'proffer_stream_lag_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="other",vertex="source"}', values: 900-10x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-behind, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-behind
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids falls further behind, or makes no snapshots'
+              description: '`proffer stream show bids` shows its steps.'
+  - name: 'job-behind: no snapshots'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_committed_age_seconds{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 1x20 60+60x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-behind, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-behind
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids falls further behind, or makes no snapshots'
+              description: '`proffer stream show bids` shows its steps.'
+  - name: 'job-restarts: restarts'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_job_restarts_total{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0x14 1x5 2+1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-restarts, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-restarts
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids restarts again and again, or reports trouble'
+              description: '`proffer stream show bids` tells why.'
+  - name: 'job-restarts: trouble'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_stream_troubles{instance="n1:5053",job="proffer-schedulers",exported_job="bids"}', values: 0x20 1x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: job-restarts, exp_alerts: []}
+      - eval_time: 35m
+        alertname: job-restarts
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:5053', job: proffer-schedulers, exported_job: bids}
+            exp_annotations:
+              summary: 'Job bids restarts again and again, or reports trouble'
+              description: '`proffer stream show bids` tells why.'
