@@ -13,7 +13,7 @@
 //! | `shell` | the loop that hears of everything |
 //! | `lead`, `coordination` | manage the whole job, on worker 0 |
 //! | `commit` | tells the masters what counts |
-//! | `snapshots`, `sharing` | write and read snapshots, and check that others find them |
+//! | `snapshots`, `sharing`, `watchdog` | write and read snapshots, check that others find them, and report a store that hangs |
 //! | `port`, `handshake`, `connections` | connect the workers |
 //! | `encryption`, `data_stream` | keep others out of these connections |
 //! | `control_messages` | what workers tell each other |
@@ -51,6 +51,7 @@ mod rates;
 mod sharing;
 mod shell;
 mod snapshots;
+mod watchdog;
 
 use std::fmt::Display;
 use std::process::ExitCode;

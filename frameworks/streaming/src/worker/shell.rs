@@ -248,7 +248,12 @@ impl Shell {
             Input::Complete(epoch) => self.lead.iter_mut().for_each(|lead| lead.complete(epoch)),
             Input::Written(report) => return self.tell_lead(Up::Written(report)),
             Input::DataflowEnded(end) => return self.dataflow_ended(end),
-            Input::Trouble { place, text } => self.trouble(place, text),
+            Input::Trouble { place, text } => {
+                self.trouble(place, text);
+                // The dataflow may be blocked by the same disk, and then sends no measures.
+                self.tally.troubles = self.troubles.values().cloned().collect();
+                return self.tell_lead(Up::Tally(self.tally.clone()));
+            }
             Input::Up(worker, up) => return self.hear_worker(worker, up),
             Input::Down(None) => return Err(lost(0, "has ended")),
             Input::Down(Some(down)) => {

@@ -16,10 +16,13 @@ use proffer_stream_engine::state::store::{Store, StoreError};
 use tokio::sync::oneshot;
 
 use super::sharing::Witness;
+use super::watchdog::Watchdog;
 use crate::assignment::Assignment;
 
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
+/// An operation on the store that takes longer is reported.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 /// Where a worker writes its part of a snapshot, so that a test can make the disk slow.
@@ -46,21 +49,15 @@ pub(super) fn restore(assignment: &Assignment, deadline: Instant) -> Result<Rest
     }
 }
 
-/// Tries until it is done. `trouble` hears of each failure, and of the end of it.
-fn insist<T>(trouble: &dyn Fn(Option<String>), mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
+/// Retries until it succeeds. The watchdog reports each failure, and an attempt that hangs.
+fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
     let mut after = AGAIN_AFTER;
-    let mut failed = false;
+    let operation = watchdog.begin();
     loop {
         match attempt() {
-            Ok(done) => {
-                if failed {
-                    trouble(None);
-                }
-                return done;
-            }
+            Ok(done) => return done,
             Err(error) => {
-                failed = true;
-                trouble(Some(with_causes(&error)));
+                operation.failed(with_causes(&error));
                 thread::sleep(after);
                 after = (after * 2).min(AGAIN_AFTER_MAX);
             }
@@ -77,11 +74,12 @@ pub(super) fn writer(
     let (sender, epochs) = mpsc::channel::<WrittenEpoch>();
     let (place, job) = (assignment.store.clone(), assignment.job.clone());
     let (attempt, index) = (assignment.attempt, assignment.index);
+    let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
     spawn("snapshots", move || {
         let mut store = None;
         for written in epochs {
-            SNAPSHOT_WRITE.pass();
-            done(insist(&trouble, || {
+            done(insist(&watchdog, || {
+                SNAPSHOT_WRITE.pass();
                 let store = open(&mut store, &place)?;
                 store.write(&job, attempt, index, &written)
             }));
@@ -114,6 +112,7 @@ pub(super) fn keeper(
     let (sender, chores) = mpsc::channel::<Chore>();
     let place = assignment.store.clone();
     let mut witness = Witness::new(assignment);
+    let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
     spawn("manifests", move || {
         let mut store = None;
         let mut kept = BTreeMap::new();
@@ -121,10 +120,12 @@ pub(super) fn keeper(
         for chore in chores {
             match chore {
                 Chore::Keep(manifest, tell) => {
+                    let looking = watchdog.begin();
                     let shared = witness.look(&manifest);
+                    drop(looking);
                     let _ = tell.send(shared.map(|()| {
                         let write = || open(&mut store, &place)?.write_manifest(&manifest);
-                        insist(&trouble, write)
+                        insist(&watchdog, write)
                     }));
                 }
                 Chore::Sweep(manifest, savepoints) => {
@@ -132,6 +133,7 @@ pub(super) fn keeper(
                         continue;
                     }
                     swept = Some(Instant::now());
+                    let _sweeping = watchdog.begin();
                     let done =
                         open(&mut store, &place).and_then(|store| sweep(store, &manifest, &savepoints, &mut kept));
                     if let Err(error) = done {

@@ -1,0 +1,72 @@
+//! Reports of snapshot store operations that fail or hang. A thread that is blocked in one cannot report it itself.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Watches the operations of one thread. Its own thread ends when it is dropped.
+#[derive(Debug)]
+pub(super) struct Watchdog(mpsc::Sender<Progress>);
+
+/// An operation in progress, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Operation<'a>(&'a Watchdog);
+
+#[derive(Debug)]
+enum Progress {
+    Began,
+    Failed(String),
+    Ended,
+}
+
+impl Watchdog {
+    /// `report` gets each failure, a text for every `timeout` without an answer, and `None` when such an operation has ended.
+    pub(super) fn start(store: &str, timeout: Duration, report: impl Fn(Option<String>) + Send + 'static) -> Self {
+        let (sender, progress) = mpsc::channel();
+        let store = store.to_owned();
+        let watch = move || {
+            while let Ok(Progress::Began) = progress.recv() {
+                let (mut since, mut is_reported) = (Instant::now(), false);
+                loop {
+                    report(Some(match progress.recv_timeout(timeout) {
+                        Ok(Progress::Failed(text)) => {
+                            since = Instant::now();
+                            text
+                        }
+                        Err(RecvTimeoutError::Timeout) => {
+                            let seconds = since.elapsed().as_secs();
+                            format!("an operation on the snapshot store {store} has not finished after {seconds} s")
+                        }
+                        _ => break,
+                    }));
+                    is_reported = true;
+                }
+                if is_reported {
+                    report(None);
+                }
+            }
+        };
+        let builder = thread::Builder::new().name("store-watchdog".to_owned());
+        builder.spawn(watch).expect("a thread can be started");
+        Self(sender)
+    }
+
+    /// Starts to watch an operation. Operations do not overlap.
+    pub(super) fn begin(&self) -> Operation<'_> {
+        let _ = self.0.send(Progress::Began);
+        Operation(self)
+    }
+}
+
+impl Operation<'_> {
+    /// Reports a failed attempt; the operation goes on with a retry.
+    pub(super) fn failed(&self, text: String) {
+        let _ = self.0.0.send(Progress::Failed(text));
+    }
+}
+
+impl Drop for Operation<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.0.send(Progress::Ended);
+    }
+}
