@@ -18,9 +18,12 @@ use super::{StoreError, worker};
 use crate::assignment::{Assignment, Program, snapshot_key};
 use crate::report::last_words_key;
 
-/// How long offers are held while more are hoped for, and refused after that.
-const HOLD: Duration = Duration::from_secs(5);
-const REFUSE: Duration = Duration::from_secs(1);
+/// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
+/// another wants it.
+const HOLD: Duration = Duration::from_millis(600);
+/// The offer filter after that. It is shorter than [`HOLD`], so declined offers return while later ones are still held: otherwise
+/// two agents could alternate for ever, and a job that needs both would never start.
+const REFUSE: Duration = Duration::from_millis(400);
 /// How long an attempt waits for the ends of the tasks that are at its places.
 const SUCCESSION: Duration = Duration::from_secs(3);
 /// When a launch that could not be written down is tried again.

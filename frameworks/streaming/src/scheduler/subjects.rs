@@ -265,6 +265,10 @@ fn running(job: &JobStatus, past: &Past) -> Told {
     if let Some(trouble) = trouble {
         return troubled(format!("{name} has trouble."), Some(trouble));
     }
+    if let Some((waits_for, shortfall)) = job.waits_for.as_ref().zip(job.shortfall.as_ref()) {
+        let text = format!("{name} runs, and waits for {waits_for}.");
+        return troubled(text, Some(shortfall.clone()));
+    }
     let lag = lag_ms(Some(report));
     let far = span(u64::try_from(lag / 1_000).unwrap_or_default());
     if lag > BEHIND_MS && past.falls_back() {
