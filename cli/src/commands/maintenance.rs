@@ -10,7 +10,7 @@ use proffer_proto::v1::maintenance::{Schedule, Window};
 use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, agents, warn_incomplete};
+use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 use crate::times::show_span;
@@ -37,7 +37,7 @@ pub(crate) enum MaintenanceCommand {
         /// Duration in seconds; unknown by default.
         #[arg(long = "for", value_name = "SECONDS")]
         duration: Option<u32>,
-        /// Accept machines without a known agent.
+        /// Do not warn of machines without a known agent.
         #[arg(long)]
         force: bool,
     },
@@ -133,9 +133,6 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             duration,
             force,
         } => {
-            if !force {
-                known(&cluster, &machines).await?;
-            }
             let nanoseconds = |span: Duration| i64::try_from(span.as_nanos()).unwrap_or(i64::MAX);
             let start = utc::now() + Duration::from_secs(delay.into());
             let unavailability = Unavailability {
@@ -146,7 +143,11 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
                     nanoseconds: nanoseconds(Duration::from_secs(seconds.into())),
                 }),
             };
-            plan(&cluster, &machines, Some(unavailability)).await
+            plan(&cluster, &machines, Some(unavailability)).await?;
+            if !force {
+                warn_without_agent(&cluster, &machines).await;
+            }
+            Ok(())
         }
         MaintenanceCommand::Unschedule { cluster, machines } => plan(&cluster, &machines, None).await,
         MaintenanceCommand::Start { cluster, machines } => {
@@ -160,40 +161,22 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
     }
 }
 
-/// Refuses machines that nobody knows: most often they are misspelt.
-async fn known(cluster: &ClusterArgs, machines: &[String]) -> Result<(), Failure> {
+/// Warns of scheduled machines without an agent: most often they are misspelt.
+async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     let mut operator = cluster.operator();
-    let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
-    let has_agent = |machine: &MachineId| {
-        let mut names = agents::all(&agents);
-        let mut present = agents.agents.iter();
-        let ip = machine.ip.as_ref().and_then(|ip| ip.parse::<IpAddr>().ok());
-        match machine.hostname.as_deref() {
-            Some(name) => names.any(|info| info.hostname.eq_ignore_ascii_case(name)),
-            // Where agents connect from is not known before they come back after an election.
-            None => !agents.recovered_agents.is_empty() || present.any(|agent| ip_of(agent.pid()) == ip),
-        }
+    // The schedule is changed already, so a failure here is not one of the command.
+    let Ok(status) = operator.get_maintenance_status().await else {
+        return;
     };
-    let scheduled = operator.get_maintenance_schedule().await;
-    let scheduled = scheduled.map_err(|error| cluster.failure(error))?.windows;
-    let planned = |machine: &MachineId| scheduled.iter().any(|window| window.machine_ids.contains(machine));
     let machines = named(machines);
-    match machines.iter().find(|machine| !has_agent(machine) && !planned(machine)) {
-        None => Ok(()),
-        Some(unknown) => {
-            let text = format!(
-                "no agent is known on {}; `proffer agents` lists the hosts, and --force schedules it anyway",
-                show(unknown)
+    for machine in status.draining_machines {
+        if machine.agents == Some(0) && machines.contains(&machine.id) {
+            eprintln!(
+                "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance unschedule` cancels",
+                show(&machine.id)
             );
-            Err(Failure::new(FailureKind::NotFound, text))
         }
     }
-}
-
-/// The address that an agent's stream comes from, `ip:port`.
-fn ip_of(address: &str) -> Option<IpAddr> {
-    let (ip, _port) = address.rsplit_once(':')?;
-    ip.trim_matches(['[', ']']).parse().ok()
 }
 
 /// An address is one, everything else is a host name.
