@@ -4,12 +4,14 @@
 //! programs. So a machine needs only one file.
 
 mod commands;
+mod completions;
 mod credentials;
 mod demo;
 mod dev;
 #[cfg(test)]
 mod docs;
 mod exit;
+mod help;
 pub mod local;
 mod multicall;
 mod output;
@@ -143,7 +145,7 @@ enum Command {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Explain why a framework or role gets no more offers, or why a service does not run.
+    /// Explain why a framework or role gets no more offers, or why a service or job does not run.
     Why {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -233,10 +235,7 @@ enum Command {
     #[command(subcommand)]
     Config(commands::config::ConfigCommand),
     /// Print shell completions.
-    Completions {
-        /// Shell to complete for.
-        shell: clap_complete::Shell,
-    },
+    Completions(completions::CompletionsArgs),
     #[command(flatten)]
     Daemon(Daemon),
     /// Run the scheduler of services.
@@ -272,8 +271,8 @@ pub fn main() -> ExitCode {
         return proffer_streaming::worker::main(proffer_streaming::worker::WorkerArgs {});
     }
     let settings::Parsed { cli, origins, watch } = settings::parse(multicall::arguments(std::env::args_os()));
-    if let Some(seconds) = watch {
-        return exit(watch::run(std::time::Duration::from_secs(seconds)));
+    if let Some((seconds, format)) = watch {
+        return exit(watch::run(std::time::Duration::from_secs(seconds), format));
     }
     match cli.command {
         Command::Daemon(Daemon::Master(args)) => {
@@ -286,11 +285,6 @@ pub fn main() -> ExitCode {
         Command::ExampleWeb(args) => program(proffer_examples::web::main_with(args)),
         Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
         Command::Config(command) => exit(commands::config::run(command)),
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut settings::command(), "proffer", &mut script);
-            exit(output::text(&String::from_utf8_lossy(&script)).map_err(Failure::from))
-        }
         command => match ask(command) {
             Ok(code) => code,
             Err(failure) => failure.report(),
@@ -366,6 +360,7 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             Command::Secret(command) => commands::secret::run(command).await,
             Command::State(command) => commands::state::run(command).await,
             Command::Stream(command) => commands::stream::run(command).await,
+            Command::Completions(args) => completions::run(settings::command(), &args).await,
             _ => unreachable!("dispatched before"),
         };
         asked.map(|()| ExitCode::SUCCESS)
@@ -379,5 +374,46 @@ mod tests {
     #[test]
     fn no_command_names_two_arguments_alike() {
         settings::command().debug_assert();
+    }
+
+    /// The commands without `--output`, by what they print. A new command has the option, or is added here.
+    const WITHOUT_FORMATS: [&str; 4] = [
+        // Nothing, or progress and confirmations.
+        "agents drain, agents deactivate, agents reactivate, agents gone, maintenance schedule, maintenance unschedule, \
+         maintenance start, maintenance stop, frameworks rm, weights set, reserve, unreserve, volumes create, volumes destroy, \
+         volumes grow, volumes shrink, kill, login, access rm, access grant, access revoke, access close, access open, \
+         access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
+         service restart, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
+         stream drain, stream stop, stream cancel, config check",
+        // The output of a program or script, or a screen.
+        "run, logs, exec, attach, service logs, service exec, stream logs, stream try, top",
+        // One token, address, or text in a format of its own.
+        "open, access add, access renew, access key, access ca, service render, service template, stream plan, stream peek, \
+         completions",
+        // Logs.
+        "dev, master, agent, services, streaming",
+    ];
+
+    fn check_formats(path: &str, command: &clap::Command) {
+        for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
+            check_formats(format!("{path} {}", below.get_name()).trim(), below);
+        }
+        if command.is_subcommand_required_set() {
+            return;
+        }
+        let mut exempt = WITHOUT_FORMATS.iter().flat_map(|names| names.split(", "));
+        let output = command.get_arguments().find(|flag| flag.get_short() == Some('o'));
+        let output = output.filter(|flag| flag.get_long() == Some("output"));
+        assert_eq!(output.is_none(), exempt.any(|name| name == path), "proffer {path}");
+        if let Some(output) = output {
+            let formats = output.get_possible_values();
+            let formats: Vec<&str> = formats.iter().map(|format| format.get_name()).collect();
+            assert_eq!(formats, ["table", "json", "jsonl", "yaml"], "proffer {path}");
+        }
+    }
+
+    #[test]
+    fn every_command_that_prints_data_has_all_formats() {
+        check_formats("", &settings::command());
     }
 }

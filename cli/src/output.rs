@@ -1,17 +1,31 @@
-//! Tables for people, JSON for programs.
+//! Standard output of commands: tables, JSON, JSON Lines and YAML.
+//!
+//! A closed pipe is no error; any other failed write is. Control characters in data never reach a terminal: tables and
+//! [`lines`] show symbols for them, and the other formats escape them.
 
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+use std::fmt;
 use std::io::{self, Write};
 
+use proffer_pages::text::plain;
 use serde::Serialize;
+use serde_yaml_ng::{Mapping, Value};
 
-/// How a command prints what it found.
+/// How a command prints its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// A table for people.
+    /// Text for people.
     #[default]
     Table,
-    /// JSON for programs.
+    /// One JSON document. Some fields, such as resources, are strings as in the table.
     Json,
+    /// One JSON object per line, with typed fields.
+    Jsonl,
+    /// YAML, with typed fields.
+    Yaml,
 }
 
 /// A row of a table.
@@ -22,34 +36,104 @@ pub(crate) trait Row: Serialize {
     fn cells(&self) -> Vec<String>;
 }
 
-/// Prints rows; a closed pipe is no error.
+/// A field that is a string in `-o json`, for compatibility, and typed in `jsonl` and `yaml`. New fields do not need it.
+///
+/// It is an enum so that it serializes with a tag, which [`resolve`] looks for.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) enum Dual<T> {
+    /// The typed value, and the string.
+    Dual(T, String),
+}
+
+impl<T> Dual<T> {
+    pub(crate) fn new(value: T, text: impl Into<String>) -> Self {
+        Self::Dual(value, text.into())
+    }
+}
+
+/// An absent value is null when typed, and otherwise the empty string.
+impl<T: fmt::Display> From<Option<T>> for Dual<Option<T>> {
+    fn from(value: Option<T>) -> Self {
+        let text = value.as_ref().map(T::to_string).unwrap_or_default();
+        Self::new(value, text)
+    }
+}
+
+impl<T> fmt::Display for Dual<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self::Dual(_, text) = self;
+        f.write_str(text)
+    }
+}
+
+/// A string that may be absent.
+pub(crate) type OptionalText = Dual<Option<String>>;
+
+/// A string that is absent if it is empty.
+pub(crate) fn optional(text: impl Into<String>) -> OptionalText {
+    Some(text.into()).filter(|text| !text.is_empty()).into()
+}
+
+/// Prints rows.
 pub(crate) fn print<R: Row>(format: Format, rows: &[R]) -> io::Result<()> {
-    let mut text = Vec::new();
     match format {
-        Format::Json => {
-            serde_json::to_writer_pretty(&mut text, rows)?;
-            text.push(b'\n');
-        }
-        Format::Table => write_table(&mut text, rows)?,
+        Format::Table => text(&Growing::default().table(rows)),
+        _ => document(format, &rows),
     }
-    write_out(&text).map(drop)
 }
 
-/// Prints a text; a closed pipe is no error.
+/// Prints one value. `jsonl` has a line for each item of a list; `table` is JSON, as the value has no table.
+pub(crate) fn document(format: Format, value: &impl Serialize) -> io::Result<()> {
+    text(&encode(format, value)?)
+}
+
+/// Prints one record of a stream: a line of JSON, or a YAML document. Returns false if the pipe is closed.
+pub(crate) fn record(format: Format, value: &impl Serialize) -> io::Result<bool> {
+    let tree = tree(format, value)?;
+    let text = match format {
+        Format::Yaml => format!("---\n{}", yaml::document(&tree)),
+        _ => json_line(&tree)?,
+    };
+    bytes(escape(&text).as_bytes())
+}
+
+/// Prints lines that contain users' text. Returns false if the pipe is closed.
+pub(crate) fn lines(lines: impl IntoIterator<Item = String>) -> io::Result<bool> {
+    let text: String = lines.into_iter().map(|line| plain(&line) + "\n").collect();
+    bytes(text.as_bytes())
+}
+
+/// Prints a text unchanged.
 pub(crate) fn text(text: &str) -> io::Result<()> {
-    write_out(text.as_bytes()).map(drop)
+    bytes(text.as_bytes()).map(drop)
 }
 
-/// False where nobody reads any more.
-fn write_out(text: &[u8]) -> io::Result<bool> {
-    let mut out = io::stdout();
-    match out.write_all(text).and_then(|()| out.flush()) {
+/// Prints bytes unchanged. Returns false if the pipe is closed.
+pub(crate) fn bytes(bytes: &[u8]) -> io::Result<bool> {
+    flush(io::stdout().write_all(bytes))
+}
+
+/// Completes a write to standard output. Returns false if the pipe is closed.
+pub(crate) fn flush(written: io::Result<()>) -> io::Result<bool> {
+    match written.and_then(|()| io::stdout().flush()) {
+        Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        other => other.map(|()| true),
+        Err(error) => Err(io::Error::new(
+            error.kind(),
+            format!("cannot write to standard output: {error}"),
+        )),
     }
 }
 
-/// A listing to which rows are added: a table, or as JSON one object a line.
+/// A text of several lines, with symbols for control characters other than line feeds and tabs.
+pub(crate) fn printable(text: &str) -> String {
+    let symbols = plain(text);
+    let pairs = text.chars().zip(symbols.chars());
+    let shown = pairs.map(|(c, symbol)| if matches!(c, '\n' | '\t') { c } else { symbol });
+    shown.collect()
+}
+
+/// A listing to which rows are added: a table, or a [`record`] for each row.
 #[derive(Debug, Default)]
 pub(crate) struct Growing {
     /// Of the table's columns so far; empty before the titles.
@@ -57,85 +141,91 @@ pub(crate) struct Growing {
 }
 
 impl Growing {
-    /// Prints more rows; false where nobody reads them any more.
+    /// Prints more rows. Returns false if the pipe is closed.
     pub(crate) fn print<R: Row>(&mut self, format: Format, rows: &[R]) -> io::Result<bool> {
-        let mut text = Vec::new();
         match format {
-            Format::Json => {
-                for row in rows {
-                    serde_json::to_writer(&mut text, row)?;
-                    text.push(b'\n');
-                }
-            }
-            Format::Table => self.write(&mut text, rows)?,
+            Format::Table => bytes(self.table(rows).as_bytes()),
+            _ => rows.iter().try_fold(true, |open, row| Ok(open && record(format, row)?)),
         }
-        write_out(&text)
     }
 
-    fn write<R: Row>(&mut self, out: &mut Vec<u8>, rows: &[R]) -> io::Result<()> {
-        let mut lines = Vec::new();
+    /// Lays out rows. Columns only grow.
+    fn table<R: Row>(&mut self, rows: &[R]) -> String {
+        let mut lines: Vec<Vec<String>> = Vec::new();
         if self.widths.is_empty() {
             self.widths = vec![0; R::TITLES.len()];
             lines.push(R::TITLES.iter().map(|title| (*title).to_owned()).collect());
         }
-        lines.extend(rows.iter().map(Row::cells));
-        write_lines(out, &lines, &mut self.widths)
-    }
-}
-
-fn write_table<R: Row>(out: &mut Vec<u8>, rows: &[R]) -> io::Result<()> {
-    Growing::default().write(out, rows)
-}
-
-/// Writes lines in columns of at least these widths, which become as large as they need to be.
-fn write_lines(out: &mut Vec<u8>, lines: &[Vec<String>], widths: &mut [usize]) -> io::Result<()> {
-    for (column, width) in widths.iter_mut().enumerate() {
-        let cells = lines.iter().map(|line| line[column].chars().count());
-        *width = cells.max().unwrap_or(0).max(*width);
-    }
-    for line in lines {
-        let mut text = String::new();
-        for (cell, width) in line.iter().zip(&*widths) {
-            text.push_str(cell);
-            text.extend(std::iter::repeat_n(' ', width + 2 - cell.chars().count()));
+        let cells = |row: &R| row.cells().iter().map(|cell| plain(cell)).collect();
+        lines.extend(rows.iter().map(cells));
+        for (column, width) in self.widths.iter_mut().enumerate() {
+            let cells = lines.iter().map(|line| line[column].chars().count());
+            *width = cells.max().unwrap_or(0).max(*width);
         }
-        writeln!(out, "{}", text.trim_end())?;
+        let mut table = String::new();
+        for line in lines {
+            let mut text = String::new();
+            for (cell, width) in line.iter().zip(&self.widths) {
+                text.push_str(cell);
+                text.extend(std::iter::repeat_n(' ', width + 2 - cell.chars().count()));
+            }
+            table.push_str(text.trim_end());
+            table.push('\n');
+        }
+        table
     }
-    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The text that [`document`] prints.
+pub(crate) fn encode(format: Format, value: &impl Serialize) -> io::Result<String> {
+    let text = match (format, tree(format, value)?) {
+        (Format::Table | Format::Json, tree) => serde_json::to_string_pretty(&tree)? + "\n",
+        (Format::Jsonl, Value::Sequence(items)) => items.iter().map(json_line).collect::<io::Result<_>>()?,
+        (Format::Jsonl, tree) => json_line(&tree)?,
+        (Format::Yaml, tree) => yaml::document(&tree),
+    };
+    Ok(escape(&text))
+}
 
-    #[derive(Serialize)]
-    struct Pair(&'static str, u32);
+fn json_line(tree: &Value) -> io::Result<String> {
+    Ok(serde_json::to_string(tree)? + "\n")
+}
 
-    impl Row for Pair {
-        const TITLES: &'static [&'static str] = &["NAME", "N"];
-        fn cells(&self) -> Vec<String> {
-            vec![self.0.to_owned(), self.1.to_string()]
+/// A value as a format has it. Unlike `serde_json::Value`, this tree keeps the order of fields.
+fn tree(format: Format, value: &impl Serialize) -> io::Result<Value> {
+    let tree = serde_yaml_ng::to_value(value).map_err(io::Error::other)?;
+    Ok(resolve(tree, matches!(format, Format::Jsonl | Format::Yaml)))
+}
+
+/// Replaces each [`Dual`] with one of its forms, and each other enum variant with an object, as in JSON.
+fn resolve(value: Value, is_typed: bool) -> Value {
+    match value {
+        Value::Tagged(mut tagged) if tagged.tag == "Dual" => {
+            let form = &mut tagged.value[usize::from(!is_typed)];
+            resolve(std::mem::take(form), is_typed)
+        }
+        Value::Tagged(tagged) => {
+            let variant = tagged.tag.to_string().trim_start_matches('!').into();
+            Mapping::from_iter([(variant, resolve(tagged.value, is_typed))]).into()
+        }
+        Value::Sequence(items) => Value::Sequence(items.into_iter().map(|item| resolve(item, is_typed)).collect()),
+        Value::Mapping(entries) => {
+            let entries = entries.into_iter();
+            Value::Mapping(entries.map(|(key, value)| (key, resolve(value, is_typed))).collect())
+        }
+        scalar => scalar,
+    }
+}
+
+/// Escapes what JSON allows in strings, but terminals act on or YAML forbids: DEL, C1 controls, bidirectional overrides.
+fn escape(encoded: &str) -> String {
+    let mut escaped = String::with_capacity(encoded.len());
+    for (c, symbol) in encoded.chars().zip(printable(encoded).chars()) {
+        if c != symbol || matches!(c, '\u{fffe}' | '\u{ffff}') {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
         }
     }
-
-    #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let mut out = Vec::new();
-        write_table(&mut out, &[Pair("a", 1), Pair("münster", 22)]).expect("writing to memory");
-        assert_eq!(
-            String::from_utf8(out).expect("text"),
-            "NAME     N\na        1\nmünster  22\n"
-        );
-    }
-
-    #[test]
-    fn rows_that_come_later_have_no_titles_and_the_same_columns() {
-        let (mut out, mut table) = (Vec::new(), Growing::default());
-        table.write(&mut out, &[Pair("münster", 1)]).expect("writing to memory");
-        table.write(&mut out, &[Pair("a", 2)]).expect("writing to memory");
-        assert_eq!(
-            String::from_utf8(out).expect("text"),
-            "NAME     N\nmünster  1\na        2\n"
-        );
-    }
+    escaped
 }

@@ -5,13 +5,14 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand as _};
 use proffer_settings::{Origins, PROGRAMS};
 
-use crate::exit::FailureKind;
-use crate::{Cli, Daemon};
+use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format};
+use crate::{Cli, Daemon, help};
 
 /// The command with all that it takes.
 pub(crate) fn command() -> Command {
     let programs = PROGRAMS.into_iter();
-    programs.fold(Cli::command(), |command, name| {
+    programs.fold(help::grouped(Cli::command()), |command, name| {
         command.mut_subcommand(name, proffer_settings::with_config)
     })
 }
@@ -38,17 +39,30 @@ pub(crate) struct Parsed {
     pub(crate) cli: Cli,
     /// Where each setting of a program is from.
     pub(crate) origins: Origins,
-    /// After how many seconds the command is to run again.
-    pub(crate) watch: Option<u64>,
+    /// After how many seconds the command is to run again, and the format that it prints.
+    pub(crate) watch: Option<(u64, Format)>,
 }
 
-/// The value of `--watch` of whichever command has it.
-fn watch(matches: &ArgMatches) -> Option<u64> {
+/// The values of `--watch` and `--output` of whichever command has them.
+fn watch(matches: &ArgMatches) -> Option<(u64, Format)> {
     let mut deepest = matches;
     while let Some((_, below)) = deepest.subcommand() {
         deepest = below;
     }
-    deepest.try_get_one("watch").ok().flatten().copied()
+    let seconds = deepest.try_get_one("watch").ok()??;
+    Some((*seconds, *deepest.try_get_one("output").ok()??))
+}
+
+/// Prints a usage error, the help or the version, and exits. `clap::Error::exit` would ignore a failed write.
+fn exit(error: &clap::Error) -> ! {
+    let printed = error.print();
+    if !error.use_stderr()
+        && let Err(failure) = output::flush(printed).map_err(Failure::from)
+    {
+        failure.report();
+        std::process::exit(failure.kind.code().into());
+    }
+    std::process::exit(error.exit_code())
 }
 
 /// Parses the arguments of the process. Ends it if something is wrong.
@@ -73,7 +87,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
     let parsed = command
         .try_get_matches_from_mut(arguments)
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, watch(&matches))));
-    let (cli, watch) = parsed.unwrap_or_else(|error| error.format(&mut command).exit());
+    let (cli, watch) = parsed.unwrap_or_else(|error| exit(&error.format(&mut command)));
     Parsed { cli, origins, watch }
 }
 

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format};
 
 const FLAG: &str = "--watch";
 /// Moves to the first line, and removes what is below.
@@ -23,11 +24,14 @@ fn arguments(all: impl Iterator<Item = OsString>) -> Vec<OsString> {
 }
 
 /// Runs the command of this process every so often, until it is interrupted or nobody reads any more.
-pub(crate) fn run(every: Duration) -> Result<(), Failure> {
+pub(crate) fn run(every: Duration, format: Format) -> Result<(), Failure> {
     let program = std::env::current_exe()?;
     let arguments = arguments(std::env::args_os());
-    let mut out = std::io::stdout();
-    let clear = if out.is_terminal() { CLEAR } else { "" };
+    let separator = match format {
+        _ if std::io::stdout().is_terminal() => CLEAR,
+        Format::Yaml => "---\n",
+        _ => "",
+    };
     loop {
         let shown = Command::new(&program).args(&arguments).output()?;
         if shown.status.code() == Some(FailureKind::Usage.code().into()) {
@@ -36,11 +40,7 @@ pub(crate) fn run(every: Duration) -> Result<(), Failure> {
                 String::from_utf8_lossy(&shown.stderr).trim(),
             ));
         }
-        let written = out
-            .write_all(clear.as_bytes())
-            .and_then(|()| out.write_all(&shown.stdout))
-            .and_then(|()| out.flush());
-        if written.is_err() {
+        if !output::bytes(&[separator.as_bytes(), &shown.stdout].concat())? {
             return Ok(());
         }
         std::io::stderr().write_all(&shown.stderr)?;

@@ -9,9 +9,10 @@ use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
 use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, show, warn_incomplete};
+use super::resources::{self, Range, ResourcesField, Totals, Typed};
+use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Row};
+use crate::output::{self, Dual, OptionalText, Row, optional};
 use crate::times::show_time;
 
 #[derive(Debug, clap::Subcommand)]
@@ -59,13 +60,15 @@ pub(crate) enum AgentsCommand {
 struct AgentRow {
     id: String,
     hostname: String,
-    address: String,
+    address: OptionalText,
     state: &'static str,
-    total: String,
-    allocated: String,
-    offered: String,
-    version: String,
-    attributes: BTreeMap<String, String>,
+    total: ResourcesField,
+    allocated: ResourcesField,
+    offered: ResourcesField,
+    version: OptionalText,
+    /// The part of `total` that is reserved, by role.
+    reserved: BTreeMap<String, Totals>,
+    attributes: BTreeMap<String, Dual<Typed>>,
     /// Milliseconds since 1970.
     unreachable_since_ms: Option<i64>,
 }
@@ -90,14 +93,14 @@ impl Row for AgentRow {
         vec![
             self.id.clone(),
             self.hostname.clone(),
-            self.address.clone(),
+            self.address.to_string(),
             match since {
                 Some(since) => format!("{} since {}", self.state, show_time(since)),
                 None => self.state.to_owned(),
             },
-            self.total.clone(),
-            self.allocated.clone(),
-            self.offered.clone(),
+            self.total.to_string(),
+            self.allocated.to_string(),
+            self.offered.to_string(),
             attributes.collect::<Vec<_>>().join(";"),
         ]
     }
@@ -243,12 +246,13 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(
     rows.extend(agents.recovered_agents.iter().map(|info| AgentRow {
         id: info.id.clone().unwrap_or_default().value,
         hostname: info.hostname.clone(),
-        address: String::new(),
+        address: optional(""),
         state: "away",
-        total: show(&info.resources),
-        allocated: String::new(),
-        offered: String::new(),
-        version: String::new(),
+        total: resources::field(&info.resources),
+        allocated: resources::field(&[]),
+        offered: resources::field(&[]),
+        version: optional(""),
+        reserved: resources::reserved(&info.resources),
         attributes: attributes(&info.attributes),
         unreachable_since_ms: None,
     }));
@@ -275,32 +279,35 @@ fn row(agent: &Agent) -> AgentRow {
     AgentRow {
         id: agent.agent_info.id.clone().unwrap_or_default().value,
         hostname: agent.agent_info.hostname.clone(),
-        address: address(agent),
+        address: optional(address(agent)),
         state: state(agent),
-        total: show(&agent.total_resources),
-        allocated: show(&agent.allocated_resources),
-        offered: show(&agent.offered_resources),
-        version: agent.version.clone(),
+        total: resources::field(&agent.total_resources),
+        allocated: resources::field(&agent.allocated_resources),
+        offered: resources::field(&agent.offered_resources),
+        version: optional(&agent.version),
+        reserved: resources::reserved(&agent.total_resources),
         attributes: attributes(&agent.agent_info.attributes),
         unreachable_since_ms: agent.unreachable_time.map(|time| time.nanoseconds / 1_000_000),
     }
 }
 
-/// The attributes in the form in which an agent is given them.
-fn attributes(attributes: &[Attribute]) -> BTreeMap<String, String> {
-    let value = |attribute: &Attribute| {
-        let text = attribute.text.as_ref().map(|text| text.value.clone());
-        let scalar = || attribute.scalar.map(|scalar| scalar.value.to_string());
-        let set = || attribute.set.as_ref().map(|set| format!("{{{}}}", set.item.join(",")));
-        let ranges = attribute.ranges.iter().flat_map(|ranges| &ranges.range);
-        let ranges = || {
-            ranges
-                .map(|range| format!("{}-{}", range.begin, range.end))
-                .collect::<Vec<_>>()
-        };
-        text.or_else(scalar)
-            .or_else(set)
-            .unwrap_or_else(|| format!("[{}]", ranges().join(",")))
+/// The attributes, typed and in the form in which an agent is given them.
+fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<Typed>> {
+    let value = |attribute: &Attribute| match (&attribute.text, &attribute.scalar, &attribute.set) {
+        (Some(text), ..) => Dual::new(Typed::Text(text.value.clone()), &text.value),
+        (_, Some(scalar), _) => Dual::new(Typed::Scalar(scalar.value), scalar.value.to_string()),
+        (.., Some(set)) => {
+            let text = format!("{{{}}}", set.item.join(","));
+            Dual::new(Typed::Set(set.item.iter().cloned().collect()), text)
+        }
+        _ => {
+            let ranges = attribute.ranges.iter().flat_map(|ranges| &ranges.range);
+            let ranges = ranges.map(|range| (range.begin, range.end));
+            let (ranges, texts): (Vec<Range>, Vec<String>) = ranges
+                .map(|(begin, end)| (Range { begin, end }, format!("{begin}-{end}")))
+                .unzip();
+            Dual::new(Typed::Ranges(ranges), format!("[{}]", texts.join(",")))
+        }
     };
     let pairs = attributes
         .iter()

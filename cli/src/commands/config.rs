@@ -1,15 +1,18 @@
 //! `proffer config`: files of settings, and what a program makes of them.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use clap::{Arg, ArgAction, ArgMatches};
 use proffer_settings::{Effective, PROGRAMS};
 use serde::Serialize;
+use serde_json::{Number, Value};
 
 use super::OutputArgs;
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Row};
+use crate::output::{self, Dual, Row};
 use crate::settings;
 
 #[derive(Debug, clap::Subcommand)]
@@ -94,18 +97,41 @@ fn failure(error: proffer_settings::Error) -> Failure {
 #[derive(Debug, Serialize)]
 struct SettingRow {
     setting: String,
-    value: String,
+    value: Dual<Value>,
     from: String,
 }
 
-impl From<&Effective> for SettingRow {
-    fn from(setting: &Effective) -> Self {
-        let Effective { name, value, from } = setting.clone();
-        Self {
-            setting: name,
-            value,
-            from,
+/// The value of a setting, typed as its flag is. Durations and sizes with a unit stay strings.
+fn typed(flag: &Arg, matches: &ArgMatches, setting: &Effective) -> Value {
+    let id = flag.get_id().as_str();
+    if let Ok(Some(switch)) = matches.try_get_one::<bool>(id) {
+        return (*switch).into();
+    }
+    let numbers = [
+        TypeId::of::<u8>(),
+        TypeId::of::<u16>(),
+        TypeId::of::<u32>(),
+        TypeId::of::<u64>(),
+        TypeId::of::<usize>(),
+        TypeId::of::<i32>(),
+        TypeId::of::<i64>(),
+        TypeId::of::<f64>(),
+    ];
+    let is_number = numbers
+        .iter()
+        .any(|number| flag.get_value_parser().type_id() == *number);
+    let one = |text: &str| match text.parse::<Number>() {
+        Ok(number) if is_number => Value::Number(number),
+        _ => text.into(),
+    };
+    match flag.get_action() {
+        // `setting.value` hides a secret, and `matches` do not.
+        ArgAction::Append if !flag.is_hide_env_values_set() => {
+            let values = matches.get_raw(id).into_iter().flatten();
+            values.map(|value| one(&value.to_string_lossy())).collect()
         }
+        _ if setting.value.is_empty() => Value::Null,
+        _ => one(&setting.value),
     }
 }
 
@@ -113,7 +139,7 @@ impl Row for SettingRow {
     const TITLES: &'static [&'static str] = &["SETTING", "VALUE", "FROM"];
 
     fn cells(&self) -> Vec<String> {
-        vec![self.setting.clone(), self.value.clone(), self.from.clone()]
+        vec![self.setting.clone(), self.value.to_string(), self.from.clone()]
     }
 }
 
@@ -124,7 +150,16 @@ fn show(output: &OutputArgs, program: &str, flags: Vec<OsString>) -> Result<(), 
     // A setting that is missing is shown as empty.
     let mut command = command.mut_args(|flag| flag.required(false));
     let matches = command.try_get_matches_from_mut(arguments);
-    origins.know(&command, &matches.unwrap_or_else(|error| error.exit()));
-    let rows: Vec<SettingRow> = origins.settings().iter().map(SettingRow::from).collect();
+    let matches = matches.unwrap_or_else(|error| error.exit());
+    origins.know(&command, &matches);
+    let row = |setting: &Effective| {
+        let flag = proffer_settings::settings(&command).find(|flag| flag.get_long() == Some(&setting.name))?;
+        Some(SettingRow {
+            setting: setting.name.clone(),
+            value: Dual::new(typed(flag, &matches, setting), &setting.value),
+            from: setting.from.clone(),
+        })
+    };
+    let rows: Vec<SettingRow> = origins.settings().iter().filter_map(row).collect();
     Ok(output::print(output.output, &rows)?)
 }

@@ -23,7 +23,7 @@ pub(crate) struct EventsArgs {
     /// Show only events of this period, such as 30m, 1h or 2d.
     #[arg(long, value_name = "SPAN", value_parser = proffer_settings::duration)]
     since: Option<Duration>,
-    /// Keep printing new events until Ctrl-C; JSON output has one object per line.
+    /// Keep printing new events until Ctrl-C. JSON has one line per event, and YAML one document.
     #[arg(long, short)]
     follow: bool,
 }

@@ -7,7 +7,8 @@ use proffer_proto::v1::master::response::get_frameworks::Framework;
 use proffer_proto::v1::{FrameworkId, FrameworkInfo};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, all_tasks, is_active, show, warn_incomplete};
+use super::resources::{self, ResourcesField};
+use super::{ClusterArgs, OutputArgs, all_tasks, is_active, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
@@ -33,7 +34,7 @@ struct FrameworkRow {
     user: String,
     roles: Vec<String>,
     state: &'static str,
-    allocated: String,
+    allocated: ResourcesField,
     offers: usize,
 }
 
@@ -48,7 +49,7 @@ impl Row for FrameworkRow {
             self.roles.join(","),
             self.state.to_owned(),
             self.offers.to_string(),
-            self.allocated.clone(),
+            self.allocated.to_string(),
         ]
     }
 }
@@ -158,7 +159,7 @@ fn row(framework: &Framework, completed: bool) -> FrameworkRow {
             (_, true, false) => "inactive",
             (_, true, true) => "active",
         },
-        allocated: show(&framework.allocated_resources),
+        allocated: resources::field(&framework.allocated_resources),
         offers: framework.offers.len(),
     }
 }

@@ -3,8 +3,9 @@
 use proffer_proto::v1::master::response::get_loans::{Agent, Loan, Wanted};
 use serde::Serialize;
 
+use super::resources::{self, ResourcesField};
 use super::why::seconds_until;
-use super::{ClusterArgs, OutputArgs, show, warn_incomplete};
+use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, Row};
 
@@ -17,7 +18,7 @@ struct LoanRow {
     role: String,
     /// Unset for an offer that is not answered.
     task: Option<String>,
-    resources: String,
+    resources: ResourcesField,
     /// Who wants something of the agent back.
     wanted_by: Vec<String>,
     /// In how many seconds tasks are killed for that.
@@ -37,7 +38,7 @@ impl Row for LoanRow {
             self.framework.clone(),
             self.role.clone(),
             self.task.clone().unwrap_or_else(|| "(offered)".to_owned()),
-            self.resources.clone(),
+            self.resources.to_string(),
             wanted,
         ]
     }
@@ -53,7 +54,7 @@ fn row(agent: &Agent, loan: &Loan) -> LoanRow {
         framework_id: loan.framework_id.value.clone(),
         role: loan.role.clone(),
         task: loan.task_id.as_ref().map(|id| id.value.clone()),
-        resources: show(&loan.resources),
+        resources: resources::field(&loan.resources),
         wanted_by: wanted.map(name).collect(),
         killed_in: agent.recall.as_ref().and_then(|recall| seconds_until(recall.deadline)),
     }

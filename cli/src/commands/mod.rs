@@ -17,6 +17,7 @@ pub(crate) mod offers;
 pub(crate) mod open;
 pub(crate) mod quota;
 pub(crate) mod reservations;
+mod resources;
 pub(crate) mod roles;
 pub(crate) mod run;
 pub(crate) mod secret;
@@ -35,7 +36,6 @@ pub(crate) mod why;
 
 use std::time::Duration;
 
-use proffer_proto::resources::Resources;
 use proffer_proto::v1::{Resource, Task, TaskState, master};
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CallError, Masters};
@@ -75,6 +75,30 @@ pub(crate) struct OutputArgs {
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
           value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) watch: Option<u64>,
+}
+
+/// `--output` for a command that is not repeated with `--watch`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct FormatArgs {
+    /// Output format.
+    #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
+    pub(crate) output: Format,
+}
+
+/// `--output`, with `--json` as another way to write `-o json`.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct FormatOrJsonArgs {
+    #[command(flatten)]
+    format: FormatArgs,
+    /// The same as `-o json`.
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+}
+
+impl FormatOrJsonArgs {
+    pub(crate) fn get(&self) -> Format {
+        if self.json { Format::Json } else { self.format.output }
+    }
 }
 
 impl ClusterArgs {
@@ -137,10 +161,7 @@ pub(crate) fn warn_incomplete(operator: &OperatorClient) {
 
 /// The resources as people read them; text that cannot be read as resources is left out by the master already.
 pub(crate) fn show(resources: &[Resource]) -> String {
-    match Resources::from_wire(resources) {
-        Ok(resources) => resources.unallocate().to_string(),
-        Err(rejection) => format!("unreadable: {rejection}"),
-    }
+    resources::field(resources).to_string()
 }
 
 /// `TASK_RUNNING` as `RUNNING`.

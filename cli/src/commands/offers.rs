@@ -3,7 +3,8 @@
 use proffer_proto::v1::Offer;
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, show, warn_incomplete};
+use super::resources::{self, ResourcesField};
+use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, Row};
 
@@ -15,7 +16,7 @@ struct OfferRow {
     role: String,
     agent_id: String,
     hostname: String,
-    resources: String,
+    resources: ResourcesField,
 }
 
 impl Row for OfferRow {
@@ -28,7 +29,7 @@ impl Row for OfferRow {
             self.role.clone(),
             self.agent_id.clone(),
             self.hostname.clone(),
-            self.resources.clone(),
+            self.resources.to_string(),
         ]
     }
 }
@@ -64,6 +65,6 @@ fn row(offer: &Offer, framework: &str) -> OfferRow {
             .unwrap_or_default(),
         agent_id: offer.agent_id.value.clone(),
         hostname: offer.hostname.clone(),
-        resources: show(&offer.resources),
+        resources: resources::field(&offer.resources),
     }
 }

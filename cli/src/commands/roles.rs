@@ -6,7 +6,8 @@ use proffer_proto::v1::quota::QuotaConfig;
 use serde::Serialize;
 
 use super::quota::{Amounts, amounts_of, show_amounts};
-use super::{ClusterArgs, OutputArgs, show, warn_incomplete};
+use super::resources::{self, ResourcesField};
+use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::Failure;
 use crate::output::{self, Row};
 
@@ -16,7 +17,7 @@ struct RoleRow {
     weight: f64,
     frameworks: Vec<String>,
     /// Allocated to it or offered.
-    resources: String,
+    resources: ResourcesField,
     guarantees: Amounts,
     limits: Amounts,
 }
@@ -31,7 +32,7 @@ impl Row for RoleRow {
             self.frameworks.join(","),
             show_amounts(&self.guarantees),
             show_amounts(&self.limits),
-            self.resources.clone(),
+            self.resources.to_string(),
         ]
     }
 }
@@ -53,7 +54,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
                 role: role.name.clone(),
                 weight: role.weight,
                 frameworks: role.frameworks.iter().map(|id| id.value.clone()).collect(),
-                resources: show(&role.resources),
+                resources: resources::field(&role.resources),
                 guarantees: quota.map(|quota| amounts_of(&quota.guarantees)).unwrap_or_default(),
                 limits: quota.map(|quota| amounts_of(&quota.limits)).unwrap_or_default(),
             }

@@ -1,6 +1,6 @@
 //! `proffer state`: looks into the replicated state of frameworks, and mends it.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal as _, Read};
 use std::time::Duration;
 
 use proffer_sdk::state::{Change, Entry, Key, Outcome, State, StateError};
@@ -24,7 +24,7 @@ pub(crate) enum StateCommand {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print the value of a key, unchanged.
+    /// Print the value of a key: unchanged, but for control characters on a terminal.
     Get {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -59,7 +59,7 @@ pub(crate) enum StateCommand {
         #[command(flatten)]
         condition: Condition,
     },
-    /// Print all keys and then every change, until Ctrl-C; JSON output has one object per line.
+    /// Print all keys and then every change, until Ctrl-C. JSON has one line per change, and YAML one document.
     Watch {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -160,9 +160,12 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             let entry = entry.map_err(failure(&cluster))?;
             let entry = entry.ok_or_else(|| Failure::new(FailureKind::NotFound, format!("there is no key `{key}`")))?;
             match output.output {
-                Format::Table => io::stdout().write_all(&entry.value)?,
-                Format::Json => print_line(&EntryObject::of(entry))?,
-            }
+                Format::Table if io::stdout().is_terminal() => {
+                    output::bytes(output::printable(&String::from_utf8_lossy(&entry.value)).as_bytes())?
+                }
+                Format::Table => output::bytes(&entry.value)?,
+                format => output::record(format, &EntryObject::of(entry))?,
+            };
             Ok(())
         }
         StateCommand::Put {
@@ -224,8 +227,7 @@ async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, pr
             Change::Deleted { key, version } => EntryObject::deleted(key, version),
             Change::Current => continue,
         };
-        match output.output {
-            Format::Json => print_line(&object)?,
+        let is_open = match output.output {
             Format::Table => {
                 let version = object.version.map_or("-".to_owned(), |version| version.to_string());
                 let value = match &object {
@@ -233,8 +235,12 @@ async fn watch(cluster: &ClusterArgs, output: &OutputArgs, namespace: String, pr
                     EntryObject { value: Some(text), .. } => text,
                     _ => "(bytes)",
                 };
-                writeln!(io::stdout(), "{version}  {}  {value}", object.key)?;
+                output::lines([format!("{version}  {}  {value}", object.key)])?
             }
+            format => output::record(format, &object)?,
+        };
+        if !is_open {
+            return Ok(());
         }
     }
 }
@@ -274,12 +280,6 @@ fn read_input() -> io::Result<Vec<u8>> {
     let mut value = Vec::new();
     io::stdin().lock().read_to_end(&mut value)?;
     Ok(value)
-}
-
-fn print_line(object: &EntryObject) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    serde_json::to_writer(&mut out, object)?;
-    writeln!(out)
 }
 
 #[cfg(test)]

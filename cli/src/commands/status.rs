@@ -14,18 +14,17 @@ use proffer_sdk::CallError;
 use proffer_sdk::operator::{GroupClient, GroupError, OperatorClient};
 use serde::Serialize;
 
-use super::ClusterArgs;
+use super::{ClusterArgs, FormatOrJsonArgs};
 use crate::exit::Failure;
-use crate::output;
+use crate::output::{self, Format};
 
 /// The exit code if something is bad. Failures of commands end before it.
 const BAD: u8 = 7;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct StatusArgs {
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatOrJsonArgs,
     /// Leave out findings that you know: all of a kind, or those about one thing.
     #[arg(long, value_name = "KIND[=NAME]")]
     ignore: Vec<Known>,
@@ -49,7 +48,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<Exit
     let model = read(cluster).await?;
     let findings = findings::look(&model, model.at, &args.ignore);
     let said = findings::headline(&model, &findings);
-    if args.json {
+    if args.format.get() != Format::Table {
         let report = Report {
             cluster: &model.cluster,
             title: &said.title,
@@ -57,8 +56,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<Exit
             findings: &findings.list,
             ignored: findings.ignored,
         };
-        let text = serde_json::to_string_pretty(&report).map_err(std::io::Error::from)?;
-        output::text(&(text + "\n"))?;
+        output::document(args.format.get(), &report)?;
     } else {
         output::text(&written(&said, &findings))?;
     }
@@ -78,7 +76,7 @@ pub(super) fn written(said: &Headline, findings: &Findings) -> String {
         let sentence = proffer_pages::text::plain(&finding.sentence);
         let reason = proffer_pages::text::plain(&finding.reason);
         text += format!("\n{sign} {sentence} {reason}").trim_end();
-        text += &format!("\n  {}\n", finding.command);
+        text += &format!("\n  {}\n", proffer_pages::text::plain(&finding.command));
     }
     match findings.ignored {
         0 => {}

@@ -6,9 +6,10 @@ use proffer_proto::v1::master::response::GetAgents;
 use proffer_proto::v1::{AgentId, Task};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, agents, all_tasks, is_active, show, state_name, warn_incomplete};
+use super::resources::{self, ResourcesField};
+use super::{ClusterArgs, OutputArgs, agents, all_tasks, is_active, state_name, warn_incomplete};
 use crate::exit::Failure;
-use crate::output::{self, Row};
+use crate::output::{self, OptionalText, Row, optional};
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TasksArgs {
@@ -26,10 +27,10 @@ struct TaskRow {
     name: String,
     framework_id: String,
     agent_id: String,
-    hostname: String,
+    hostname: OptionalText,
     state: &'static str,
-    resources: String,
-    message: String,
+    resources: ResourcesField,
+    message: OptionalText,
 }
 
 impl Row for TaskRow {
@@ -40,10 +41,10 @@ impl Row for TaskRow {
             self.id.clone(),
             self.framework_id.clone(),
             self.agent_id.clone(),
-            self.hostname.clone(),
+            self.hostname.to_string(),
             self.state.to_owned(),
-            self.resources.clone(),
-            self.message.clone(),
+            self.resources.to_string(),
+            self.message.to_string(),
         ]
     }
 }
@@ -80,13 +81,9 @@ fn row(task: &Task, hosts: &BTreeMap<AgentId, String>) -> TaskRow {
         name: task.name.clone(),
         framework_id: task.framework_id.value.clone(),
         agent_id: task.agent_id.value.clone(),
-        hostname: hosts.get(&task.agent_id).cloned().unwrap_or_default(),
+        hostname: hosts.get(&task.agent_id).cloned().into(),
         state: state_name(task.state()),
-        resources: show(&task.resources),
-        message: task
-            .statuses
-            .last()
-            .map(|status| status.message().to_owned())
-            .unwrap_or_default(),
+        resources: resources::field(&task.resources),
+        message: optional(task.statuses.last().map_or("", |status| status.message())),
     }
 }

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
+use proffer_pages::text::plain;
 use proffer_proto::utc;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::explain::{Claim, Reason};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, frameworks, service, show, warn_incomplete};
+use super::resources::{self, ResourcesField};
+use super::{ClusterArgs, OutputArgs, frameworks, service, stream, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
 /// Whom it is about.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct WhyArgs {
-    /// Framework (id, unique prefix of the id, or name), role or service.
-    #[arg(value_name = "FRAMEWORK|ROLE|SERVICE")]
+    /// Framework (id, unique prefix of the id, or name), role, service or streaming job.
+    #[arg(value_name = "FRAMEWORK|ROLE|SERVICE|JOB")]
     target: String,
     /// Explain only this role of the framework.
     #[arg(long)]
@@ -31,7 +33,7 @@ struct ReasonRow {
     reason: &'static str,
     agents: u32,
     /// The most that one of these agents has free.
-    largest: String,
+    largest: ResourcesField,
     largest_agent_id: Option<String>,
     /// Seconds until the first refusal ends.
     seconds: Option<f64>,
@@ -43,12 +45,12 @@ impl Row for ReasonRow {
     const TITLES: &'static [&'static str] = &["ROLE", "FRAMEWORK", "AGENTS", "LARGEST", "WHY"];
 
     fn cells(&self) -> Vec<String> {
-        let largest = if self.largest.is_empty() { "-" } else { &self.largest };
+        let largest = Some(self.largest.to_string()).filter(|text| !text.is_empty());
         vec![
             self.role.clone(),
             self.framework.clone(),
             self.agents.to_string(),
-            largest.to_owned(),
+            largest.unwrap_or_else(|| "-".to_owned()),
             self.detail.clone(),
         ]
     }
@@ -66,14 +68,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     if framework.is_none() {
         let roles = operator.get_roles().await.map_err(|error| cluster.failure(error))?;
         if !roles.iter().any(|role| role.name == args.target) {
-            if service::why(cluster, output, &args.target).await? {
-                return Ok(());
-            }
-            let text = format!(
-                "no framework, role or service is named `{}`; see `proffer frameworks`, `proffer roles` and `proffer service ls`",
-                args.target
-            );
-            return Err(Failure::new(FailureKind::NotFound, text));
+            return workload(cluster, output, &args.target).await;
         }
     }
     let explained = operator.explain(framework, role).await;
@@ -85,7 +80,8 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
         if let Some(seconds) = claim.last_until.and_then(seconds_until) {
             eprintln!(
                 "{} ({}) held offers that others needed, so it is served last for {seconds:.0} s",
-                claim.framework_name, claim.role
+                plain(&claim.framework_name),
+                plain(&claim.role)
             );
         }
     }
@@ -95,6 +91,30 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     Ok(())
 }
 
+/// Explains the service of a name, or else the streaming job.
+async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
+    let text = format!(
+        "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls` and \
+         `proffer stream ls`"
+    );
+    let unknown = Failure::new(FailureKind::NotFound, text);
+    // The name becomes part of a path.
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
+        return Err(unknown);
+    }
+    let of_services = match service::why(cluster, output, name).await {
+        Err(failure) if failure.kind != FailureKind::Failed => failure,
+        explained => return explained,
+    };
+    match stream::why(cluster, output, name).await {
+        Err(failure) if failure.kind == FailureKind::NotFound => Err(match of_services.kind {
+            FailureKind::NotFound => unknown,
+            _ => of_services,
+        }),
+        explained => explained,
+    }
+}
+
 fn rows(claim: &Claim) -> Vec<ReasonRow> {
     let row = |reason: &Reason| ReasonRow {
         role: claim.role.clone(),
@@ -102,7 +122,7 @@ fn rows(claim: &Claim) -> Vec<ReasonRow> {
         framework_id: claim.framework_id.value.clone(),
         reason: reason.kind().as_str_name(),
         agents: reason.agents,
-        largest: show(&reason.largest),
+        largest: resources::field(&reason.largest),
         largest_agent_id: reason.largest_agent_id.as_ref().map(|id| id.value.clone()),
         seconds: seconds_left(reason),
         detail: detail(reason),

@@ -24,6 +24,7 @@ use proffer_services::catalogue::State;
 use proffer_streaming::scheduler::Outcome;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::commands::FormatOrJsonArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::preflight;
 use job::Job;
@@ -42,9 +43,8 @@ pub(crate) struct DemoArgs {
     /// Number of HTTP requests to send to the service.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     pub(crate) requests: u64,
-    /// Print the results as one JSON object on the last line.
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    format: FormatOrJsonArgs,
     /// Directory for the files of the cluster; they are kept. By default a temporary one.
     #[arg(long, value_name = "PATH")]
     pub(crate) dir: Option<PathBuf>,
@@ -82,7 +82,7 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     let left_behind = stage.strike(args.dir.is_none()).await?;
     let mut summary = result?;
     summary.left_behind = left_behind;
-    summary.print(args.json)?;
+    summary.print(args.format.get())?;
     match summary.failed_checks() {
         failed if failed.is_empty() => Ok(()),
         failed => Err(Failure::new(

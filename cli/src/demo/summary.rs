@@ -1,7 +1,5 @@
 //! What the demo measured, and whether it holds.
 
-use std::io::Write;
-
 use serde::Serialize;
 
 use crate::exit::Failure;
@@ -170,14 +168,12 @@ impl Summary {
     }
 
     /// Prints it on standard output.
-    pub(crate) fn print(&self, json: bool) -> Result<(), Failure> {
-        if json {
-            let mut out = std::io::stdout().lock();
-            serde_json::to_writer(&mut out, self).map_err(std::io::Error::from)?;
-            writeln!(out)?;
-            return Ok(());
+    pub(crate) fn print(&self, format: Format) -> Result<(), Failure> {
+        match format {
+            Format::Table => output::print(format, &self.rows())?,
+            _ => drop(output::record(format, self)?),
         }
-        Ok(output::print(Format::Table, &self.rows())?)
+        Ok(())
     }
 
     fn rows(&self) -> Vec<ActRow> {

@@ -1,5 +1,8 @@
 //! The `proffer` command as a person and a program use it.
 
+mod formats;
+mod jobs;
+
 use anyhow::ensure;
 use proffer_proto::v1::TaskState;
 use proffer_tests::cluster::built;

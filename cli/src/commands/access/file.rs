@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 use proffer_proto::access::NamedGrants;
 use proffer_sdk::CallError;
+use serde_json::json;
 
 use super::AccessArgs;
 use super::grants::{Entries, Entry};
+use crate::commands::FormatArgs;
 use crate::exit::{Failure, FailureKind};
-use crate::output;
+use crate::output::{self, Format};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ApplyArgs {
@@ -18,17 +20,19 @@ pub(crate) struct ApplyArgs {
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
-pub(super) async fn export(access: &AccessArgs) -> Result<(), Failure> {
+pub(super) async fn export(access: &AccessArgs, format: Format) -> Result<(), Failure> {
     let state = access.client().show().await;
     let state = state.map_err(|error| access.cluster.failure(error))?;
     let entries = state.principals.iter();
     let entries: Entries = entries
         .map(|principal| (principal.name.clone(), Entry::from(&principal.grants)))
         .collect();
-    let text = serde_yaml_ng::to_string(&entries).map_err(|error| Failure::new(FailureKind::Failed, error))?;
-    Ok(output::text(&text)?)
+    let format = if format == Format::Table { Format::Yaml } else { format };
+    Ok(output::document(format, &entries)?)
 }
 
 pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), Failure> {
@@ -50,8 +54,14 @@ pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), F
     let lists = [('+', &changes.added), ('-', &changes.removed), ('~', &changes.changed)];
     let lines = lists
         .iter()
-        .flat_map(|(sign, names)| names.iter().map(move |name| format!("{sign} {name}\n")));
-    output::text(&lines.collect::<String>())?;
+        .flat_map(|(sign, names)| names.iter().map(move |name| format!("{sign} {name}")));
+    match args.format.output {
+        Format::Table => drop(output::lines(lines)?),
+        format => {
+            let changes = json!({ "added": changes.added, "removed": changes.removed, "changed": changes.changed });
+            output::document(format, &changes)?;
+        }
+    }
     if !args.dry_run && !changes.added.is_empty() {
         eprintln!("who is new has no token yet: `proffer access renew NAME` makes one");
     }

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::commands::{DEFAULT_MASTER, OutputArgs};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Format, Row};
+use crate::output::{self, Format};
 
 /// Where a master that was installed as a package keeps the key.
 pub(super) const KEY: &str = "/var/lib/proffer/master/cluster.key";
@@ -64,20 +64,12 @@ struct JoinRow {
     uses: Option<u16>,
 }
 
-impl Row for JoinRow {
-    const TITLES: &'static [&'static str] = &["COMMAND"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.command.clone()]
-    }
-}
-
 pub(super) fn run(args: &JoinArgs) -> Result<(), Failure> {
     let row = row(args, &authority(&args.key())?, SystemTime::now());
     match args.output.output {
-        Format::Json => Ok(output::print(Format::Json, &[row])?),
         Format::Table if args.token => Ok(output::text(&format!("{}\n", row.token))?),
         Format::Table => Ok(output::text(&format!("{}\n", row.command))?),
+        format => Ok(output::document(format, &[row])?),
     }
 }
 

@@ -19,7 +19,7 @@ use proffer_sdk::operator::AccessClient;
 use grants::ALL;
 pub(super) use grants::show as show_grants;
 
-use super::{ClusterArgs, OutputArgs};
+use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output;
 
@@ -74,10 +74,12 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Print who may do what as YAML.
+    /// Print who may do what, as YAML by default.
     Export {
         #[command(flatten)]
         access: AccessArgs,
+        #[command(flatten)]
+        format: FormatArgs,
     },
     /// Make people, programs and their rights as a file says. Who is not in the file is removed.
     Apply {
@@ -161,7 +163,7 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
         AccessCommand::Renew { access, args } => renew::run(&access, &args).await,
         AccessCommand::Ls { access, output } => ls::run(&access, &output).await,
         AccessCommand::Status { access, output } => status::run(&access, &output).await,
-        AccessCommand::Export { access } => file::export(&access).await,
+        AccessCommand::Export { access, format } => file::export(&access, format.output).await,
         AccessCommand::Apply { access, args } => file::apply(&access, &args).await,
         AccessCommand::Close { access, force } => {
             let closed = access.client().close(force).await;

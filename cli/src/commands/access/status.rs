@@ -76,10 +76,6 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
             .collect(),
     };
     match output.output {
-        Format::Json => {
-            let text = serde_json::to_string_pretty(&status).map_err(std::io::Error::from)?;
-            Ok(output::text(&format!("{text}\n"))?)
-        }
         Format::Table => {
             output::text(mode(status.closed))?;
             if !status.unknown.is_empty() {
@@ -91,6 +87,7 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
             }
             Ok(())
         }
+        format => Ok(output::document(format, &status)?),
     }
 }
 

@@ -23,8 +23,14 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// How long a scheduler may take to find the new leader after an election, or another one to take over.
 const ELECTION: Duration = Duration::from_secs(10);
 
+/// How long a scheduler that is starting may take to subscribe.
+const STARTUP: Duration = Duration::from_secs(5);
+
+/// How long a subscribed scheduler may take to announce that it accepts requests through the masters. Older ones never do.
+const ANNOUNCEMENT: Duration = Duration::from_secs(1);
+
 /// How often it is looked for meanwhile.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// One scheduler.
 #[derive(Debug)]
@@ -43,11 +49,20 @@ enum Way {
 }
 
 impl Client {
-    /// Finds the scheduler: where it is said, or by the name of its framework.
+    /// Finds the scheduler: at `--control`, or by the name of its framework. Waits for one that is starting.
     pub(crate) async fn find(args: &ServicesArgs) -> Result<Self, Failure> {
+        Self::find_within(args, STARTUP).await
+    }
+
+    /// The same for a framework that may not exist: fails at once if the masters do not know it.
+    pub(crate) async fn find_registered(args: &ServicesArgs) -> Result<Self, Failure> {
+        Self::find_within(args, Duration::ZERO).await
+    }
+
+    async fn find_within(args: &ServicesArgs, timeout: Duration) -> Result<Self, Failure> {
         let way = match &args.control {
             Some(address) => Way::Control(address.clone()),
-            None => look(args, false).await?,
+            None => look(args, timeout).await?,
         };
         let args = args.clone();
         Ok(Self { args, way })
@@ -95,7 +110,7 @@ impl Client {
     /// Looks for the scheduler anew, and asks it.
     async fn again(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
         let away = |failure: Failure| Failure::new(FailureKind::Unreachable, failure.message);
-        match look(&self.args, true).await.map_err(away)? {
+        match look(&self.args, ELECTION).await.map_err(away)? {
             Way::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
                 let answered = through_masters(&mut operator, &framework, deadline, "GET", path, None).await;
@@ -134,17 +149,27 @@ impl Client {
     }
 }
 
-/// Finds a scheduler by the name of its framework. One that left may be waited for.
-async fn look(args: &ServicesArgs, has_left: bool) -> Result<Way, Failure> {
+/// Finds a scheduler by the name of its framework. Waits for `timeout`, and longer if the masters know the framework.
+async fn look(args: &ServicesArgs, timeout: Duration) -> Result<Way, Failure> {
     let mut operator = args.cluster.operator();
-    let deadline = Instant::now() + ELECTION;
+    // Both count from an answer of the masters, so that the wait for a leader is not included.
+    let (mut asked, mut subscribed) = (None, None);
     let found = loop {
         let frameworks = operator.get_frameworks().await;
         let mut named = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
         named.retain(|framework| framework.framework_info.name == args.framework);
-        let is_expected = has_left || named.iter().any(|framework| framework.recovered);
+        let timeout = match named.iter().map(|framework| framework.recovered).max() {
+            Some(true) => timeout.max(ELECTION),
+            Some(false) => timeout.max(STARTUP),
+            None => timeout,
+        };
         let found = named.into_iter().find(|framework| framework.connected);
-        if found.is_some() || !is_expected || Instant::now() >= deadline {
+        let since = |start: &mut Option<Instant>| start.get_or_insert_with(Instant::now).elapsed();
+        let is_over = match &found {
+            Some(framework) => framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT,
+            None => since(&mut asked) >= timeout,
+        };
+        if is_over {
             break found;
         }
         tokio::time::sleep(INTERVAL).await;

@@ -3,46 +3,46 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_pages::text::plain;
 use proffer_proto::utc;
 use proffer_services::ServiceSpec;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::local::print as write;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{Format, Row, print};
+use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print};
 use crate::times::show_span;
 
 /// So many instances are named that wait for the same.
 const NAMES_MAX: usize = 5;
 
+/// A number that may be absent.
+type Count = Dual<Option<u64>>;
+
 #[derive(Serialize)]
 struct Service {
     id: String,
-    version: String,
-    wanted: String,
-    running: String,
-    ready: String,
+    version: Count,
+    wanted: Count,
+    running: Count,
+    ready: Count,
     update: String,
-    restarts: String,
+    restarts: Count,
 }
 
 impl Row for Service {
     const TITLES: &'static [&'static str] = &["ID", "VERSION", "WANTED", "RUNNING", "READY", "UPDATE", "RESTARTS"];
     fn cells(&self) -> Vec<String> {
-        let Self {
-            id,
-            version,
-            wanted,
-            running,
-            ready,
-            update,
-            restarts,
-        } = self;
-        [id, version, wanted, running, ready, update, restarts]
-            .map(String::clone)
-            .into()
+        vec![
+            self.id.clone(),
+            self.version.to_string(),
+            self.wanted.to_string(),
+            self.running.to_string(),
+            self.ready.to_string(),
+            self.update.clone(),
+            self.restarts.to_string(),
+        ]
     }
 }
 
@@ -58,46 +58,58 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
     }
     let rows = all.as_object().into_iter().flatten().map(|(id, service)| Service {
         id: id.clone(),
-        version: text(&service["version"]),
-        wanted: text(&service["spec"]["instances"]),
-        running: text(&service["running"]),
-        ready: text(&service["ready"]),
+        version: service["version"].as_u64().into(),
+        wanted: service["spec"]["instances"].as_u64().into(),
+        running: service["running"].as_u64().into(),
+        ready: service["ready"].as_u64().into(),
         update: match service["removed"].as_bool() {
             Some(true) => "ends".to_owned(),
             _ => text(&service["update"]["state"]),
         },
-        restarts: text(&service["restarts"]),
+        restarts: service["restarts"].as_u64().into(),
     });
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
 
 #[derive(Serialize)]
-struct Instance {
-    index: String,
-    state: String,
+struct Instance<'a> {
+    index: Count,
+    /// The string also names a crash loop.
+    state: Dual<String>,
+    crash_looping: bool,
     ready: bool,
-    version: String,
-    host: String,
-    ports: String,
-    task: String,
-    last_end: String,
-    last_end_ago: String,
-    waits_for: String,
+    version: Count,
+    host: OptionalText,
+    ports: Dual<BTreeMap<String, Option<u64>>>,
+    task: OptionalText,
+    last_end: OptionalText,
+    /// In seconds.
+    last_end_ago: Dual<Option<u64>>,
+    waits_for: OptionalText,
+    /// The version and the update of the service; the same in every row.
+    service_version: &'a Value,
+    update: &'a Value,
 }
 
-impl Row for Instance {
+impl Row for Instance<'_> {
     const TITLES: &'static [&'static str] = &[
         "INDEX", "STATE", "READY", "VERSION", "HOST", "PORTS", "TASK", "LAST END",
     ];
     fn cells(&self) -> Vec<String> {
-        let ready = if self.ready { "yes" } else { "no" };
-        let cells = [&self.index, &self.state, &ready.to_owned(), &self.version, &self.host];
-        let ended = match self.last_end_ago.as_str() {
-            "" => self.last_end.clone(),
+        let ended = match self.last_end_ago.to_string().as_str() {
+            "" => self.last_end.to_string(),
             ago => format!("{ago}: {}", self.last_end),
         };
-        let more = [&self.ports, &self.task, &ended];
-        cells.into_iter().chain(more).map(String::clone).collect()
+        vec![
+            self.index.to_string(),
+            self.state.to_string(),
+            if self.ready { "yes" } else { "no" }.to_owned(),
+            self.version.to_string(),
+            self.host.to_string(),
+            self.ports.to_string(),
+            self.task.to_string(),
+            ended,
+        ]
     }
 }
 
@@ -105,6 +117,7 @@ impl Row for Instance {
 pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let rows = service["instances"].as_array().into_iter().flatten().map(|instance| {
         let ports = instance["ports"].as_array().into_iter().flatten();
+        let numbers = ports.clone().map(|port| (text(&port["name"]), port["port"].as_u64()));
         let ports = ports.map(|port| format!("{}:{}", text(&port["name"]), port["port"]));
         let state = text(&instance["state"]);
         // One that runs for long enough is over it, although its failures are still counted.
@@ -113,22 +126,24 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             .unwrap_or_default();
         let is_stable = seconds_since(&instance["running_since_ms"]).is_some_and(|seconds| seconds >= stable);
         let crashes = instance["crash_looping"].as_bool() == Some(true) && !is_stable;
-        let last_end_ago = seconds_since(&instance["last_end_ms"]).map(ago);
+        let last_end_ago = seconds_since(&instance["last_end_ms"]);
         Instance {
-            index: text(&instance["index"]),
-            state: if crashes {
-                format!("{state} (crash loop)")
-            } else {
-                state
-            },
+            index: instance["index"].as_u64().into(),
+            state: Dual::new(state.clone(), state + if crashes { " (crash loop)" } else { "" }),
+            crash_looping: crashes,
             ready: instance["ready"].as_bool() == Some(true),
-            version: text(&instance["version"]),
-            host: text(&instance["host"]),
-            ports: ports.collect::<Vec<_>>().join(","),
-            task: text(&instance["task_id"]),
-            last_end: text(&instance["last_end"]),
-            last_end_ago: last_end_ago.unwrap_or_default(),
-            waits_for: text(&instance["waits_for"]),
+            version: instance["version"].as_u64().into(),
+            host: optional(text(&instance["host"])),
+            ports: Dual::new(numbers.collect(), ports.collect::<Vec<_>>().join(",")),
+            task: optional(text(&instance["task_id"])),
+            last_end: optional(text(&instance["last_end"])),
+            last_end_ago: Dual::new(
+                last_end_ago.map(|seconds| seconds as u64),
+                last_end_ago.map(ago).unwrap_or_default(),
+            ),
+            service_version: &service["version"],
+            update: &service["update"],
+            waits_for: optional(text(&instance["waits_for"])),
         }
     });
     if output.output == Format::Table {
@@ -139,17 +154,8 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
                 line.push_str(&format!(", {name} {why}"));
             }
         }
-        line.push('\n');
-        line.extend(
-            outage(service)
-                .into_iter()
-                .chain(waits(service))
-                .map(|said| said + "\n"),
-        );
-        line.push_str(&images(service));
-        line.push_str(&sidecars(service));
-        line.push_str(&volumes(service));
-        write(&line)?;
+        let notes = [waits(service), images(service), sidecars(service), volumes(service)].concat();
+        lines([line].into_iter().chain(outage(service)).chain(notes))?;
     }
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
@@ -187,7 +193,7 @@ pub(crate) fn waits(service: &Value) -> Vec<String> {
         };
         let does = if names.len() == 1 { "waits" } else { "wait" };
         let names: Vec<String> = names.into_iter().take(NAMES_MAX).collect();
-        format!("{}{more} {does}: {why}", names.join(", "))
+        format!("{}{more} {does}: {}", names.join(", "), plain(&why))
     });
     lines.collect()
 }
@@ -217,10 +223,9 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     });
     let rows: Vec<Wait> = rows.collect();
     if rows.is_empty() && output.output == Format::Table {
-        return write(&format!(
-            "{} of {} instances of {id} are ready\n",
-            service["ready"], service["spec"]["instances"]
-        ));
+        let (ready, wanted) = (&service["ready"], &service["spec"]["instances"]);
+        lines([format!("{ready} of {wanted} instances of {id} are ready")])?;
+        return Ok(());
     }
     Ok(print(output.output, &rows)?)
 }
@@ -236,7 +241,7 @@ fn ago(seconds: f64) -> String {
 }
 
 /// That instances of one version run from different images, which happens where a tag moved while they were started.
-fn images(service: &Value) -> String {
+fn images(service: &Value) -> Vec<String> {
     let mut versions: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
     for instance in service["instances"].as_array().into_iter().flatten() {
         if let Some(image) = instance["image"].as_str() {
@@ -251,26 +256,26 @@ fn images(service: &Value) -> String {
             .into_iter()
             .map(|(image, indices)| format!("{image} (instance {})", indices.join(", ")));
         let images = images.collect::<Vec<_>>().join(", ");
-        format!("version {version} runs from different images: {images}; `proffer service restart` ends that\n")
+        format!("version {version} runs from different images: {images}; `proffer service restart` ends that")
     });
     lines.collect()
 }
 
 /// What runs beside the instances.
-fn sidecars(service: &Value) -> String {
+fn sidecars(service: &Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let lines = instances.filter_map(|instance| {
         let sidecars = instance["sidecars"].as_array()?.iter();
         let states = sidecars.map(|one| format!("{} {}", text(&one["name"]), text(&one["state"])));
         let states = states.collect::<Vec<_>>().join(", ");
         let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
-        Some(format!("{id}.{index} has sidecars: {states}\n"))
+        Some(format!("{id}.{index} has sidecars: {states}"))
     });
     lines.collect()
 }
 
 /// Where persistent volumes lie that no running instance has.
-fn volumes(service: &Value) -> String {
+fn volumes(service: &Value) -> Vec<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let waiting = list(&service["instances"])
         .into_iter()
@@ -282,10 +287,7 @@ fn volumes(service: &Value) -> String {
         let ids: Vec<_> = list(&volumes["volumes"]).iter().map(text).collect();
         let (id, index) = (text(&service["spec"]["id"]), &volumes["index"]);
         let (host, agent) = (text(&volumes["host"]), text(&volumes["agent_id"]));
-        format!(
-            "{id}.{index} {does} its volumes {} on {host} ({agent})\n",
-            ids.join(", ")
-        )
+        format!("{id}.{index} {does} its volumes {} on {host} ({agent})", ids.join(", "))
     });
     lines.collect()
 }
@@ -295,10 +297,10 @@ struct Version {
     version: u64,
     instance_version: u64,
     at_ms: u64,
-    by: String,
+    by: OptionalText,
     instances: u64,
     done: bool,
-    reverts: String,
+    reverts: OptionalText,
 }
 
 impl Row for Version {
@@ -317,9 +319,9 @@ impl Row for Version {
             self.instance_version.to_string(),
             self.instances.to_string(),
             seconds_since(&self.at_ms.into()).map(ago).unwrap_or_default(),
-            self.by.clone(),
+            self.by.to_string(),
             if self.done { "yes".to_owned() } else { String::new() },
-            self.reverts.clone(),
+            self.reverts.to_string(),
         ]
     }
 }
@@ -332,60 +334,60 @@ pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Fail
         version: number(&version["version"]),
         instance_version: number(&version["instance_version"]),
         at_ms: number(&version["at_ms"]),
-        by: text(&version["by"]),
+        by: optional(text(&version["by"])),
         instances: number(&version["spec"]["instances"]),
         done: versions["stable"] == version["version"],
-        reverts: text(&version["reverts"]),
+        reverts: optional(text(&version["reverts"])),
     });
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
 
 /// Shows what a specification would do.
 pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
-    if output.output == Format::Json {
-        let text = serde_json::to_string_pretty(plan).map_err(anyhow::Error::from)?;
-        return write(&format!("{text}\n"));
+    if output.output != Format::Table {
+        return Ok(document(output.output, plan)?);
     }
-    let mut text = match plan["version"].as_u64() {
-        Some(version) => format!("{} has version {version}\n", spec.id),
-        None => format!("{} is new\n", spec.id),
-    };
+    let mut text = vec![match plan["version"].as_u64() {
+        Some(version) => format!("{} has version {version}", spec.id),
+        None => format!("{} is new", spec.id),
+    }];
     let differences = plan["differences"].as_array().into_iter().flatten();
     for difference in differences.filter(|difference| difference["field"] != "") {
         let (field, from, to) = (&difference["field"], &difference["from"], &difference["to"]);
-        text.push_str(&format!("  {}: {from} -> {to}\n", field.as_str().unwrap_or_default()));
+        text.push(format!("  {}: {from} -> {to}", field.as_str().unwrap_or_default()));
     }
     if plan["replaces"] != 0 {
-        text.push_str(&format!(
-            "replaces {} instances, of which {} are ready at any time\n",
+        text.push(format!(
+            "replaces {} instances, of which {} are ready at any time",
             plan["replaces"], plan["least_ready"]
         ));
     }
     for start in plan["starts"].as_array().into_iter().flatten() {
         let (index, host, agent) = (&start["index"], &start["host"], &start["agent_id"]);
         let (host, agent) = (host.as_str().unwrap_or_default(), agent.as_str().unwrap_or_default());
-        text.push_str(&format!("starts {}.{index} on {host} ({agent})\n", spec.id));
+        text.push(format!("starts {}.{index} on {host} ({agent})", spec.id));
     }
     if plan["without_place"] != 0 {
         let why = plan["obstacles"]
             .as_str()
             .map(|why| format!(": {why}"))
             .unwrap_or_default();
-        text.push_str(&format!(
-            "finds no place now for {} instances{why}\n",
+        text.push(format!(
+            "finds no place now for {} instances{why}",
             plan["without_place"]
         ));
     }
-    text.push_str(&touches(plan));
+    text.extend(touches(plan));
     for index in plan["ends"].as_array().into_iter().flatten() {
-        text.push_str(&format!("ends {}.{index}\n", spec.id));
+        text.push(format!("ends {}.{index}", spec.id));
     }
-    write(&text)
+    lines(text)?;
+    Ok(())
 }
 
 /// What a change would touch of others.
-fn touches(plan: &Value) -> String {
-    let mut said = String::new();
+fn touches(plan: &Value) -> Vec<String> {
+    let mut said = Vec::new();
     for quota in plan["quota"].as_array().into_iter().flatten() {
         let (role, resource) = (text(&quota["role"]), text(&quota["resource"]));
         let most = quota["limit"].as_f64().map(|limit| format!(" of at most {limit}"));
@@ -396,16 +398,14 @@ fn touches(plan: &Value) -> String {
             ""
         };
         let most = most.unwrap_or_default();
-        said.push_str(&format!(
-            "uses {more} {resource} more of the role {role}, which has {used}{most}{beyond}\n"
+        said.push(format!(
+            "uses {more} {resource} more of the role {role}, which has {used}{most}{beyond}"
         ));
     }
     for recall in plan["recalls"].as_array().into_iter().flatten() {
         let tasks = recall["tasks"].as_array().into_iter().flatten().map(text);
         let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
-        said.push_str(&format!(
-            "takes lent resources back on {host}, where these run: {tasks}\n"
-        ));
+        said.push(format!("takes lent resources back on {host}, where these run: {tasks}"));
     }
     said
 }

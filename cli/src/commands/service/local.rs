@@ -1,14 +1,14 @@
 //! What is done with files alone.
 
 use std::fmt::Display;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::Path;
 
 use proffer_services::ServiceSpec;
-use proffer_services::spec::marathon;
-use serde::Serialize;
+use proffer_services::spec::{SCHEMA, marathon};
 
 use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format};
 
 /// The specification in a file.
 pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
@@ -17,11 +17,11 @@ pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
 
 /// Makes specifications of the applications of Marathon in a file, and names what is not in them. They are printed, several
 /// as a list, or written into a directory, each into a file of its own.
-pub(super) fn convert(file: &Path, into: Option<&Path>) -> Result<(), Failure> {
+pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
     let all = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
     let left_out = all.applications.iter().flat_map(|one| &one.left_out);
     for left in all.left_out.iter().chain(left_out) {
-        eprintln!("left out: {left}");
+        eprintln!("left out: {}", output::printable(&left.to_string()));
     }
     let wrong = all.applications.iter().filter(|one| !one.wrong.is_empty());
     let wrong: Vec<_> = wrong
@@ -32,13 +32,13 @@ pub(super) fn convert(file: &Path, into: Option<&Path>) -> Result<(), Failure> {
         (Some(directory), _) => {
             for draft in drafts.iter().filter(|draft| !draft.id.is_empty()) {
                 let path = directory.join(&draft.id).with_extension("json");
-                std::fs::write(&path, json(draft)?)
+                std::fs::write(&path, output::encode(Format::Json, draft)?)
                     .map_err(|error| Failure::new(FailureKind::Failed, format!("{}: {error}", path.display())))?;
                 print(&format!("{}\n", path.display()))?;
             }
         }
-        (None, [one]) => show(one)?,
-        (None, several) => print(&json(&several)?)?,
+        (None, [one]) => output::document(format, one)?,
+        (None, several) => output::document(format, &several)?,
     }
     if wrong.is_empty() {
         return Ok(());
@@ -48,22 +48,18 @@ pub(super) fn convert(file: &Path, into: Option<&Path>) -> Result<(), Failure> {
     Err(rejected(file, &text))
 }
 
-/// Prints a specification with all its defaults.
-pub(super) fn show(spec: &ServiceSpec) -> Result<(), Failure> {
-    print(&json(spec)?)
-}
-
-fn json(value: &impl Serialize) -> Result<String, Failure> {
-    let text = serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?;
-    Ok(format!("{text}\n"))
-}
-
-/// A closed pipe is no error.
-pub(super) fn print(text: &str) -> Result<(), Failure> {
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        other => Ok(other?),
+/// Prints the JSON schema of specifications.
+pub(super) fn schema(format: Format) -> Result<(), Failure> {
+    let schema: serde_yaml_ng::Value = serde_json::from_str(SCHEMA).map_err(anyhow::Error::from)?;
+    match format {
+        Format::Table | Format::Json => print(SCHEMA),
+        _ => Ok(output::document(format, &schema)?),
     }
+}
+
+/// Prints a text unchanged.
+pub(super) fn print(text: &str) -> Result<(), Failure> {
+    Ok(output::text(text)?)
 }
 
 fn read(file: &Path) -> Result<String, Failure> {

@@ -19,8 +19,9 @@ use serde_json::{Value, json};
 use crate::commands::exec::{self, ProgramArgs};
 use crate::commands::logs::PartArgs;
 use crate::commands::session::TargetArgs;
-use crate::commands::{ClusterArgs, OutputArgs};
+use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
+use crate::output;
 
 use client::Client;
 use instances::{MemberArgs, Named};
@@ -156,18 +157,22 @@ pub(crate) enum ServiceCommand {
         name: String,
     },
     /// Print the JSON schema of service specifications.
-    Schema,
-    /// Check a specification, and print it with all defaults.
+    Schema(FormatArgs),
+    /// Check a specification, and print it with all defaults, as JSON by default.
     Check {
+        #[command(flatten)]
+        format: FormatArgs,
         /// File in YAML or JSON; `-` reads standard input.
         file: PathBuf,
     },
     /// Convert Marathon applications to specifications, and list settings that are not supported.
     Convert {
+        #[command(flatten)]
+        format: FormatArgs,
         /// File with Marathon applications: one, a group, a list or an API response; `-` reads standard input.
         file: PathBuf,
         /// Write each specification to `ID.json` in this directory.
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", conflicts_with = "output")]
         into: Option<PathBuf>,
     },
 }
@@ -279,18 +284,15 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         }
         ServiceCommand::Render { services, args } => render::run(&services, &args).await,
         ServiceCommand::Template { name } => render::show(&name),
-        ServiceCommand::Schema => local::print(proffer_services::spec::SCHEMA),
-        ServiceCommand::Check { file } => local::show(&local::spec(&file)?),
-        ServiceCommand::Convert { file, into } => local::convert(&file, into.as_deref()),
+        ServiceCommand::Schema(format) => local::schema(format.output),
+        ServiceCommand::Check { format, file } => Ok(output::document(format.output, &local::spec(&file)?)?),
+        ServiceCommand::Convert { format, file, into } => local::convert(&file, into.as_deref(), format.output),
     };
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Shows what the instances of a service wait for. Tells whether there is one of that id.
-pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<bool, Failure> {
-    if !id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
-        return Ok(false);
-    }
+/// Shows what the instances of a service wait for.
+pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
     let services = ServicesArgs {
         cluster: cluster.clone(),
         framework: "services".to_owned(),
@@ -298,17 +300,8 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         program: "proffer services",
         what: "service",
     };
-    let asked = async {
-        Client::find(&services)
-            .await?
-            .ask("GET", &format!("/v1/services/{id}"), None)
-            .await
-    };
-    match asked.await {
-        Ok(service) => listing::why(output, &service).map(|()| true),
-        Err(failure) if failure.kind == FailureKind::NotFound => Ok(false),
-        Err(failure) => Err(failure),
-    }
+    let client = Client::find_registered(&services).await?;
+    listing::why(output, &client.ask("GET", &format!("/v1/services/{id}"), None).await?)
 }
 
 async fn exec_in(

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::listing::print;
 use crate::commands::service::client::Client;
 use crate::exit::{Failure, FailureKind};
+use crate::output::printable;
 
 /// How often a job is looked at.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -49,7 +50,7 @@ async fn show(client: &Client, name: &str) -> Result<(), Failure> {
         heard = Instant::now();
         let line = line(&status);
         if line != shown {
-            eprintln!("{line}");
+            eprintln!("{}", printable(&line));
             shown = line;
         }
         if let Some(outcome) = &status.outcome {

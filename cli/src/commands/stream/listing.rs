@@ -1,7 +1,5 @@
 //! What the scheduler says, as tables for people and as JSON for programs.
 
-use std::io::Write as _;
-
 use proffer_proto::utc;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use serde::{Deserialize as _, Serialize};
@@ -10,14 +8,11 @@ use serde_json::Value;
 use super::follow;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{Format, Row, print as rows};
+use crate::output::{self, Dual, Format, Row, print as rows};
 
-/// A closed pipe is no error.
+/// Prints a text that may contain users' text.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
-    match std::io::stdout().write_all(text.as_bytes()) {
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        other => Ok(other?),
-    }
+    Ok(output::text(&output::printable(text))?)
 }
 
 /// What the scheduler says of a job.
@@ -25,17 +20,13 @@ pub(super) fn read(value: &Value) -> Result<JobStatus, Failure> {
     JobStatus::deserialize(value).map_err(|error| anyhow::Error::from(error).into())
 }
 
-/// The value as it is, for programs.
-pub(super) fn json(value: &impl Serialize) -> Result<(), Failure> {
-    let text = serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?;
-    print(&format!("{text}\n"))
-}
-
 #[derive(Serialize)]
 struct Job {
     name: String,
     phase: String,
-    workers: String,
+    /// The string is `1 of 3` while workers are missing.
+    workers: Dual<usize>,
+    workers_wanted: usize,
     version: u64,
     attempt: u64,
     restarts: u64,
@@ -51,7 +42,7 @@ impl Row for Job {
     ];
     fn cells(&self) -> Vec<String> {
         let numbers = [self.version, self.attempt, self.restarts, self.epoch];
-        let mut cells = vec![self.name.clone(), self.phase.clone(), self.workers.clone()];
+        let mut cells = vec![self.name.clone(), self.phase.clone(), self.workers.to_string()];
         cells.extend(numbers.map(|number| number.to_string()));
         cells.push(self.lag_ms.map(time).unwrap_or_default());
         cells.push(self.trouble.clone().unwrap_or_default());
@@ -76,27 +67,28 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
         listed.push(Job {
             name: job.name().to_owned(),
             phase,
-            workers,
+            workers: Dual::new(job.workers(), workers),
+            workers_wanted: job.workers_wanted,
             version: job.versions.version,
             attempt: job.attempt.as_ref().map_or(0, |attempt| attempt.number),
             restarts: job.restarts,
             epoch: epoch(&job),
             lag_ms: lags.filter_map(|vertex| vertex.lag_ms).max(),
-            trouble: trouble(&job),
+            trouble: problems(&job).next(),
         });
     }
     Ok(rows(output.output, &listed)?)
 }
 
-/// The first thing that stands in the way of a job.
-fn trouble(job: &JobStatus) -> Option<String> {
+/// What stands in the way of a job, the most important first.
+fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
     let shortfall = job.shortfall.as_ref().map(|shortfall| format!("missing {shortfall}"));
-    let failure = || match &job.outcome {
+    let failure = match &job.outcome {
         None if job.phase != JobPhase::Running => job.last_failure.clone(),
         Some(Outcome::Failed(reason)) => Some(reason.clone()),
         _ => None,
     };
-    shortfall.or_else(|| follow::troubles(job).next()).or_else(failure)
+    shortfall.into_iter().chain(follow::troubles(job)).chain(failure)
 }
 
 /// The newest epoch that counts; that of a job that has read all of its input is no number for people.
@@ -132,8 +124,8 @@ impl Row for Worker {
 
 /// Shows a job with its workers.
 pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
-    if output.output == Format::Json {
-        return json(value);
+    if output.output != Format::Table {
+        return Ok(output::document(output.output, value)?);
     }
     let job = read(value)?;
     let mut text = format!(
@@ -147,10 +139,10 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         Some(outcome) => text.push_str(&format!(", {}", outcome_word(outcome))),
         None => {}
     }
-    text.push('\n');
+    let mut lines = vec![text];
     let mut line = |name: &str, value: Option<String>| {
         if let Some(value) = value {
-            text.push_str(&format!("{name:<14}{value}\n"));
+            lines.push(format!("{name:<14}{value}"));
         }
     };
     line("waits for", job.waits_for.clone());
@@ -167,7 +159,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         line("memory", Some(format!("{} MiB", report.memory_bytes >> 20)));
     }
     follow::troubles(&job).for_each(|trouble| line("trouble", Some(trouble)));
-    print(&text)?;
+    output::lines(lines)?;
     let attempt = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = attempt.flat_map(|attempt| attempt.workers.iter().enumerate());
     let workers = workers.map(|(index, worker)| Worker {
@@ -178,6 +170,41 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
         task: worker.task_id.clone(),
     });
     Ok(rows(output.output, &workers.collect::<Vec<_>>())?)
+}
+
+#[derive(Serialize)]
+struct Reason {
+    job: String,
+    why: String,
+}
+
+impl Row for Reason {
+    const TITLES: &'static [&'static str] = &["JOB", "WHY"];
+    fn cells(&self) -> Vec<String> {
+        vec![self.job.clone(), self.why.clone()]
+    }
+}
+
+/// Lists what a job waits for, and what else is wrong with it.
+pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
+    let job = read(value)?;
+    let waits = job.waits_for.iter().map(|what| format!("waits for {what}"));
+    let reason = |why| Reason {
+        job: job.name().to_owned(),
+        why,
+    };
+    let reasons: Vec<Reason> = waits.chain(problems(&job)).map(reason).collect();
+    if reasons.is_empty() && output.output == Format::Table {
+        let (name, workers, wanted) = (job.name(), job.workers(), job.workers_wanted);
+        return print(&match &job.outcome {
+            Some(outcome) => format!("{name}: {}\n", outcome_word(outcome)),
+            None => format!(
+                "{name}: {} with {workers} of {wanted} workers\n",
+                follow::phase(job.phase)
+            ),
+        });
+    }
+    Ok(rows(output.output, &reasons)?)
 }
 
 #[derive(Serialize)]

@@ -16,6 +16,7 @@ use super::listing::print;
 use super::spec::{ParameterArgs, name_of, text};
 use super::summary::{Ends, summary};
 use crate::exit::{Failure, FailureKind};
+use crate::output::printable;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// For how long something may be wrong that keeps everything from moving.
@@ -75,8 +76,10 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     local.store.clone_from(&args.store);
     let ends = Ends::of(&plan);
     if ends.sinks.is_empty() {
-        let text = "the script writes nothing: a SELECT prints its rows, and INSERT INTO writes them to a sink";
-        return Err(Failure::new(FailureKind::Rejected, text));
+        eprintln!(
+            "warning: the script writes nothing: a SELECT prints its rows, and INSERT INTO writes them to a sink"
+        );
+        return Ok(());
     }
     let handle = Handle::default();
     let running = {
@@ -86,7 +89,7 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     };
     let mut watch = Watch::new(&handle, &ends, args.store.is_some());
     let ended = watch.until_ended(running).await;
-    eprint!("{}", summary(&ends, &handle.measures(), &handle.losses()));
+    eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
     match ended? {
         Ok(Outcome::Finished) if watch.interrupted.is_none() => Ok(()),
         Ok(_) if watch.satisfied => Ok(()),
@@ -160,7 +163,7 @@ impl<'a> Watch<'a> {
             };
             // What goes on is said again and again.
             if known.as_deref() != trouble.as_deref() {
-                eprintln!("{step}: {text}");
+                eprintln!("{step}: {}", printable(text));
             }
         }
         self.told = troubles.len();

@@ -16,8 +16,9 @@ use super::service::client::Client;
 use super::service::instances::{MemberArgs, Named};
 use super::service::logs;
 use crate::commands::logs::PartArgs;
-use crate::commands::{ClusterArgs, OutputArgs};
+use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
+use crate::output::{self, Format};
 use spec::SpecArgs;
 
 #[derive(Debug, clap::Subcommand)]
@@ -97,6 +98,8 @@ pub(crate) enum StreamCommand {
     Savepoint {
         #[command(flatten)]
         jobs: JobsArgs,
+        #[command(flatten)]
+        format: FormatArgs,
         /// Name of the job.
         name: String,
     },
@@ -182,7 +185,7 @@ pub(crate) struct WaitArgs {
 }
 
 impl JobsArgs {
-    fn scheduler(&self) -> ServicesArgs {
+    pub(crate) fn scheduler(&self) -> ServicesArgs {
         ServicesArgs {
             cluster: self.cluster.clone(),
             framework: self.framework.clone(),
@@ -226,11 +229,14 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         }
         StreamCommand::Top { jobs, output, name } => top::run(&jobs.find().await?, &output, name.as_deref()).await,
         StreamCommand::Savepoints { jobs, output, name } => listing::savepoints(&output, &jobs.job(&name).await?),
-        StreamCommand::Savepoint { jobs, name } => {
+        StreamCommand::Savepoint { jobs, format, name } => {
             let client = jobs.find().await?;
             let path = format!("/v1/jobs/{name}/savepoint");
             let savepoint = client.ask_within(follow::SAVEPOINT, "POST", &path, None).await?;
-            listing::print(&format!("{name}: savepoint {}\n", savepoint["epoch"]))
+            match format.output {
+                Format::Table => listing::print(&format!("{name}: savepoint {}\n", savepoint["epoch"])),
+                format => Ok(output::document(format, &savepoint)?),
+            }
         }
         StreamCommand::Rescale {
             jobs,
@@ -266,6 +272,17 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             Ok(())
         }
     }
+}
+
+/// Shows what a job waits for.
+pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
+    let jobs = JobsArgs {
+        cluster: cluster.clone(),
+        framework: proffer_streaming::scheduler::NAME.to_owned(),
+        control: std::env::var("PROFFER_STREAMING").ok(),
+    };
+    let client = Client::find_registered(&jobs.scheduler()).await?;
+    listing::why(output, &client.ask("GET", &format!("/v1/jobs/{name}"), None).await?)
 }
 
 async fn change(jobs: &JobsArgs, name: &str, what: &str, body: Option<Value>, wait: &WaitArgs) -> Result<(), Failure> {

@@ -7,11 +7,11 @@ use proffer_streaming::report::Vertex;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::listing::{jobs, print, read, time};
+use super::listing::{jobs, read, time};
 use crate::commands::OutputArgs;
 use crate::commands::service::client::Client;
 use crate::exit::Failure;
-use crate::output::{Format, Row, print as rows};
+use crate::output::{Format, Row, print as rows, text};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Begins a terminal's page anew.
@@ -57,7 +57,7 @@ pub(super) async fn run(client: &Client, output: &OutputArgs, name: Option<&str>
         let path = name.map_or("/v1/jobs".to_owned(), |name| format!("/v1/jobs/{name}"));
         let value = client.ask("GET", &path, None).await?;
         if again {
-            print(CLEAR)?;
+            text(CLEAR)?;
         }
         match name {
             Some(_) => steps(output, &value)?,

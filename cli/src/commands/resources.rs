@@ -1,0 +1,86 @@
+//! Resources as fields of listings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_proto::resources::{Quantity, Resources};
+use proffer_proto::v1::Resource;
+use serde::Serialize;
+
+use crate::output::Dual;
+
+/// Resources by name, and as `cpus:4;ports:[31000-32000]`.
+pub(super) type ResourcesField = Dual<Totals>;
+
+/// Resources by name, summed over reservations.
+pub(super) type Totals = BTreeMap<String, Typed>;
+
+/// The value of a resource or an attribute.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum Typed {
+    Scalar(f64),
+    Ranges(Vec<Range>),
+    Set(BTreeSet<String>),
+    Text(String),
+}
+
+/// Both ends are included.
+#[derive(Debug, Serialize)]
+pub(super) struct Range {
+    pub(super) begin: u64,
+    pub(super) end: u64,
+}
+
+pub(super) fn field(resources: &[Resource]) -> ResourcesField {
+    match Resources::from_wire(resources).map(Resources::unallocate) {
+        Ok(resources) => Dual::new(totals(&resources), resources.to_string()),
+        Err(rejection) => Dual::new(Totals::new(), format!("unreadable: {rejection}")),
+    }
+}
+
+/// The reserved resources, by role.
+pub(super) fn reserved(resources: &[Resource]) -> BTreeMap<String, Totals> {
+    let all = Resources::from_wire(resources).unwrap_or_default();
+    let roles: BTreeSet<&str> = all.iter().filter_map(|entry| entry.key().reservation_role()).collect();
+    let of = |role| totals(&all.filter(|entry| entry.key().reservation_role() == Some(role)));
+    roles.into_iter().map(|role| (role.to_owned(), of(role))).collect()
+}
+
+fn totals(resources: &Resources) -> Totals {
+    let mut totals = Totals::new();
+    for entry in resources {
+        let name = entry.name();
+        let total = totals.entry(name.to_owned()).or_insert_with(|| match entry.quantity() {
+            Quantity::Scalar(_) => Typed::Scalar(resources.scalar(name).as_f64()),
+            Quantity::Ranges(_) => {
+                let ranges = resources.ranges(name);
+                Typed::Ranges(ranges.intervals().map(|(begin, end)| Range { begin, end }).collect())
+            }
+            Quantity::Set(_) => Typed::Set(BTreeSet::new()),
+        });
+        if let (Typed::Set(total), Quantity::Set(items)) = (total, entry.quantity()) {
+            total.extend(items.iter().cloned());
+        }
+    }
+    totals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{Format, encode};
+
+    #[test]
+    fn totals_include_reservations() {
+        let text = "cpus:1.5;cpus(ads):2;ports:[1-2,7-7];ports(ads):[3-4];zones:{a};zones(ads):{b}";
+        let wire = Resources::parse(text).unwrap().to_wire();
+        assert_eq!(
+            encode(Format::Jsonl, &field(&wire)).unwrap().trim(),
+            r#"{"cpus":3.5,"ports":[{"begin":1,"end":4},{"begin":7,"end":7}],"zones":["a","b"]}"#
+        );
+        assert_eq!(
+            encode(Format::Jsonl, &reserved(&wire)).unwrap().trim(),
+            r#"{"ads":{"cpus":2.0,"ports":[{"begin":3,"end":4}],"zones":["b"]}}"#
+        );
+    }
+}

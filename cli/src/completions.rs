@@ -1,0 +1,206 @@
+//! `proffer completions`: clap's script for a shell, with a hook that asks the cluster for names.
+//!
+//! The hook calls `proffer completions SHELL --names WORD...` with the command line up to the cursor.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::{ArgMatches, FromArgMatches as _};
+use clap_complete::Shell;
+use serde_json::Value;
+
+use crate::commands::service::ServicesArgs;
+use crate::commands::service::client::Client;
+use crate::commands::stream::JobsArgs;
+use crate::commands::{ClusterArgs, agents, all_tasks, is_active};
+use crate::exit::Failure;
+use crate::output;
+
+/// A shell blocks while it completes.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Stands for the word at the cursor while the line is parsed.
+const CURSOR: &str = "proffer-cursor";
+
+/// The start of the function that clap writes for bash and zsh.
+const FUNCTION: &str = "_proffer() {\n";
+const BASH: &str = r#"    mapfile -t COMPREPLY < <("${COMP_WORDS[0]}" completions bash --names "${COMP_WORDS[@]:0:COMP_CWORD}" "${COMP_WORDS[COMP_CWORD]}" 2>/dev/null)
+    [[ ${#COMPREPLY[@]} -gt 0 ]] && return 0
+"#;
+const ZSH: &str = r#"    local -a names
+    names=(${(f)"$(${~words[1]} completions zsh --names "${(@Q)words[1,CURRENT-1]}" "$PREFIX" 2>/dev/null)"})
+    (( $#names )) && compadd -a names && return 0
+"#;
+const FISH: &str = r#"function __fish_proffer_names
+    set -l words (commandline -opc)
+    set -l current (commandline -ct)
+    $words[1] completions fish --names $words "$current" 2>/dev/null
+end
+complete -c proffer -a '(__fish_proffer_names)'
+"#;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CompletionsArgs {
+    /// Shell to complete for.
+    shell: Shell,
+    /// Print the names that complete the last of these words.
+    #[arg(long, hide = true, num_args = 1.., allow_hyphen_values = true, value_name = "WORD")]
+    names: Vec<String>,
+}
+
+/// What an argument names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Agent,
+    Task,
+    Service,
+    /// A service, or one of its instances.
+    Instance,
+    Job,
+    /// What `why` explains.
+    Target,
+}
+
+pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> Result<(), Failure> {
+    let Some((prefix, before)) = args.names.split_last() else {
+        let mut script = Vec::new();
+        clap_complete::generate(args.shell, &mut command, "proffer", &mut script);
+        let script = String::from_utf8_lossy(&script);
+        return Ok(output::text(&match args.shell {
+            Shell::Bash => script.replacen(FUNCTION, &format!("{FUNCTION}{BASH}"), 1),
+            Shell::Zsh => script.replacen(FUNCTION, &format!("{FUNCTION}{ZSH}"), 1),
+            Shell::Fish => format!("{script}{FISH}"),
+            _ => script.into_owned(),
+        })?);
+    };
+    let Some((kind, matches)) = at_cursor(command, before).filter(|_| !prefix.starts_with('-')) else {
+        return Ok(());
+    };
+    let names = tokio::time::timeout(TIMEOUT, names(kind, &matches)).await;
+    let names = names.ok().flatten().unwrap_or_default();
+    // Bash inserts a name without quotes, and other users choose the ids of tasks.
+    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    let names = names.into_iter();
+    output::lines(names.filter(|name| name.starts_with(prefix) && is_word(name) && !name.starts_with('-')))?;
+    Ok(())
+}
+
+/// What the word after these names, and the arguments of its subcommand.
+fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatches)> {
+    // Bash splits `--master=n1:5050` into five words.
+    let mut words: Vec<String> = Vec::new();
+    for word in before.iter().map(String::as_str).chain([CURSOR]) {
+        match words.last_mut() {
+            Some(last) if matches!(word, ":" | "=") || last.ends_with([':', '=']) => last.push_str(word),
+            _ => words.push(word.to_owned()),
+        }
+    }
+    let matches = command.ignore_errors(true).try_get_matches_from(words).ok()?;
+    let (top, matches) = matches.subcommand()?;
+    let matches = matches.subcommand().map_or(matches, |(_, below)| below);
+    let has_cursor = |id: &&str| {
+        matches
+            .try_get_raw(id)
+            .ok()
+            .flatten()
+            .is_some_and(|mut raw| raw.any(|word| word == CURSOR))
+    };
+    let kind = match (top, matches.ids().map(clap::Id::as_str).find(has_cursor)?) {
+        (_, "agent") => Kind::Agent,
+        (_, "task") => Kind::Task,
+        ("service", "id") => Kind::Service,
+        ("service", "instance") => Kind::Instance,
+        // `stream run --name` is for a new job.
+        ("stream", "name" | "worker") if before.last()? != "--name" => Kind::Job,
+        ("why", "target") => Kind::Target,
+        _ => return None,
+    };
+    Some((kind, matches.clone()))
+}
+
+async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
+    let mut operator = ClusterArgs::from_arg_matches(matches).ok()?.operator();
+    Some(match kind {
+        Kind::Agent => {
+            let known = operator.get_agents().await.ok()?;
+            agents::all(&known).map(|agent| agent.hostname.clone()).collect()
+        }
+        Kind::Task => {
+            let tasks = all_tasks(operator.get_tasks().await.ok()?).into_iter();
+            tasks.filter(is_active).map(|task| task.task_id.value).collect()
+        }
+        Kind::Service | Kind::Instance => {
+            let services = list(&ServicesArgs::from_arg_matches(matches).ok()?, "/v1/services").await?;
+            let mut names = BTreeSet::new();
+            for (id, service) in services {
+                let instances = service["instances"].as_array().filter(|_| kind == Kind::Instance);
+                names.extend(
+                    instances
+                        .into_iter()
+                        .flatten()
+                        .map(|one| format!("{id}.{}", one["index"])),
+                );
+                names.insert(id);
+            }
+            names
+        }
+        Kind::Job => {
+            let jobs = list(&JobsArgs::from_arg_matches(matches).ok()?.scheduler(), "/v1/jobs").await?;
+            jobs.keys().cloned().collect()
+        }
+        Kind::Target => {
+            let frameworks = operator.get_frameworks().await.ok()?.frameworks.into_iter();
+            let subjects = operator.get_subjects().await.unwrap_or_default().into_iter();
+            let subjects = subjects.map(|published| published.subject.name);
+            frameworks
+                .map(|framework| framework.framework_info.name)
+                .chain(subjects)
+                .collect()
+        }
+    })
+}
+
+async fn list(scheduler: &ServicesArgs, path: &str) -> Option<serde_json::Map<String, Value>> {
+    let client = Client::find_registered(scheduler).await.ok()?;
+    serde_json::from_value(client.ask("GET", path, None).await.ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Option<(Kind, ArgMatches)> {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        at_cursor(crate::settings::command(), &words)
+    }
+
+    #[test]
+    fn the_argument_at_the_cursor_decides_which_names_complete() {
+        for (line, kind) in [
+            ("proffer logs -f", Some(Kind::Task)),
+            ("proffer kill", Some(Kind::Task)),
+            ("proffer exec -it", Some(Kind::Task)),
+            ("proffer attach", Some(Kind::Task)),
+            ("proffer stats -o json", Some(Kind::Task)),
+            ("proffer tasks --agent", Some(Kind::Agent)),
+            ("proffer agents drain", Some(Kind::Agent)),
+            ("proffer service scale", Some(Kind::Service)),
+            ("proffer service update", Some(Kind::Service)),
+            ("proffer service exec", Some(Kind::Instance)),
+            ("proffer stream logs", Some(Kind::Job)),
+            ("proffer stream stop", Some(Kind::Job)),
+            ("proffer why", Some(Kind::Target)),
+            ("proffer", None),
+            ("proffer service", None),
+            ("proffer service run", None),
+            ("proffer service scale web", None),
+            ("proffer service show -o", None),
+            ("proffer stream run --name", None),
+            ("proffer exec web.0 --", None),
+        ] {
+            assert_eq!(parse(line).map(|(kind, _)| kind), kind, "{line}");
+        }
+        let (_, matches) = parse("proffer service scale --master = n1 : 5050").unwrap();
+        let cluster = ClusterArgs::from_arg_matches(&matches).unwrap();
+        assert_eq!(cluster.master.to_string(), "n1:5050");
+    }
+}

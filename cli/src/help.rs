@@ -1,0 +1,64 @@
+//! The top-level help, with commands in the groups of `docs/commands.md`.
+
+use clap::Command;
+
+const GROUPS: [(&str, &str); 5] = [
+    ("Run workloads", "run service stream"),
+    (
+        "Inspect a cluster",
+        "status open top events agents frameworks tasks offers roles why lent",
+    ),
+    ("Debug tasks", "logs exec attach stats kill"),
+    (
+        "Manage a cluster",
+        "maintenance masters quota weights reserve unreserve volumes state secret login access",
+    ),
+    (
+        "Start programs",
+        "dev demo master agent services streaming config completions",
+    ),
+];
+
+/// Replaces clap's single list of subcommands.
+pub(crate) fn grouped(command: Command) -> Command {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (title, names) in GROUPS {
+        template += &format!("\n{header}{title}:{header:#}\n");
+        for name in names.split(' ') {
+            let about = command.find_subcommand(name).and_then(Command::get_about);
+            let about = about.map(ToString::to_string).unwrap_or_default();
+            template += &format!("  {literal}{name:<11}{literal:#}  {about}\n");
+        }
+    }
+    template += &format!("\n{header}Options:{header:#}\n{{options}}\n\n`proffer help COMMAND` explains a command.");
+    command.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_the_group_that_the_docs_give_it() {
+        let page = include_str!("../../docs/commands.md");
+        let mut command = crate::settings::command();
+        let mut grouped = Vec::new();
+        for (title, names) in GROUPS {
+            let section = page.split("\n## ").find(|section| section.starts_with(title));
+            let section = section.unwrap_or_else(|| panic!("no section `{title}`"));
+            for name in names.split(' ') {
+                let is_named = section.contains(&format!("`{name}`")) || section.contains(&format!("`{name} "));
+                assert!(is_named, "`{name}` is not under `{title}`");
+                grouped.push(name);
+            }
+        }
+        let visible = command.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut visible: Vec<&str> = visible.map(Command::get_name).collect();
+        visible.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, visible);
+        let help = command.render_help().to_string();
+        assert!(help.contains("\nDebug tasks:\n  logs         Print"), "{help}");
+    }
+}
