@@ -21,6 +21,7 @@ mod provider;
 pub mod server;
 mod shared_key;
 mod token;
+pub mod trust;
 
 pub use authority::{Authority, KeyError, NotAPublicKey, NotCertified, certificate_pem};
 pub use certificate::{Credential, Machine, MachineKey, NotACredential};
