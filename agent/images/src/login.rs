@@ -1,6 +1,7 @@
 //! Credentials of registries: the `config.json` that `docker login` and `podman login` write.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,24 +15,82 @@ use crate::name::DEFAULT_HOST;
 
 /// How long a credential helper may take.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The user name with which a credential helper marks an identity token.
+const TOKEN_USER: &str = "<token>";
 
-/// A user of a registry.
+/// Credentials for a registry.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Login {
-    pub(crate) user: String,
-    pub(crate) password: String,
+pub(crate) enum Login {
+    Password {
+        user: String,
+        password: String,
+    },
+    /// An OAuth 2 refresh token, which the token server exchanges for access tokens.
+    IdentityToken(String),
 }
 
 impl Login {
-    /// The value of `Authorization`.
-    pub(crate) fn basic(&self) -> String {
-        format!("Basic {}", STANDARD.encode(format!("{}:{}", self.user, self.password)))
+    /// The value of `Authorization`, if this is a password.
+    pub(crate) fn basic(&self) -> Option<String> {
+        match self {
+            Login::Password { user, password } => Some(basic(user, password)),
+            Login::IdentityToken(_) => None,
+        }
+    }
+
+    /// A text that only the holder of these credentials knows. Directories of the store are named by its hash.
+    pub(crate) fn secret(&self) -> String {
+        match self {
+            Login::Password { user, password } => basic(user, password),
+            Login::IdentityToken(token) => format!("Token {token}"),
+        }
     }
 }
 
-impl std::fmt::Debug for Login {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.user)
+/// Names the login without its secret.
+impl fmt::Display for Login {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Login::Password { user, .. } => write!(formatter, "its user {user:?}"),
+            Login::IdentityToken(_) => formatter.write_str("the identity token"),
+        }
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+/// Where the login for one repository comes from.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Credentials {
+    /// The credential helper, and the host to ask it about.
+    helper: Option<(String, String)>,
+    written: Option<Login>,
+}
+
+impl From<Login> for Credentials {
+    fn from(login: Login) -> Self {
+        Credentials {
+            helper: None,
+            written: Some(login),
+        }
+    }
+}
+
+impl Credentials {
+    /// The login; none for anonymous access. A helper is run at each call, since what it returns may expire.
+    ///
+    /// # Errors
+    /// The helper failed.
+    pub(crate) async fn login(&self) -> Result<Option<Login>, String> {
+        let helped = match &self.helper {
+            Some((helper, host)) => ask_helper(helper, host).await?,
+            None => None,
+        };
+        Ok(helped.or_else(|| self.written.clone()))
     }
 }
 
@@ -79,61 +138,80 @@ impl Logins {
     /// It cannot be read.
     pub(crate) fn of_agent(path: Option<&Path>) -> Result<Self, String> {
         let Some(path) = path else { return Ok(Logins::default()) };
-        let failed = |error: &dyn std::fmt::Display| format!("--docker-config {}: {error}", path.display());
+        let failed = |error: &dyn fmt::Display| format!("--docker-config {}: {error}", path.display());
         let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
         serde_json::from_slice(&bytes).map_err(|error| failed(&error))
     }
 
-    /// Who asks this registry; none where it is asked without a name.
+    /// The credentials for a repository.
     ///
     /// # Errors
-    /// What is wrong with the credentials, or their helper.
-    pub(crate) async fn of_host(&self, host: &str) -> Result<Option<Login>, String> {
-        let helper = self.cred_helpers.get(host).or(self.creds_store.as_ref());
-        match helper {
-            Some(helper) => ask_helper(helper, host).await,
-            None => self.written(host),
-        }
+    /// Its entry is malformed.
+    pub(crate) fn credentials(&self, host: &str, repository: &str) -> Result<Credentials, String> {
+        let mut helpers = self.cred_helpers.iter();
+        let helper = helpers.find(|(key, _)| specificity(key, host, repository).is_some());
+        let helper = helper.map(|(_, helper)| helper).or(self.creds_store.as_ref());
+        let helper = helper.filter(|helper| !helper.is_empty());
+        Ok(Credentials {
+            helper: helper.map(|helper| (helper.clone(), host.to_owned())),
+            written: self.written(host, repository)?,
+        })
     }
 
-    /// The same of what is written in the file itself.
+    /// The login in the file itself. The entry with the longest matching path wins (containers-auth.json(5)).
     ///
     /// # Errors
-    /// What is wrong with the credentials.
-    pub(crate) fn written(&self, host: &str) -> Result<Option<Login>, String> {
-        let own = |key: &str| {
-            let key = key.split_once("://").map_or(key, |(_, rest)| rest);
-            let key = key.split('/').next().unwrap_or(key);
-            key == host || (host == DEFAULT_HOST && matches!(key, "index.docker.io" | "registry-1.docker.io"))
-        };
-        let Some((key, auth)) = self.auths.iter().find(|(key, _)| own(key)) else {
-            return Ok(None);
-        };
-        if auth.identitytoken.as_ref().is_some_and(|token| !token.is_empty()) {
-            return Err(format!(
-                "the credentials for {key} are an identity token, which is not supported yet"
-            ));
+    /// That entry is malformed.
+    pub(crate) fn written(&self, host: &str, repository: &str) -> Result<Option<Login>, String> {
+        let entry = |(key, auth): (&String, &Auth)| Some((specificity(key, host, repository)?, auth.login(key)?));
+        let best = self
+            .auths
+            .iter()
+            .filter_map(entry)
+            .max_by_key(|(specificity, _)| *specificity);
+        best.map(|(_, login)| login).transpose()
+    }
+}
+
+impl Auth {
+    /// None for an empty entry, which `docker login` writes when a helper has the secret.
+    fn login(&self, key: &str) -> Option<Result<Login, String>> {
+        let given = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
+        if let Some(token) = given(&self.identitytoken) {
+            return Some(Ok(Login::IdentityToken(token)));
         }
-        if let (Some(user), Some(password)) = (&auth.username, &auth.password) {
-            return Ok(Some(Login {
-                user: user.clone(),
-                password: password.clone(),
-            }));
+        if let (Some(user), Some(password)) = (self.username.clone(), self.password.clone()) {
+            return Some(Ok(Login::Password { user, password }));
         }
-        let Some(encoded) = auth.auth.as_ref().filter(|auth| !auth.is_empty()) else {
-            return Ok(None);
-        };
-        let decoded = STANDARD
-            .decode(encoded)
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok());
+        let decoded = STANDARD.decode(given(&self.auth)?).ok();
+        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
         let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
-        let (user, password) = pair.ok_or_else(|| format!("`auth` of {key} is not base64 of USER:PASSWORD"))?;
-        Ok(Some(Login {
+        let login = pair.map(|(user, password)| Login::Password {
             user: user.to_owned(),
             password: password.trim_end_matches('\0').to_owned(),
-        }))
+        });
+        Some(login.ok_or_else(|| format!("`auth` of {key} is not base64 of USER:PASSWORD")))
     }
+}
+
+/// How closely a key of the file matches a repository, higher for closer; none if the key is for another one.
+fn specificity(key: &str, host: &str, repository: &str) -> Option<usize> {
+    let url = key.split_once("://").map(|(_, rest)| rest);
+    let place = url.unwrap_or(key).trim_end_matches('/');
+    let (server, path) = place.split_once('/').unwrap_or((place, ""));
+    let is_hub = host == DEFAULT_HOST && matches!(server, "index.docker.io" | "registry-1.docker.io");
+    if !is_hub && !server.eq_ignore_ascii_case(host) {
+        return None;
+    }
+    match Path::new(repository).starts_with(path) {
+        true => Some(1 + path.len()),
+        // Docker writes the URL of the API, such as `https://index.docker.io/v1/`, for a whole registry.
+        false => (url.is_some() || matches!(path, "v1" | "v2")).then_some(0),
+    }
+}
+
+fn basic(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
 /// The protocol of Docker's credential helpers: the host on standard input, JSON back.
@@ -155,56 +233,73 @@ async fn ask_helper(name: &str, host: &str) -> Result<Option<Login>, String> {
             .kill_on_drop(true)
             .spawn()?;
         if let Some(mut input) = child.stdin.take() {
-            input.write_all(server.as_bytes()).await?;
+            // A helper may exit without reading. Its status tells more than the broken pipe.
+            let _ = input.write_all(server.as_bytes()).await;
         }
         child.wait_with_output().await
     };
     let output = tokio::time::timeout(HELPER_TIMEOUT, ask).await;
-    let output = output.map_err(|_| format!("{program}: says nothing for {} s", HELPER_TIMEOUT.as_secs()))?;
+    let output = output.map_err(|_| format!("{program}: no answer within {} s", HELPER_TIMEOUT.as_secs()))?;
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stdout);
-        return match said.contains("not found") {
+        return match said.contains("credentials not found") {
             true => Ok(None),
             false => Err(format!(
-                "{program}: {}",
+                "{program} failed ({}): {}",
+                output.status,
                 said.trim().chars().take(200).collect::<String>()
             )),
         };
     }
     let answer: Answer = serde_json::from_slice(&output.stdout).map_err(|error| format!("{program}: {error}"))?;
-    match answer.username.as_str() {
-        "<token>" => Err(format!(
-            "{program}: gives an identity token, which is not supported yet"
-        )),
-        _ => Ok(Some(Login {
+    Ok(Some(match answer.username.as_str() {
+        TOKEN_USER => Login::IdentityToken(answer.secret),
+        _ => Login::Password {
             user: answer.username,
             password: answer.secret,
-        })),
-    }
+        },
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of_host(text: &str, host: &str) -> Result<Option<Login>, String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(serde_json::from_str::<Logins>(text).unwrap().of_host(host))
+    fn written(text: &str, place: &str) -> Result<String, String> {
+        let (host, repository) = place.split_once('/').unwrap();
+        let login = serde_json::from_str::<Logins>(text)
+            .unwrap()
+            .written(host, repository)?;
+        Ok(login.map(|login| login.secret()).unwrap_or_default())
     }
 
     #[test]
     fn credentials_are_found_by_host_however_it_is_written() {
-        let text = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "YWRhOnM6dA=="}, "r.example:5000": {"username": "u", "password": "p"},
-            "t.example": {"identitytoken": "x"}, "bad.example": {"auth": "!"}, "none.example": {}}}"#;
-        let login = of_host(text, "docker.io").unwrap().unwrap();
-        assert_eq!((login.user.as_str(), login.password.as_str()), ("ada", "s:t"));
-        assert_eq!(login.basic(), "Basic YWRhOnM6dA==");
-        assert_eq!(of_host(text, "r.example:5000").unwrap().unwrap().user, "u");
-        assert_eq!(of_host(text, "none.example"), Ok(None));
-        assert_eq!(of_host(text, "r.example"), Ok(None));
-        assert!(of_host(text, "t.example").unwrap_err().contains("identity token"));
-        assert!(of_host(text, "bad.example").unwrap_err().contains("base64"));
+        let text = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "YWRhOnM6dA=="}, "R.example:5000": {"username": "u", "password": "p"},
+            "t.example/v2/": {"identitytoken": "x"}, "bad.example": {"auth": "!"}, "none.example": {}}}"#;
+        assert_eq!(written(text, "docker.io/library/a").unwrap(), basic("ada", "s:t"));
+        assert_eq!(written(text, "r.example:5000/a").unwrap(), "Basic dTpw");
+        assert_eq!(written(text, "none.example/a").unwrap(), "");
+        assert_eq!(written(text, "r.example/a").unwrap(), "");
+        assert_eq!(written(text, "t.example/a").unwrap(), "Token x");
+        assert!(written(text, "bad.example/a").unwrap_err().contains("base64"));
+    }
+
+    #[test]
+    fn the_longest_matching_path_wins() {
+        let text = r#"{"auths": {"h": {"identitytoken": "host"}, "h/a": {"identitytoken": "a"}, "h/a/b": {"identitytoken": "b"},
+            "h/a/empty": {}, "only/a": {"identitytoken": "a"}}}"#;
+        for (place, secret) in [
+            ("h/a/b/c", "Token b"),
+            ("h/a/b", "Token b"),
+            ("h/a/bc", "Token a"),
+            ("h/a/empty", "Token a"),
+            ("h/ab", "Token host"),
+            ("only/b", ""),
+        ] {
+            assert_eq!(written(text, place).unwrap(), secret, "{place}");
+        }
     }
 
     #[test]

@@ -269,9 +269,11 @@ impl Shelf {
     pub(crate) fn named(&self, name: &str) -> Option<(Arc<Image>, String)> {
         let state = self.lock();
         let named = state.names.get(name).or_else(|| {
-            // A tag that stands for the digest will do.
-            let (tagged, digest) = name.split_once('@')?;
-            state.names.get(tagged).filter(|named| named.version == digest)
+            // Any name of the repository that stands for the digest will do.
+            let (_, digest) = name.split_once('@')?;
+            let mut names = state.names.iter();
+            let found = names.find(|(other, named)| named.version == digest && repository(other) == repository(name));
+            found.map(|(_, named)| named)
         })?;
         let image = Arc::clone(state.images.get(&named.image)?);
         let version = named.version.clone();
@@ -329,7 +331,12 @@ impl Shelf {
             version: version.to_owned(),
         };
         if state.names.get(name) != Some(&named) {
-            state.names.insert(name.to_owned(), named);
+            if let Some(old) = state.names.insert(name.to_owned(), named)
+                && old.version.parse::<Checksum>().is_ok()
+            {
+                // Services still ask for the old image by its digest, also while the registry is down.
+                state.names.insert(format!("{name}@{}", old.version), old);
+            }
             self.write_names(&state)?;
         }
         Ok(image)
@@ -401,10 +408,8 @@ impl Shelf {
         self.directory.join("short").join(format!(".file-{}", state.count))
     }
 
-    /// What the disk still takes.
-    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
-        let status = rustix::fs::statvfs(&self.directory)?;
-        Ok(status.f_bavail.saturating_mul(status.f_frsize))
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     pub(crate) fn count(&self) -> (u64, u64) {
@@ -464,6 +469,12 @@ impl State {
         let images = &self.images;
         self.names.retain(|_, named| images.contains_key(&named.image));
     }
+}
+
+/// The first part of `REPOSITORY:TAG[@DIGEST]`.
+fn repository(name: &str) -> &str {
+    let tagged = name.split('@').next().unwrap_or(name);
+    tagged.rsplit_once(':').map_or(tagged, |(repository, _)| repository)
 }
 
 /// A number in as few letters as a path allows.

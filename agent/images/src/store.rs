@@ -17,9 +17,11 @@ use crate::layer::{Budget, Ids};
 use crate::local;
 use crate::login::{Login, Logins};
 use crate::name::Name;
-use crate::pull::{Got, Locks, Progress, Pull};
-use crate::registry::{Hosts, Problem, Registry};
-use crate::shelf::{Image, Shelf};
+use crate::progress::Progress;
+use crate::pull::{Got, Locks, Pull};
+use crate::registry::{Context, Hosts, Registry};
+use crate::shelf::{Image, Layer, Shelf};
+use crate::space;
 use crate::transport::{self, Connections};
 
 /// How many layers are made at the same time, for all images together.
@@ -28,6 +30,8 @@ const LAYERS_PARALLEL: usize = 6;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// The directory of what was pulled with credentials of tasks.
 const PRIVATE: &str = "private";
+/// How often a pull is tried when space is freed in between. Other pulls may take that space.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// How images are kept and pulled.
 #[derive(Debug, Clone)]
@@ -122,6 +126,12 @@ pub struct Figures {
     pub bytes: u64,
 }
 
+/// Other data on the store's disk that can be removed to make space for an image.
+pub trait Reclaim: std::fmt::Debug + Send + Sync {
+    /// Removes data until `has_space`, and returns how many items. Is called outside any runtime, and may block.
+    fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64;
+}
+
 /// All images of an agent.
 #[derive(Debug)]
 pub struct Store {
@@ -132,6 +142,7 @@ pub struct Store {
     landed: Condvar,
     permits: Arc<Semaphore>,
     locks: Arc<Locks>,
+    other_data: OnceLock<Box<dyn Reclaim>>,
     pulled: AtomicU64,
     failed: AtomicU64,
     bytes: AtomicU64,
@@ -177,10 +188,16 @@ impl Store {
             landed: Condvar::new(),
             permits: Arc::new(Semaphore::new(LAYERS_PARALLEL)),
             locks: Arc::default(),
+            other_data: OnceLock::new(),
             pulled: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
         }))
+    }
+
+    /// Sets what yields when evicting all unused images does not free enough space. Only the first call counts.
+    pub fn reclaim_from(&self, other_data: Box<dyn Reclaim>) {
+        let _ = self.other_data.set(other_data);
     }
 
     /// The host's numbers for users in images.
@@ -269,13 +286,13 @@ impl Store {
     /// # Errors
     /// Something could not be removed.
     pub fn sweep(&self, is_wanted: &dyn Fn(Duration, &[&str]) -> bool) -> io::Result<u64> {
-        let shelves: Vec<_> = lock(&self.shelves).values().cloned().collect();
+        let shelves = self.shelves();
         shelves.iter().map(|shelf| shelf.sweep(is_wanted)).sum()
     }
 
     /// Figures for the operator.
     pub fn figures(&self) -> Figures {
-        let shelves: Vec<_> = lock(&self.shelves).values().cloned().collect();
+        let shelves = self.shelves();
         let counts = shelves.iter().map(|shelf| shelf.count());
         let (images, layers) = counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
         Figures {
@@ -288,16 +305,21 @@ impl Store {
         }
     }
 
+    fn shelves(&self) -> Vec<Arc<Shelf>> {
+        lock(&self.shelves).values().cloned().collect()
+    }
+
     /// What was pulled with a task's own credentials is for those alone who have the same.
     fn request(&self, order: &Order) -> Result<Request, String> {
         let mut login = None;
         if let (Some(credentials), Source::Docker(name)) = (&order.credentials, &order.source) {
             let hosts = Hosts::read(self.settings.registries.as_deref())?;
-            login = Logins::of_task(credentials)?.written(name.host(hosts.default_host()))?;
+            let host = name.host(hosts.default_host());
+            login = Logins::of_task(credentials)?.written(host, &name.repository(host))?;
         }
         let shelf = match (&login, &order.source) {
             (Some(login), Source::Docker(name)) => {
-                let secret = format!("{}\n{}", name.place(), login.basic());
+                let secret = format!("{}\n{}", name.place(), login.secret());
                 checksum::of(secret.as_bytes()).digits()
             }
             _ => String::new(),
@@ -322,19 +344,7 @@ impl Store {
 
     /// A pull, on a thread and a runtime of its own.
     fn fly(&self, flight: Arc<Flight>, flight_key: &str, request: &Request) {
-        let budget = Arc::new(Budget::new(self.settings.bytes_max));
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let result = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-            let result = runtime.block_on(async {
-                tokio::select! {
-                    got = self.pull(request, &flight, &budget) => got,
-                    () = flight.unwanted.notified() => Err("is not wanted any more".into()),
-                }
-            });
-            // Those who still unpack end, and remove what they made.
-            budget.stop();
-            result
-        });
+        let result = self.pull_with_space(request, &flight);
         let counter = if result.is_ok() { &self.pulled } else { &self.failed };
         counter.fetch_add(1, Relaxed);
         self.bytes.fetch_add(flight.progress.bytes_come(), Relaxed);
@@ -351,7 +361,54 @@ impl Store {
         request.shelf.write_through();
     }
 
-    async fn pull(&self, request: &Request, flight: &Flight, budget: &Arc<Budget>) -> Result<Got, String> {
+    /// Pulls, and tries again after freeing space if the disk was too full.
+    fn pull_with_space(&self, request: &Request, flight: &Flight) -> Result<Got, String> {
+        let (pinned, mut attempts) = (Arc::default(), 0);
+        loop {
+            let budget = Arc::new(Budget::new(self.settings.bytes_max));
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            let result = runtime.block_on(async {
+                tokio::select! {
+                    got = self.pull(request, flight, &budget, &pinned) => got,
+                    () = flight.unwanted.notified() => Err("is not wanted any more".into()),
+                }
+            });
+            // Threads that still unpack stop, and remove what they made. Dropping the runtime waits for them.
+            budget.stop();
+            drop(runtime);
+            attempts += 1;
+            match budget
+                .requested_space()
+                .filter(|_| result.is_err() && attempts < ATTEMPTS_MAX)
+            {
+                Some(bytes) if self.free_space(bytes, &flight.progress) => {}
+                _ => return result,
+            }
+        }
+    }
+
+    /// Removes unused images, and then other data, until so many bytes are free. Returns whether another attempt may succeed.
+    fn free_space(&self, bytes: u64, progress: &Progress) -> bool {
+        let has_space = || space::is_free(&self.settings.directory, bytes);
+        let images = space::evict(&self.shelves(), &has_space).unwrap_or_else(|error| {
+            progress.note(&format!("unused images cannot be removed: {error}"));
+            0
+        });
+        if images > 0 {
+            tracing::info!(images, "unused images removed to make space for a pull");
+            progress.note(&format!("unused images removed to make space: {images}"));
+        }
+        has_space() || images + self.other_data.get().map_or(0, |other| other.reclaim(&has_space)) > 0
+    }
+
+    async fn pull(
+        &self,
+        request: &Request,
+        flight: &Flight,
+        budget: &Arc<Budget>,
+        pinned: &Arc<Mutex<Vec<Arc<Layer>>>>,
+    ) -> Result<Got, String> {
         let known = request.shelf.named(&request.key);
         let mut pull = Pull {
             shelf: Arc::clone(&request.shelf),
@@ -360,9 +417,19 @@ impl Store {
             progress: Arc::clone(&flight.progress),
             permits: Arc::clone(&self.permits),
             locks: Arc::clone(&self.locks),
+            pinned: Arc::clone(pinned),
             sources: Vec::new(),
             first: AtomicUsize::new(0),
             key: request.key.clone(),
+        };
+        let fall_back = |known: Got, outage: String| {
+            tracing::warn!(
+                image = request.key,
+                outage,
+                "the image on disk is used without a check for a newer one"
+            );
+            flight.progress.note(&format!("{outage}; the image on disk is used"));
+            Ok(known)
         };
         match &request.order.source {
             Source::Docker(name) => match self.local(&request.order) {
@@ -371,11 +438,23 @@ impl Store {
                     None => pull.of_files(&path, name, version).await,
                 },
                 None => {
-                    if let (Some(known), true) = (&known, request.order.cached || name.digest().is_some()) {
-                        return Ok(known.clone());
+                    let sources = || self.sources(name, request.login.as_ref(), &flight.progress);
+                    match known {
+                        Some(known) if request.order.cached || name.digest().is_some() => return Ok(known),
+                        Some(known) => {
+                            pull.sources = match sources() {
+                                Ok(sources) => sources,
+                                Err(problem) => return fall_back(known, problem),
+                            };
+                            match pull.has_moved(name, &known.1).await? {
+                                Ok(true) => {}
+                                Ok(false) => return Ok(known),
+                                Err(outage) => return fall_back(known, outage),
+                            }
+                        }
+                        None => pull.sources = sources()?,
                     }
-                    pull.sources = self.sources(name, request.login.as_ref()).await?;
-                    pull.of_registry(name, known).await
+                    pull.of_registry(name).await
                 }
             },
             Source::Appc(name, version) => {
@@ -386,11 +465,16 @@ impl Store {
                     let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
                     return pull.of_aci(&images, version).await;
                 }
-                if let (Some(known), true) = (known, request.order.cached) {
-                    return Ok(known);
+                if let (Some(known), true) = (&known, request.order.cached) {
+                    return Ok(known.clone());
                 }
                 let file = Fetched(request.shelf.file());
-                self.fetch(name, &file.0, budget).await?;
+                match (self.fetch(name, &file.0, budget).await, known) {
+                    (Err(transport::Error::Broken(outage)), Some(known)) => {
+                        return fall_back(known, format!("{name}: {outage}"));
+                    }
+                    (fetched, _) => fetched.map_err(|error| format!("{name}: {error}"))?,
+                }
                 let images = aci::read(&file.0, directory)?;
                 let version = images.last().map_or_else(String::new, |image| image.digest.to_string());
                 pull.of_aci(&images, version).await
@@ -406,60 +490,32 @@ impl Store {
     }
 
     /// The mirrors of a registry, and it itself.
-    async fn sources(&self, name: &Name, own: Option<&Login>) -> Result<Vec<Registry>, String> {
-        let hosts = Hosts::read(self.settings.registries.as_deref())?;
-        let host = name.host(hosts.default_host());
-        let logins = Logins::of_agent(self.settings.docker_config.as_deref())?;
-        let said = hosts.get(host);
-        let mut sources = Vec::new();
-        for (server, is_mirror) in said
-            .mirrors
-            .iter()
-            .map(|mirror| (mirror.as_str(), true))
-            .chain([(host, false)])
-        {
-            let authority = server.split_once("://").map_or(server, |(_, authority)| authority);
-            // Credentials of a task are for the registry that it names.
-            let login = match own {
-                Some(own) if !is_mirror => Some(own.clone()),
-                _ => logins.of_host(authority).await?,
-            };
-            let patience = if is_mirror {
-                Duration::ZERO
-            } else {
-                self.settings.patience
-            };
-            let registry = Registry::new(
-                (server, &hosts.get(authority)),
-                name.repository(host),
-                login,
-                &self.settings.transport,
-                patience,
-            );
-            sources.push(registry.map_err(|problem| match problem {
-                Problem::Refused(text) => text,
-                other => format!("{other:?}"),
-            })?);
-        }
-        Ok(sources)
+    fn sources(&self, name: &Name, own: Option<&Login>, progress: &Arc<Progress>) -> Result<Vec<Registry>, String> {
+        let context = Context {
+            hosts: &Hosts::read(self.settings.registries.as_deref())?,
+            logins: &Logins::of_agent(self.settings.docker_config.as_deref())?,
+            settings: &self.settings.transport,
+            retry_time: self.settings.patience,
+            progress,
+        };
+        context.sources(name, own)
     }
 
     /// Downloads a file of a server.
-    async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), String> {
-        let failed = |error: &dyn std::fmt::Display| format!("{url}: {error}");
-        let url_parsed = transport::address(url).map_err(|error| failed(&error))?;
+    async fn fetch(&self, url: &str, to: &Path, budget: &Budget) -> Result<(), transport::Error> {
+        let failed = |error: io::Error| {
+            budget.stop_if_disk_is_full(&error);
+            transport::Error::Refused(error.to_string())
+        };
+        let url = transport::address(url).map_err(transport::Error::Refused)?;
         let (connections, settings) = (Connections::default(), &self.settings.transport);
         let headers = HeaderMap::new();
-        let answer = connections.ask(settings, &Method::GET, &url_parsed, &headers, false);
-        let mut answer = answer.await.map_err(|error| failed(&error))?;
-        let status = answer.response.status();
-        if !status.is_success() {
-            return Err(failed(&format_args!("the server answers {status}")));
-        }
-        let mut file = std::fs::File::create_new(to).map_err(|error| failed(&error))?;
-        while let Some(data) = answer.next(settings.stall).await.map_err(|error| failed(&error))? {
-            budget.take(data.len() as u64).map_err(|error| failed(&error))?;
-            io::Write::write_all(&mut file, &data).map_err(|error| failed(&error))?;
+        let mut answer = connections.ask(settings, &Method::GET, &url, &headers, false).await?;
+        answer.check_status()?;
+        let mut file = std::fs::File::create_new(to).map_err(failed)?;
+        while let Some(data) = answer.next(settings.stall).await? {
+            budget.take(data.len() as u64).map_err(failed)?;
+            io::Write::write_all(&mut file, &data).map_err(failed)?;
         }
         Ok(())
     }

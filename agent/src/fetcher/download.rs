@@ -15,6 +15,8 @@ use super::progress::Progress;
 
 /// How often it is tried without a byte of progress.
 const ATTEMPTS_MAX: u32 = 5;
+/// The same when the cache has a version to fall back on, and the server has not begun to send a newer one.
+const CACHED_ATTEMPTS_MAX: u32 = 2;
 
 /// What a server says of the version of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -87,7 +89,8 @@ pub(super) async fn download(
             Err(Error::Broken(problem)) => problem,
         };
         failures = if part.bytes > before { 1 } else { failures + 1 };
-        if failures >= ATTEMPTS_MAX {
+        let is_cached = order.have.is_some() && part.bytes == 0;
+        if failures >= if is_cached { CACHED_ATTEMPTS_MAX } else { ATTEMPTS_MAX } {
             return Err(format!("{error} (tried {failures} times)"));
         }
         progress.say(&format!("{error}; trying again after {} bytes", part.bytes));
@@ -130,11 +133,6 @@ async fn receive(
     match status {
         StatusCode::NOT_MODIFIED => return Ok(None),
         StatusCode::PARTIAL_CONTENT if part.bytes > 0 && starts_at(headers, part.bytes) => {}
-        StatusCode::OK => {
-            part.restart()?;
-            part.version = version(headers);
-            part.validator = validator(headers);
-        }
         StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
             part.restart()?;
             (part.version, part.validator) = (Version::default(), None);
@@ -142,10 +140,12 @@ async fn receive(
                 "the server answers {status} to what was not asked"
             )));
         }
-        status if status.is_server_error() || matches!(status.as_u16(), 408 | 425 | 429) => {
-            return Err(Error::Broken(format!("the server answers {status}")));
+        _ => {
+            answer.check_status()?;
+            part.restart()?;
+            part.version = version(headers);
+            part.validator = validator(headers);
         }
-        status => return Err(Error::Refused(format!("the server answers {status}"))),
     }
     let length = headers
         .get(header::CONTENT_LENGTH)

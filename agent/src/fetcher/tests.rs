@@ -536,7 +536,6 @@ fn https_is_trusted_only_with_a_certificate_that_is() {
             "-addext",
             "subjectAltName=DNS:localhost,IP:127.0.0.1",
         ])
-        .args(["-addext", "basicConstraints=critical,CA:FALSE"])
         .arg("-keyout")
         .arg(&key)
         .arg("-out")
@@ -571,7 +570,7 @@ fn https_is_trusted_only_with_a_certificate_that_is() {
     let stranger = Place::new();
     let error = stranger.fetch("s", &uri(&url)).unwrap_err();
     assert!(
-        error.contains("TLS") || error.contains("trusted certificates"),
+        error.contains("name the certificate itself in --fetch-ca-file") || error.contains("trusted certificates"),
         "{error}"
     );
 }

@@ -1,5 +1,6 @@
-//! The directory of a layer in the making: every path is resolved below it without following a link.
+//! The directory of a layer in the making: the kernel resolves every path below it, and follows no link.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -12,11 +13,13 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timestamps,
 use rustix::io::Errno;
 
 use super::Ids;
-use crate::stack::OPAQUE;
+use crate::stack::{OPAQUE, Stack};
 use crate::tar::Entry;
 
 /// Of extended attributes only the users' own.
 const ATTRIBUTES: &[u8] = b"user.";
+/// The user and group that stand in for one that has no number on the host, as the kernel's `overflowuid` does.
+const NOBODY: u32 = 65534;
 
 #[derive(Debug)]
 pub(super) struct Directory {
@@ -27,6 +30,8 @@ pub(super) struct Directory {
     last: Option<(PathBuf, OwnedFd)>,
     /// Directories that the layer needs and does not say anything about.
     pub(super) unlisted: BTreeSet<PathBuf>,
+    /// The last user or group that was replaced, and its replacement.
+    pub(super) replaced_id: Cell<Option<(u64, u32)>>,
 }
 
 impl Directory {
@@ -39,22 +44,55 @@ impl Directory {
             ids,
             last: None,
             unlisted: BTreeSet::new(),
+            replaced_id: Cell::new(None),
         };
-        let (uid, gid) = directory.owner(0, 0)?;
+        let (uid, gid) = directory.owner(0, 0);
         rustix::fs::chown(path, Some(uid), Some(gid))?;
         Ok(directory)
     }
 
+    /// The same place without symbolic links in its parent. Links of this layer are resolved within it, as containerd does.
+    pub(super) fn resolve_parent(&mut self, path: PathBuf) -> io::Result<PathBuf> {
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Ok(path);
+        };
+        if self.last.as_ref().is_some_and(|(last, _)| last == parent) {
+            return Ok(path);
+        }
+        match self.find_directory(parent) {
+            Ok(directory) => self.last = Some((parent.to_owned(), directory)),
+            Err(Errno::LOOP) => {
+                let way = Stack(vec![self.path.clone()]).walk(parent, true)?;
+                let mut resolved: PathBuf = way.directories.into_iter().map(|(name, _)| name).collect();
+                // A link that ends at a file.
+                if let Some(file) = way.seen.filter(|seen| !seen.metadata.is_dir()) {
+                    resolved.extend(file.path.file_name());
+                }
+                for part in way.missing {
+                    if part == ".." {
+                        resolved.pop();
+                    } else {
+                        resolved.push(part);
+                    }
+                }
+                return Ok(resolved.join(name));
+            }
+            // Whoever uses the path makes the directory, or reports the error.
+            Err(_) => {}
+        }
+        Ok(path)
+    }
+
     /// Gives the root of the layer its owner and mode.
     pub(super) fn own_root(&self, entry: &Entry) -> io::Result<()> {
-        let (uid, gid) = self.owner(entry.uid, entry.gid)?;
+        let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::chown(&self.path, Some(uid), Some(gid))?;
         Ok(rustix::fs::chmod(&self.path, Mode::from_raw_mode(entry.mode))?)
     }
 
     /// Gives a file its owner, mode and attributes; in this order, since a change of the owner takes setuid away.
     pub(super) fn own(&self, file: &File, entry: &Entry) -> io::Result<()> {
-        let (uid, gid) = self.owner(entry.uid, entry.gid)?;
+        let (uid, gid) = self.owner(entry.uid, entry.gid);
         rustix::fs::fchown(file, Some(uid), Some(gid))?;
         for (name, value) in entry.attributes.iter().filter(|(name, _)| name.starts_with(ATTRIBUTES)) {
             set_attribute(file.as_fd(), name, value)?;
@@ -63,7 +101,7 @@ impl Directory {
     }
 
     pub(super) fn make_directory(&mut self, path: &Path, entry: &Entry) -> io::Result<()> {
-        let (uid, gid) = self.owner(entry.uid, entry.gid)?;
+        let (uid, gid) = self.owner(entry.uid, entry.gid);
         let (parent, name) = self.parent(path)?;
         match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o700)) {
             Err(Errno::EXIST) if !is_directory(parent, name)? => {
@@ -94,7 +132,7 @@ impl Directory {
     }
 
     pub(super) fn make_symlink(&mut self, path: &Path, entry: &Entry, times: &Timestamps) -> io::Result<()> {
-        let (uid, gid) = self.owner(entry.uid, entry.gid)?;
+        let (uid, gid) = self.owner(entry.uid, entry.gid);
         self.replace(path, |parent, name| {
             rustix::fs::symlinkat(&entry.link[..], parent, name)?;
             rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
@@ -103,7 +141,7 @@ impl Directory {
     }
 
     pub(super) fn make_node(&mut self, path: &Path, kind: FileType, entry: &Entry) -> io::Result<()> {
-        let (uid, gid) = self.owner(entry.uid, entry.gid)?;
+        let (uid, gid) = self.owner(entry.uid, entry.gid);
         let device = rustix::fs::makedev(entry.device.0, entry.device.1);
         let mode = Mode::from_raw_mode(entry.mode);
         self.replace(path, |parent, name| {
@@ -164,16 +202,18 @@ impl Directory {
         }
     }
 
-    fn owner(&self, uid: u64, gid: u64) -> io::Result<(Uid, Gid)> {
+    fn owner(&self, uid: u64, gid: u64) -> (Uid, Gid) {
+        let (first, count) = self.ids.map_or((0, u32::MAX), |ids| (ids.first, ids.count));
         let shift = |id: u64| {
-            let id = u32::try_from(id).ok().filter(|id| *id < u32::MAX);
-            let shifted = match &self.ids {
-                Some(ids) => id.and_then(|id| ids.host(id)),
-                None => id,
-            };
-            shifted.ok_or_else(|| io::Error::other(format!("its owner {uid}:{gid} is beyond --image-uids")))
+            let in_range = u32::try_from(id).ok().filter(|id| *id < count);
+            first
+                + in_range.unwrap_or_else(|| {
+                    let nobody = NOBODY.min(count.saturating_sub(1));
+                    self.replaced_id.set(Some((id, nobody)));
+                    nobody
+                })
         };
-        Ok((Uid::from_raw(shift(uid)?), Gid::from_raw(shift(gid)?)))
+        (Uid::from_raw(shift(uid)), Gid::from_raw(shift(gid)))
     }
 
     /// Makes something in the place of what is there.
@@ -228,7 +268,7 @@ impl Directory {
             .take_while(|path| !path.as_os_str().is_empty())
             .collect();
         missing.reverse();
-        let (uid, gid) = self.owner(0, 0)?;
+        let (uid, gid) = self.owner(0, 0);
         for path in missing {
             match rustix::fs::mkdir(self.path.join(path), Mode::from_raw_mode(0o755)) {
                 Ok(()) => {

@@ -2,8 +2,8 @@
 //! `overlayfs.rst`).
 //!
 //! Each layer has a directory of its own, so all layers are made at the same time. What a layer says about those below
-//! it waits until they exist: see [`Rest`]. The archive comes from a stranger: no path leaves the directory, and no
-//! link is followed.
+//! it waits until they exist: see [`Rest`]. The archive is untrusted: no path leaves the directory. A symbolic link in
+//! a path is resolved as if the directory were the root, and the kernel never follows one.
 
 mod directory;
 mod rest;
@@ -54,6 +54,8 @@ pub(crate) struct Budget {
     taken: AtomicU64,
     /// Why no more is unpacked.
     stopped: OnceLock<String>,
+    /// The free space that the next attempt needs, if this one failed for lack of it.
+    requested_space: OnceLock<u64>,
 }
 
 impl Budget {
@@ -62,6 +64,7 @@ impl Budget {
             bytes_max,
             taken: AtomicU64::new(0),
             stopped: OnceLock::new(),
+            requested_space: OnceLock::new(),
         }
     }
 
@@ -70,8 +73,24 @@ impl Budget {
     }
 
     /// All layers fail with this cause, so that it is told whichever fails first.
-    pub(crate) fn stop_because(&self, cause: String) {
+    fn stop_because(&self, cause: String) {
         self.stopped.get_or_init(|| cause);
+    }
+
+    /// Stops all layers if the error is a full disk. The image's size is unknown, so twice what was written is requested.
+    pub(crate) fn stop_if_disk_is_full(&self, error: &io::Error) {
+        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            self.request_space(self.taken.load(Relaxed).saturating_mul(2));
+            self.stop_because(error.to_string());
+        }
+    }
+
+    pub(crate) fn request_space(&self, bytes: u64) {
+        self.requested_space.get_or_init(|| bytes);
+    }
+
+    pub(crate) fn requested_space(&self) -> Option<u64> {
+        self.requested_space.get().copied()
     }
 
     pub(crate) fn cause(&self) -> Option<&str> {
@@ -111,7 +130,7 @@ pub(crate) fn unpack(
         links: Vec::new(),
         times: BTreeMap::new(),
     };
-    let mut archive = Reader::new(input);
+    let mut archive = Reader::with_optional_padding(input);
     let mut entries = 0;
     while let Some(entry) = archive.next_entry()? {
         entries += 1;
@@ -155,6 +174,7 @@ impl Making<'_> {
         prefix: Option<&Path>,
     ) -> io::Result<()> {
         let times = times(entry.modified);
+        let path = self.directory.resolve_parent(path)?;
         let Some(name) = path.file_name().map(OsStr::as_bytes) else {
             // The layer's root.
             return match entry.kind {
@@ -199,6 +219,7 @@ impl Making<'_> {
                         .to_owned(),
                     None => target,
                 };
+                let target = directory.resolve_parent(target)?;
                 if !directory.make_link(&path, &target)? {
                     self.links.push((path, target));
                 }
@@ -291,7 +312,7 @@ fn times((seconds, nanoseconds): (i64, u32)) -> Timestamps {
     }
 }
 
-/// A path below the root, without a leading `/` or `./`.
+/// A path below the root, without `.`, `..` or a leading `/`.
 fn path_of(name: &[u8]) -> io::Result<PathBuf> {
     if name.contains(&0) || name.len() > PATH_BYTES_MAX {
         return Err(io::Error::other(format!(
@@ -303,7 +324,8 @@ fn path_of(name: &[u8]) -> io::Result<PathBuf> {
         match part {
             Component::Normal(part) => path.push(part),
             Component::CurDir | Component::RootDir => {}
-            _ => return Err(io::Error::other("contains `..`")),
+            Component::ParentDir if path.pop() => {}
+            _ => return Err(io::Error::other("leaves the image by `..`")),
         }
     }
     Ok(path)

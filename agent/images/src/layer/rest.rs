@@ -25,6 +25,14 @@ impl Rest {
         !self.links.is_empty() || !self.directory.unlisted.is_empty()
     }
 
+    /// Tells the user if the owners of files differ from those in the archive.
+    pub(crate) fn note(&self) -> Option<String> {
+        let (id, nobody) = self.directory.replaced_id.get()?;
+        Some(format!(
+            "files whose user or group is beyond --image-uids, such as {id}, get {nobody} (nobody) instead"
+        ))
+    }
+
     /// Takes what is missing from the layers below.
     ///
     /// # Errors

@@ -14,6 +14,7 @@ use super::{Blob, From, Pull};
 use crate::checksum::{Checksum, Hasher};
 use crate::compression::decompress;
 use crate::layer::{self, Budget, Ids, Rest};
+use crate::progress::Progress;
 use crate::registry::{Problem, Registry};
 use crate::shelf::{Layer, Shelf};
 use crate::stack::Stack;
@@ -120,6 +121,7 @@ impl Pull {
             prefix: blob.prefix.clone(),
             ids: self.ids,
             budget: Arc::clone(&self.budget),
+            progress: Arc::clone(&self.progress),
         };
         let (come, unpacked) = match &blob.from {
             From::Registry { digest, urls } => {
@@ -182,11 +184,13 @@ impl Pull {
             let pause = source.pause(failures).filter(|_| matches!(problem, Problem::Broken(_)));
             match pause {
                 Some(pause) => {
-                    self.progress.note(&format!("{}; it goes on", problem.said_by(source)));
+                    self.progress.note(&format!("{}; resuming", problem.describe(source)));
                     tokio::time::sleep(pause).await;
                 }
-                None if at + 1 < self.sources.len() => (at, failures) = (at + 1, 0),
-                None => return Err(Fault::Failed(problem.said_by(source))),
+                None => {
+                    let next = self.next_source(at, &problem);
+                    (at, failures) = (next.ok_or_else(|| Fault::Failed(problem.describe(source)))?, 0);
+                }
             }
         }
         let (come, found) = (coming.bytes, coming.hasher.finish());
@@ -275,16 +279,16 @@ struct Order {
     prefix: Option<PathBuf>,
     ids: Option<Ids>,
     budget: Arc<Budget>,
+    progress: Arc<Progress>,
 }
 
 impl Order {
     fn unpack(self, input: io::Result<impl BufRead>) -> (Making, io::Result<Rest>) {
         let unpacked = input.and_then(|input| self.unpack_all(input, self.prefix.as_deref()));
-        if let Err(error) = &unpacked
-            && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-        {
-            // There is no use in the other layers.
-            self.budget.stop_because(error.to_string());
+        match unpacked.as_ref().map(Rest::note) {
+            Ok(None) => {}
+            Ok(Some(note)) => self.progress.note(&note),
+            Err(error) => self.budget.stop_if_disk_is_full(error),
         }
         (self.making, unpacked)
     }

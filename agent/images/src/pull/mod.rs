@@ -1,17 +1,15 @@
 //! Brings one image onto the disk: finds out what it consists of, and makes the layers that are missing, several at a time.
 
 mod layer;
-mod progress;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::Semaphore;
 
 use self::layer::Made;
-pub(crate) use self::progress::Progress;
 use crate::aci::Aci;
 use crate::checksum::{self, Checksum};
 use crate::config::{self, Config};
@@ -19,8 +17,10 @@ use crate::layer::{Budget, Ids};
 use crate::local::{Local, Part};
 use crate::manifest::{self, Descriptor, Document, Manifest};
 use crate::name::Name;
+use crate::progress::Progress;
 use crate::registry::{Found, Problem, Registry};
 use crate::shelf::{Image, Layer, Record, Shelf};
+use crate::space::Space;
 use crate::stack::Stack;
 
 /// How many layers of an image are made at the same time.
@@ -42,6 +42,8 @@ pub(crate) struct Pull {
     pub(crate) permits: Arc<Semaphore>,
     /// One makes a layer; who else wants it waits.
     pub(crate) locks: Arc<layer::Locks>,
+    /// The layers of the image that are on disk. They stay while space is freed for the others.
+    pub(crate) pinned: Arc<Mutex<Vec<Arc<Layer>>>>,
     /// The mirrors, and the registry itself at the end.
     pub(crate) sources: Vec<Registry>,
     /// The first source that is not known to be of no use.
@@ -73,23 +75,23 @@ enum From {
 }
 
 impl Pull {
-    /// From a registry; `known` is what the name stood for before.
-    pub(crate) async fn of_registry(&self, name: &Name, known: Option<Got>) -> Result<Got, String> {
+    /// Whether the tag of an image on disk stands for another version by now.
+    ///
+    /// # Errors
+    /// The outer error is the registry's refusal. The inner one is an outage, which leaves the question open.
+    pub(crate) async fn has_moved(&self, name: &Name, version: &str) -> Result<Result<bool, String>, String> {
+        match self.each(async |source| source.resolve(name.tag()).await).await {
+            Ok(digest) => Ok(Ok(digest.to_string() != version)),
+            Err((source, problem)) if problem.is_verdict() => Err(problem.describe(source)),
+            Err((source, problem)) => Ok(Err(problem.describe(source))),
+        }
+    }
+
+    /// From a registry.
+    pub(crate) async fn of_registry(&self, name: &Name) -> Result<Got, String> {
         let reference = name
             .digest()
             .map_or_else(|| name.tag().to_owned(), |digest| digest.to_string());
-        if let Some((image, version)) = known {
-            match self.each(async |source| source.digest(&reference).await).await {
-                Ok(Some(digest)) if digest.to_string() == version => return Ok((image, version)),
-                Err((source, problem)) if problem.will_pass() => {
-                    let problem = problem.said_by(source);
-                    self.progress
-                        .note(&format!("{problem}; the image that is here is used"));
-                    return Ok((image, version));
-                }
-                _ => {}
-            }
-        }
         let found = self.manifest(&reference, name.digest()).await?;
         let version = found.digest.to_string();
         let (digest, manifest) = self.choose(found).await?;
@@ -101,7 +103,7 @@ impl Pull {
             let found = source.document(&config).await?;
             checked(found, Some(config))
         });
-        let document = document.await.map_err(|(source, problem)| problem.said_by(source))?;
+        let document = document.await.map_err(|(source, problem)| problem.describe(source))?;
         let (config, archives) = read_config(&document.bytes, manifest.layers.len())?;
         let blob = |(layer, archive): (&Descriptor, &Checksum)| {
             let from = From::Registry {
@@ -160,8 +162,7 @@ impl Pull {
 
     /// Asks the sources in order, and remembers which one answered.
     async fn each<T>(&self, ask: impl AsyncFn(&Registry) -> Result<T, Problem>) -> Result<T, (&Registry, Problem)> {
-        let first = self.first.load(Relaxed);
-        let mut at = first;
+        let mut at = self.first.load(Relaxed);
         loop {
             let source = &self.sources[at];
             match ask(source).await {
@@ -169,20 +170,30 @@ impl Pull {
                     self.first.store(at, Relaxed);
                     return Ok(answer);
                 }
-                Err(problem) if at + 1 == self.sources.len() => return Err((source, problem)),
-                Err(problem) => {
-                    tracing::info!(mirror = source.host, ?problem, "a mirror is passed over");
-                    at += 1;
-                }
+                Err(problem) => at = self.next_source(at, &problem).ok_or((source, problem))?,
             }
         }
+    }
+
+    /// The source to ask after a mirror has failed; none after the registry itself.
+    fn next_source(&self, at: usize, problem: &Problem) -> Option<usize> {
+        let (failed, next) = (&self.sources[at], self.sources.get(at + 1)?);
+        // A mirror with a path has two clients, one for each layout of URLs.
+        let has_twin = at + 2 < self.sources.len() && failed.to_string() == next.to_string();
+        if has_twin && !matches!(problem, Problem::Broken(_) | Problem::Helper(_)) {
+            return Some(at + 1);
+        }
+        let problem = problem.describe(failed);
+        tracing::info!(problem, "a mirror is skipped");
+        self.progress.note(&format!("a mirror is skipped: {problem}"));
+        Some(at + 1 + usize::from(has_twin))
     }
 
     async fn manifest(&self, reference: &str, digest: Option<Checksum>) -> Result<Found, String> {
         let found = self
             .each(async |source| checked(source.manifest(reference).await?, digest))
             .await;
-        found.map_err(|(source, problem)| problem.said_by(source))
+        found.map_err(|(source, problem)| problem.describe(source))
     }
 
     /// The manifest for this machine.
@@ -201,13 +212,18 @@ impl Pull {
 
     /// Makes what is missing of the layers, and returns all of them, lowest first.
     async fn layers(&self, blobs: &[Blob]) -> Result<Vec<Arc<Layer>>, String> {
+        let present = blobs.iter().filter_map(|blob| self.present(blob));
+        present.for_each(|layer| self.pin(layer));
         let missing = blobs.iter().filter(|blob| self.present(blob).is_none());
-        let bytes: u64 = missing.clone().map(|blob| blob.bytes).sum();
-        self.check_room(bytes)?;
+        let bytes = missing.clone().map(|blob| blob.bytes).fold(0, u64::saturating_add);
+        self.check_space(bytes)?;
         self.progress.begin(blobs.len(), blobs.len() - missing.count(), bytes);
         let makings = blobs.iter().enumerate().map(|(at, blob)| async move {
             let made = self.layer(blob).await;
             let made = made.map_err(|problem| format!("layer {} of {}: {problem}", at + 1, blobs.len()))?;
+            if let Made::Whole(layer) = &made {
+                self.pin(Arc::clone(layer));
+            }
             self.progress.layer();
             Ok::<_, String>((at, made))
         });
@@ -223,6 +239,7 @@ impl Pull {
                     let (shelf, name) = (Arc::clone(&self.shelf), blobs[at].chain_name.clone());
                     let finished = tokio::task::spawn_blocking(move || open.finish(&below, &shelf, &name)).await;
                     let finished = finished.map_err(|error| error.to_string())?;
+                    let finished = finished.inspect_err(|error| self.budget.stop_if_disk_is_full(error));
                     finished.map_err(|error| format!("layer {} of {}: {error}", at + 1, blobs.len()))?
                 }
             };
@@ -236,11 +253,20 @@ impl Pull {
         layer.or_else(|| self.shelf.layer(&blob.chain_name))
     }
 
-    fn check_room(&self, bytes: u64) -> Result<(), String> {
-        let free = self.shelf.free_bytes();
+    fn pin(&self, layer: Arc<Layer>) {
+        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).push(layer);
+    }
+
+    fn check_space(&self, bytes: u64) -> Result<(), String> {
         let needed = bytes.saturating_mul(GROWTH);
-        match free {
-            Ok(free) if free < needed => Err(format!("needs {}, and {} are free", size(needed), size(free))),
+        match Space::of(self.shelf.directory()) {
+            Ok(space) if space.free < needed => {
+                // Nothing is evicted for an image that can never fit.
+                if needed <= space.size {
+                    self.budget.request_space(needed);
+                }
+                Err(format!("needs {}, and {} are free", size(needed), size(space.free)))
+            }
             _ => Ok(()),
         }
     }

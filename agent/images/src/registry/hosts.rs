@@ -36,7 +36,12 @@ impl Hosts {
         let Some(path) = path else { return Ok(Hosts::default()) };
         let failed = |error: &dyn std::fmt::Display| format!("--registries {}: {error}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| failed(&error))?;
-        let table = DeTable::parse(&text).map_err(|error| failed(&error))?;
+        // The parser's own message quotes the line, which may hold a proxy's password, and tasks get to read it.
+        let table = DeTable::parse(&text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            failed(&format_args!("line {line}: {}", error.message()))
+        })?;
         let hosts = serde_json::from_value(json(DeValue::Table(table.into_inner())));
         Ok(Hosts(hosts.map_err(|error| failed(&error))?))
     }
@@ -46,8 +51,10 @@ impl Hosts {
         found.map(|(name, _)| name.as_str())
     }
 
+    /// The table of `HOST` or `HOST/PATH`, or else that of its host.
     pub(crate) fn get(&self, name: &str) -> Host {
-        self.0.get(name).cloned().unwrap_or_default()
+        let of_host = || self.0.get(name.split('/').next()?);
+        self.0.get(name).or_else(of_host).cloned().unwrap_or_default()
     }
 }
 

@@ -2,13 +2,14 @@
 //! files, and attributes.
 //!
 //! The `tar` crate reads the fields of headers. This module reads everything around them, because the crate does not
-//! check the sizes of extensions, and reads names of any length into memory.
+//! check the sizes of extensions, reads names of any length into memory, and refuses a newline in an attribute.
+//! Where readers differ, this one follows Go's `archive/tar`, with which images are built and tested.
 
 mod sparse;
 
 use std::io::{self, Read};
 
-use ::tar::{EntryType, Header, PaxExtensions};
+use ::tar::{EntryType, Header};
 
 pub use self::sparse::Sparse;
 
@@ -87,6 +88,8 @@ pub struct Reader<R> {
     left: u64,
     /// What fills its last block.
     padding: u64,
+    /// Whether the input may end within the padding.
+    is_padding_optional: bool,
     is_over: bool,
 }
 
@@ -97,7 +100,17 @@ impl<R: Read> Reader<R> {
             input,
             left: 0,
             padding: 0,
+            is_padding_optional: false,
             is_over: false,
+        }
+    }
+
+    /// Also accepts an archive that ends right after the content of its last file, as `umoci insert` writes it. Only a
+    /// digest can tell that from a truncated archive.
+    pub(crate) fn with_optional_padding(input: R) -> Self {
+        Reader {
+            is_padding_optional: true,
+            ..Reader::new(input)
         }
     }
 
@@ -138,9 +151,10 @@ impl<R: Read> Reader<R> {
     }
 
     fn next_header(&mut self) -> io::Result<Option<Header>> {
-        let rest = self.left + std::mem::take(&mut self.padding);
-        self.left = 0;
-        if io::copy(&mut (&mut self.input).take(rest), &mut io::sink())? != rest {
+        let (left, padding) = (std::mem::take(&mut self.left), std::mem::take(&mut self.padding));
+        let rest = left.saturating_add(padding);
+        let required = if self.is_padding_optional { left } else { rest };
+        if io::copy(&mut (&mut self.input).take(rest), &mut io::sink())? < required {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short"));
         }
         if self.is_over {
@@ -158,10 +172,11 @@ impl<R: Read> Reader<R> {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "is cut short"));
         }
         header.as_mut_bytes().copy_from_slice(&bytes);
-        let (before, after) = (&bytes[..148], &bytes[156..]);
-        let sum: u32 = before.iter().chain(after).map(|byte| u32::from(*byte)).sum();
-        // The checksum counts itself as spaces.
-        if header.cksum().ok() != Some(sum + 8 * 32) {
+        // The checksum counts itself as spaces. Some writers add up signed bytes.
+        bytes[148..156].fill(b' ');
+        let unsigned: i64 = bytes.iter().map(|byte| i64::from(*byte)).sum();
+        let signed: i64 = bytes.iter().map(|byte| i64::from(*byte as i8)).sum();
+        if !header.cksum().is_ok_and(|sum| [unsigned, signed].contains(&sum.into())) {
             return Err(io::Error::other("is no tar archive, or damaged"));
         }
         Ok(Some(header))
@@ -185,6 +200,10 @@ impl<R: Read> Reader<R> {
             EntryType::Fifo => Kind::Fifo,
             _ => Kind::Other,
         };
+        // These have no content, whatever size the header gives.
+        if !matches!(kind, Kind::File | Kind::Other) {
+            self.begin(0);
+        }
         let sparse = match header.entry_type() {
             EntryType::GNUSparse => Some(Sparse::of_gnu(header, &mut self.input)?),
             _ => extensions.sparse.finish(self)?,
@@ -246,11 +265,12 @@ impl<R: Read> Read for Reader<R> {
 
 impl Extensions {
     /// POSIX.1-2001, pax Extended Header.
-    fn read(&mut self, text: &[u8]) -> io::Result<()> {
-        for extension in PaxExtensions::new(text) {
-            let extension = extension?;
-            let value = extension.value_bytes();
-            match extension.key_bytes() {
+    fn read(&mut self, mut text: &[u8]) -> io::Result<()> {
+        while text.first().is_some_and(|byte| *byte != 0) {
+            let (key, value) = next_record(&mut text).ok_or_else(|| io::Error::other("a pax header is malformed"))?;
+            match key {
+                // The field of the ordinary header applies.
+                b"path" | b"linkpath" | b"size" | b"uid" | b"gid" if value.is_empty() => {}
                 b"path" => self.path = Some(value.to_vec()),
                 b"linkpath" => self.link = Some(value.to_vec()),
                 b"size" => self.size = Some(number(value)?),
@@ -268,6 +288,17 @@ impl Extensions {
         }
         Ok(())
     }
+}
+
+/// Takes `LENGTH KEY=VALUE\n`, where the length counts the whole record and the value may hold any byte.
+fn next_record<'a>(text: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let digits = text.iter().position(|byte| *byte == b' ')?;
+    let length = usize::try_from(number(&text[..digits]).ok()?).ok()?;
+    let (record, rest) = text.split_at_checked(length)?;
+    let pair = record.get(digits + 1..)?.strip_suffix(b"\n")?;
+    let equals = pair.iter().position(|byte| *byte == b'=')?;
+    *text = rest;
+    Some((&pair[..equals], &pair[equals + 1..]))
 }
 
 fn number(text: &[u8]) -> io::Result<u64> {
@@ -290,6 +321,23 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_pax_header_never_panics() {
+        let whole = b"12 path=a\nb\n8 uid=7\n7 gid=\n";
+        let mut read = Extensions::default();
+        read.read(whole).unwrap();
+        assert_eq!((read.path, read.uid, read.gid), (Some(b"a\nb".into()), Some(7), None));
+        for at in 0..whole.len() {
+            let is_boundary = [0, 12, 20].contains(&at);
+            assert_eq!(Extensions::default().read(&whole[..at]).is_ok(), is_boundary, "{at}");
+            for byte in 0..=u8::MAX {
+                let mut damaged = *whole;
+                damaged[at] = byte;
+                let _ = Extensions::default().read(&damaged);
+            }
+        }
+    }
 
     #[test]
     fn times_are_before_and_after_1970() {

@@ -6,6 +6,7 @@ use std::process::Command;
 use rustix::mount::{UnmountFlags, unmount};
 
 use super::fixture::*;
+use crate::Reclaim;
 
 const DISK_BYTES: u64 = 16 << 20;
 
@@ -96,6 +97,70 @@ fn a_pull_that_fills_the_disk_fails_and_leaves_the_room_to_others() {
     rustix::fs::syncfs(std::fs::File::open(disk.root()).unwrap()).unwrap();
     let half = place.get(&format!("{}/test:half", server.address)).unwrap();
     assert_eq!(Mounted::new(&half.image).read("data").len() as u64, DISK_BYTES / 2);
+}
+
+/// A file that yields to images.
+#[derive(Debug)]
+struct Ballast(PathBuf);
+
+impl Reclaim for Ballast {
+    fn reclaim(&self, _has_space: &dyn Fn() -> bool) -> u64 {
+        std::fs::remove_file(&self.0).is_ok().into()
+    }
+}
+
+#[test]
+fn unused_images_and_then_other_data_yield_to_a_pull() {
+    let Some(disk) = Disk::new() else { return };
+    let mut content = Content::default();
+    let base = tar(&[file("base", "base")]);
+    // Uncompressed, so a pull asks for three times the size. The disk holds 14 MB.
+    for (tag, bytes) in [("1", 2), ("2", 2), ("3", 2), ("4", 2), ("5", 3), ("huge", 6)] {
+        let own = tar(&[file(tag, &"x".repeat(bytes * 1_000_000))]);
+        content.image_of(tag, &[(base.clone(), base.clone()), (own.clone(), own)], "{}");
+    }
+    image(&mut content, "compressed", 10_000_000);
+    let (server, place) = (Server::of(content), disk.store("boot"));
+    let name = |tag: &str| format!("{}/test:{tag}", server.address);
+    let ballast = disk.root().join("ballast");
+    std::fs::write(&ballast, vec![1; 3_000_000]).unwrap();
+    place.store.reclaim_from(Box::new(Ballast(ballast.clone())));
+    let kept = || {
+        let names = std::cell::RefCell::new(Vec::new());
+        let list = |_, own: &[&str]| {
+            names.borrow_mut().push(own[0].rsplit(':').next().unwrap().to_owned());
+            true
+        };
+        place.store.sweep(&list).unwrap();
+        let mut names = names.into_inner();
+        names.sort();
+        names
+    };
+
+    let used = place.get(&name("1")).unwrap();
+    for (tag, hours) in [("2", 1), ("3", 2)] {
+        let id = place.get(&name(tag)).unwrap().image.id().to_owned();
+        let note = std::fs::File::open(disk.root().join(format!("store/images/{id}.json"))).unwrap();
+        let last_use = std::time::SystemTime::now() - std::time::Duration::from_secs(3600 * hours);
+        note.set_modified(last_use).unwrap();
+    }
+    assert!(place.get(&name("huge")).unwrap_err().contains("needs 19 MB"));
+    assert_eq!(kept(), ["2", "3"], "nothing is evicted in vain");
+    place.get(&name("4")).unwrap();
+    assert_eq!(kept(), ["2", "4"], "the least recently used one is evicted");
+    assert!(ballast.exists());
+    assert_eq!(Mounted::new(&used.image).read("1").len(), 2_000_000);
+    drop(used);
+    place.get(&name("5")).unwrap();
+    assert_eq!(
+        server.count(&crate::checksum::of(&base).to_string()),
+        1,
+        "a shared layer stays"
+    );
+    // This one passes the estimate, and fills the disk while it is unpacked.
+    std::fs::write(&ballast, vec![1; 5_000_000]).unwrap();
+    place.get(&name("compressed")).unwrap();
+    assert_eq!((kept(), ballast.exists()), (vec!["compressed".to_owned()], false));
 }
 
 #[test]

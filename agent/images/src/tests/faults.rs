@@ -178,6 +178,27 @@ fn mirrors_are_asked_first_and_believed_only_by_digest() {
 }
 
 #[test]
+fn a_mirror_may_have_its_path_before_or_after_v2() {
+    if !is_root() {
+        return;
+    }
+    for (path, served) in [("cache", "/v2/cache"), ("v2/cache/", "/v2/cache"), ("a/b", "/a/b/v2")] {
+        let moved = small("a").0.into_iter();
+        let moved = moved.map(|(path, body)| (format!("{served}/test/{path}"), body));
+        let (origin, mirror) = (Server::of(Content::default()), Server::of(Content(moved.collect())));
+        let place = Place::with(|settings| {
+            let hosts = settings.directory.with_extension("toml");
+            let text = format!("['{}']\nmirrors = ['{}/{path}']", origin.address, mirror.address);
+            std::fs::write(&hosts, text).unwrap();
+            settings.registries = Some(hosts);
+        });
+        let (pulled, log) = place.get_with_log(&order(&format!("{}/test:1", origin.address)));
+        assert!(pulled.is_ok() && !log.contains("skipped"), "{path}: {log}");
+        assert_eq!(origin.heads(), [""; 0]);
+    }
+}
+
+#[test]
 fn what_is_no_image_for_this_machine_is_named() {
     let mut content = Content::default();
     let index = r#"{"manifests": [{"digest": "x", "platform": {"os": "linux", "architecture": "mips"}},

@@ -189,6 +189,13 @@ impl Content {
     }
 }
 
+/// The image `test:1`, whose file `a` has this text.
+pub(super) fn small(text: &str) -> Content {
+    let mut content = Content::default();
+    content.image("1", &[tar(&[file("a", text)])], r#"{"Cmd": ["/a"], "User": "33"}"#);
+    content
+}
+
 /// What a server does with one request.
 #[derive(Clone, Default)]
 pub(super) struct Reply {
@@ -208,6 +215,13 @@ pub(super) fn reply(head: &str, body: &[u8]) -> Reply {
     }
 }
 
+/// Refers the sender of a request to `/token` of the same server.
+pub(super) fn challenge(head: &str) -> Reply {
+    let address = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
+    let challenge = format!("WWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"");
+    reply(&format!("401 Unauthorized\r\n{challenge}"), b"")
+}
+
 /// A registry on a port of its own.
 pub(super) struct Server {
     pub(super) address: String,
@@ -221,7 +235,7 @@ impl Server {
         Server::start(content, |_, _, reply| reply)
     }
 
-    /// `change` has the request's path, its whole head in small letters, and the usual answer.
+    /// `change` has the request's path, its whole head and body in lower case, and the usual answer.
     pub(super) fn start(content: Content, change: impl Fn(&str, &str, Reply) -> Reply + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -303,7 +317,12 @@ fn read_head(stream: &mut TcpStream) -> Option<String> {
             _ => return None,
         }
     }
-    Some(String::from_utf8_lossy(&head).to_lowercase())
+    let mut request = String::from_utf8_lossy(&head).to_lowercase();
+    let length = request
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    stream.take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
+    Some(request.to_lowercase())
 }
 
 /// A store in a directory of its own.
@@ -351,6 +370,13 @@ impl Place {
 
     pub(super) fn get(&self, name: &str) -> Result<Pulled, String> {
         self.store.get(&order(name), &|| true, &mut |_| {})
+    }
+
+    /// Also returns what goes to `fetch.log`.
+    pub(super) fn get_with_log(&self, order: &Order) -> (Result<Pulled, String>, String) {
+        let mut log = String::new();
+        let pulled = self.store.get(order, &|| true, &mut |line| log.extend([line, "\n"]));
+        (pulled, log)
     }
 
     /// The directories of layers, without those that say that they are written.

@@ -152,6 +152,73 @@ fn owners_modes_times_and_attributes_are_kept() {
 }
 
 #[test]
+fn an_owner_beyond_the_range_becomes_nobody() {
+    if !is_root() {
+        return;
+    }
+    let entries = [
+        directory("d", 0o755).owned(7, 70_000),
+        file("d/f", "f").owned(1 << 40, 7),
+    ];
+    let (_place, pulled) = pulled(&[tar(&entries)]);
+    let image = Mounted::new(&pulled.image);
+    for (name, owner) in [("d", (7, 65534)), ("d/f", (65534, 7))] {
+        let metadata = image.path(name).metadata().unwrap();
+        assert_eq!((metadata.uid() - IDS.first, metadata.gid() - IDS.first), owner);
+    }
+}
+
+#[test]
+fn paths_lead_through_links_of_the_same_layer() {
+    if !is_root() {
+        return;
+    }
+    let below = [file("usr/lib/old", "old")];
+    let above = [
+        link("lib", EntryType::Symlink, "usr/lib"),
+        link("opt/lib64", EntryType::Symlink, "../lib"),
+        file("lib/a", "a"),
+        directory("opt/lib64/d", 0o755),
+        file("opt/lib64/d/../b", "b"),
+        link("hard", EntryType::Link, "lib/a"),
+        file("lib/.wh.old", ""),
+    ];
+    let (_place, pulled) = pulled(&[tar(&below), tar(&above)]);
+    let image = Mounted::new(&pulled.image);
+    assert_eq!(image.names("usr/lib"), ["a", "b", "d"]);
+    assert_eq!(image.read("hard"), "a");
+    assert!(image.path("lib").is_symlink());
+}
+
+#[test]
+fn archives_that_go_reads_are_read() {
+    if !is_root() {
+        return;
+    }
+    // The size of a directory is no content.
+    let mut sized = tar(&[Entry {
+        content: vec![0; 4096],
+        ..directory("d", 0o755)
+    }]);
+    sized.truncate(512);
+    sized.extend(tar(&[file("d/a", "a").with("SCHILY.xattr.user.lines", b"1\n2")]));
+    let unpadded = tar(&[file("b", "bb")])[..512 + 2].to_vec();
+    let (_place, pulled) = pulled(&[sized, unpadded.clone()]);
+    let image = Mounted::new(&pulled.image);
+    assert_eq!((image.read("d/a"), image.read("b")), ("a".into(), "bb".into()));
+
+    let second = |mut archive: crate::tar::Reader<&[u8]>| {
+        archive.next_entry()?;
+        archive.next_entry()
+    };
+    assert!(
+        second(crate::tar::Reader::new(&unpadded)).is_err(),
+        "no digest vouches for it"
+    );
+    assert!(second(crate::tar::Reader::with_optional_padding(&unpadded[..513])).is_err());
+}
+
+#[test]
 fn holes_stay_holes() {
     if !is_root() {
         return;
@@ -241,24 +308,28 @@ fn nothing_leaves_the_directory_of_a_layer() {
     }
     let outside = tempfile::tempdir().unwrap();
     let target = outside.path().join("x").display().to_string();
-    let into_link = [
-        link("a", EntryType::Symlink, &outside.path().display().to_string()),
-        file("a/x", "evil"),
-    ];
-    let (_place, absolute) = pulled(&[tar(&[file(&target, "inside")])]);
-    assert_eq!(
-        Mounted::new(&absolute.image).read(target.trim_start_matches('/')),
-        "inside"
-    );
+    let to_outside = outside.path().display().to_string();
+    let through = |to: &str| vec![link("a", EntryType::Symlink, to), file("a/x", "inside")];
+    let upwards = format!("../../../../../../../..{to_outside}");
+    for entries in [vec![file(&target, "inside")], through(&to_outside), through(&upwards)] {
+        let (_place, pulled) = pulled(&[tar(&entries)]);
+        assert_eq!(
+            Mounted::new(&pulled.image).read(target.trim_start_matches('/')),
+            "inside"
+        );
+    }
     for (entries, says) in [
         (vec![file("../x", "evil")], "`..`"),
         (vec![file("a/../../x", "evil")], "`..`"),
-        (into_link.to_vec(), "something else"),
+        (vec![file("a", ""), file("a/x", "")], "something else"),
+        (
+            vec![link("a", EntryType::Symlink, "a"), file("a/x", "")],
+            "too many links",
+        ),
         (vec![link("x", EntryType::Link, "../../x")], "`..`"),
         (vec![link("x", EntryType::Link, "nowhere")], "is not there"),
         (vec![file(".wh.", "")], "deletes nothing"),
         (vec![file("d/.wh...", "")], "deletes nothing"),
-        (vec![file("x", "").owned(70_000, 0)], "--image-uids"),
     ] {
         let mut content = Content::default();
         content.image("1", &[tar(&entries)], "{}");

@@ -12,11 +12,6 @@ fn guarded(uses: usize) -> Server {
     content.image("1", &layers, "{}");
     let used = AtomicUsize::new(0);
     Server::start(content, move |path, head, usual| {
-        let address = head
-            .split("host: ")
-            .nth(1)
-            .and_then(|rest| rest.lines().next())
-            .unwrap();
         if path.starts_with("/token") {
             assert!(path.contains("service=s&scope=repository:test:pull"), "{path}");
             // ada:secret, in small letters as all of the head.
@@ -30,10 +25,7 @@ fn guarded(uses: usize) -> Server {
         }
         match head.contains("authorization: bearer t") && used.fetch_add(1, Ordering::Relaxed) < uses {
             true => usual,
-            false => {
-                let challenge = format!("WWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"");
-                reply(&format!("401 Unauthorized\r\n{challenge}"), b"")
-            }
+            false => challenge(head),
         }
     })
 }
@@ -113,4 +105,92 @@ fn credentials_go_to_no_other_host() {
     let heads = storage.heads();
     assert_eq!(heads.len(), 2);
     assert!(heads.iter().all(|head| !head.contains("authorization")), "{heads:?}");
+}
+
+#[test]
+fn a_challenge_of_a_blob_store_is_not_answered() {
+    let storage = Server::start(Content::default(), |_, head, _| challenge(head));
+    let there = storage.address.clone();
+    let server = Server::start(small("a"), move |path, _, usual| match path.contains("/blobs/") {
+        true => reply(&format!("307 Redirect\r\nLocation: http://{there}{path}"), b""),
+        false => usual,
+    });
+    let order = Order {
+        credentials: Some(credentials(&server, "ada:secret")),
+        ..order(&format!("{}/test:1", server.address))
+    };
+    let error = Place::new().get_with_log(&order).0.unwrap_err();
+    assert!(
+        error.contains(&storage.address) && error.contains("login is not sent"),
+        "{error}"
+    );
+    let heads = storage.heads();
+    assert!(heads.len() == 1 && !heads[0].contains("authorization"), "{heads:?}");
+}
+
+#[test]
+fn an_identity_token_is_exchanged_and_follows_no_redirect() {
+    if !is_root() {
+        return;
+    }
+    let other = Server::of(Content::default());
+    let there = other.address.clone();
+    let server = Server::start(small("a"), move |path, request, usual| {
+        let form = "grant_type=refresh_token&client_id=proffer&service=s&scope=repository:test:pull&refresh_token=";
+        match request.split_once(form).map(|(_, token)| token) {
+            Some("a%2bb") if request.starts_with("post /token ") => reply("200 OK", br#"{"access_token": "t"}"#),
+            Some("moved") => reply(&format!("307 Redirect\r\nLocation: http://{there}{path}"), b""),
+            Some(_) => reply("400 Bad Request", br#"{"error": "invalid_grant"}"#),
+            None if request.contains("authorization: bearer t") => usual,
+            None => challenge(request),
+        }
+    });
+    let place = Place::new();
+    let pull = |token: &str| {
+        let config = format!(
+            r#"{{"auths": {{"{}": {{"identitytoken": "{token}"}}}}}}"#,
+            server.address
+        );
+        let order = Order {
+            credentials: Some(config.into_bytes()),
+            ..order(&format!("{}/test:1", server.address))
+        };
+        place.get_with_log(&order).0
+    };
+    pull("a+b").unwrap();
+    assert!(
+        pull("expired")
+            .unwrap_err()
+            .ends_with("refuses it to the identity token")
+    );
+    assert!(pull("moved").unwrap_err().contains("answers 307"));
+    assert_eq!(other.heads(), [""; 0]);
+}
+
+#[test]
+fn a_mirror_gets_no_login_of_the_registry_and_a_malformed_file_shows_none() {
+    if !is_root() {
+        return;
+    }
+    let (server, mirror) = (guarded(100), guarded(100));
+    let place = Place::with(|settings| settings.registries = Some(settings.directory.with_extension("toml")));
+    let write = |table: String| {
+        let text = format!("['{}']\n{table}", server.address);
+        std::fs::write(place.settings.registries.as_ref().unwrap(), text).unwrap();
+    };
+    let order = Order {
+        credentials: Some(credentials(&server, "ada:secret")),
+        ..order(&format!("{}/test:1", server.address))
+    };
+    write("proxy = http://ada:secret@proxy:1".into());
+    let error = place.get_with_log(&order).0.unwrap_err();
+    assert!(error.contains("line 2") && !error.contains("secret"), "{error}");
+    write(format!("mirrors = ['{}']", mirror.address));
+    let (pulled, log) = place.get_with_log(&order);
+    assert!(
+        pulled.is_ok() && log.contains(&format!("a mirror is skipped: {}", mirror.address)),
+        "{log}"
+    );
+    assert_eq!(mirror.count("/token"), 1);
+    assert!(mirror.heads().iter().all(|head| !head.contains("authorization")));
 }

@@ -6,4 +6,6 @@ mod faults;
 mod fixture;
 mod layers;
 mod logins;
+mod outages;
+mod programs;
 mod store;

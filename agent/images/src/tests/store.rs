@@ -6,12 +6,6 @@ use std::time::Duration;
 use super::fixture::*;
 use crate::Order;
 
-fn small(text: &str) -> Content {
-    let mut content = Content::default();
-    content.image("1", &[tar(&[file("a", text)])], r#"{"Cmd": ["/a"], "User": "33"}"#);
-    content
-}
-
 #[test]
 fn those_who_want_an_image_at_once_share_one_pull() {
     if !is_root() {
@@ -98,7 +92,7 @@ fn a_tag_that_moved_is_noticed_when_asked_for() {
         .store
         .get(&newest, &|| true, &mut |text| said.push_str(text))
         .unwrap();
-    assert!(said.contains("the image that is here is used"), "{said}");
+    assert!(said.contains("the image on disk is used"), "{said}");
     assert_eq!(read(kept), "old");
     place.restart();
     assert_eq!(read(place.get(&name).unwrap()), "old");

@@ -1,10 +1,12 @@
 //! Requests to HTTP servers, for images and for the artifacts of tasks: connections that are used again, TLS, proxies, redirects.
 
 mod dial;
+pub(crate) mod percent;
 mod proxy;
 mod tls;
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,11 +14,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::Scheme;
-use http::{HeaderMap, Method, Request, Response, Uri, header};
-use http_body_util::{BodyExt, Empty};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, header};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
+use proffer_identity::trust;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,6 +32,8 @@ pub use self::proxy::{Proxies, Proxy};
 /// How long a connection may take to stand.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const REDIRECTS_MAX: usize = 10;
+/// Where users name a CA, for messages.
+const CA_SETTINGS: &str = "--fetch-ca-file, or for a registry in `ca` of --registries";
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
@@ -67,13 +72,48 @@ pub struct Settings {
 pub struct Answer {
     /// Its head, and the body to come.
     pub response: Response<Incoming>,
+    /// The server that answered, after redirects.
+    pub(crate) origin: Origin,
     connection: Connection,
-    server: String,
+}
+
+/// The scheme, host and port of a URL (RFC 6454). Credentials belong to one origin.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Origin {
+    is_https: bool,
+    /// In lower case, and without the brackets of an IPv6 address.
+    host: String,
+    port: u16,
+}
+
+impl Origin {
+    pub(crate) fn of(url: &Uri) -> Self {
+        let is_https = url.scheme() == Some(&Scheme::HTTPS);
+        Origin {
+            is_https,
+            host: url
+                .host()
+                .unwrap_or_default()
+                .trim_matches(['[', ']'])
+                .to_ascii_lowercase(),
+            port: url.port_u16().unwrap_or(if is_https { 443 } else { 80 }),
+        }
+    }
+}
+
+/// `host:port`
+impl fmt::Display for Origin {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(formatter, "[{}]:{}", self.host, self.port),
+            false => write!(formatter, "{}:{}", self.host, self.port),
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Connection {
-    sender: SendRequest<Empty<Bytes>>,
+    sender: SendRequest<Full<Bytes>>,
     _driver: Driver,
 }
 
@@ -89,20 +129,12 @@ impl Drop for Driver {
 /// The connections of one piece of work, which are used again.
 #[derive(Debug, Default)]
 pub struct Connections {
-    idle: Mutex<HashMap<String, Vec<Connection>>>,
+    idle: Mutex<HashMap<Origin, Vec<Connection>>>,
     trust: Mutex<HashMap<Option<PathBuf>, Arc<ClientConfig>>>,
 }
 
-/// Where a request goes.
-struct Server<'a> {
-    host: &'a str,
-    port: u16,
-    is_https: bool,
-    proxy: Option<&'a Proxy>,
-}
-
 impl Connections {
-    /// Asks, and asks where it is sent to. `Authorization` goes to no other server. From https to http it goes only if `plain`.
+    /// Sends a request and follows redirects; from https to http only if `plain`. `Authorization` goes to no other origin.
     ///
     /// # Errors
     /// There is no answer.
@@ -116,7 +148,7 @@ impl Connections {
     ) -> Result<Answer, Error> {
         let (mut url, mut headers) = (url.clone(), headers.clone());
         for _ in 0..=REDIRECTS_MAX {
-            let answer = self.ask_once(settings, method, &url, &headers).await?;
+            let answer = self.send(settings, method, &url, &headers, Bytes::new()).await?;
             let status = answer.response.status();
             if !matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308) {
                 return Ok(answer);
@@ -130,12 +162,19 @@ impl Connections {
                     "is redirected from https to {next}; give a checksum to allow that"
                 )));
             }
-            if (next.scheme(), next.authority()) != (url.scheme(), url.authority()) {
+            if Origin::of(&next) != answer.origin {
                 headers.remove(header::AUTHORIZATION);
             }
             url = next;
         }
         Err(Error::Refused(format!("is redirected more than {REDIRECTS_MAX} times")))
+    }
+
+    /// Posts a form. No redirect is followed, because the form may hold a secret.
+    pub(crate) async fn post(&self, settings: &Settings, url: &Uri, form: String) -> Result<Answer, Error> {
+        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
+        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, kind)]);
+        self.send(settings, &Method::POST, url, &headers, form.into()).await
     }
 
     /// Reads a short body, and keeps the connection.
@@ -157,30 +196,26 @@ impl Connections {
     /// Keeps the connection of an answer that was read to its end.
     pub fn keep(&self, answer: Answer) {
         let mut idle = lock(&self.idle);
-        idle.entry(answer.server).or_default().push(answer.connection);
+        idle.entry(answer.origin).or_default().push(answer.connection);
     }
 
-    async fn ask_once(
+    async fn send(
         &self,
         settings: &Settings,
         method: &Method,
         url: &Uri,
         headers: &HeaderMap,
+        body: Bytes,
     ) -> Result<Answer, Error> {
         let authority = url.authority();
         let authority = authority.ok_or_else(|| Error::Refused("the URL names no host".into()))?;
-        let is_https = url.scheme() == Some(&Scheme::HTTPS);
-        let host = authority.host().trim_matches(['[', ']']);
-        let server = Server {
-            host,
-            port: authority.port_u16().unwrap_or(if is_https { 443 } else { 80 }),
-            is_https,
-            proxy: settings.proxies.to(host, is_https),
-        };
-        let target = match server.proxy {
-            // Only an unencrypted request is read by the proxy.
-            Some(_) if !is_https => url.to_string(),
-            _ => url.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
+        let origin = Origin::of(url);
+        let proxy = settings.proxies.to(&origin.host, origin.port, origin.is_https);
+        // The proxy reads an unencrypted request. An encrypted one goes through a tunnel, and must not carry the proxy's login.
+        let forwarder = proxy.filter(|_| !origin.is_https);
+        let target = match forwarder {
+            Some(_) => url.to_string(),
+            None => url.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
         };
         let request = || {
             let mut request = Request::builder()
@@ -190,51 +225,63 @@ impl Connections {
                 .header(header::USER_AGENT, concat!("proffer-agent/", env!("CARGO_PKG_VERSION")))
                 .header(header::ACCEPT, "*/*")
                 // The bytes as they are: their checksum is asked for.
-                .header(header::ACCEPT_ENCODING, "identity")
-                .body(Empty::<Bytes>::new())
-                .map_err(|error| Error::Refused(error.to_string()))?;
+                .header(header::ACCEPT_ENCODING, "identity");
+            if let Some(login) = forwarder.and_then(|proxy| proxy.authorization.as_ref()) {
+                request = request.header(header::PROXY_AUTHORIZATION, login);
+            }
+            let request = request.body(Full::new(body.clone()));
+            let mut request = request.map_err(|error| Error::Refused(error.to_string()))?;
             for (name, value) in headers {
                 request.headers_mut().insert(name, value.clone());
             }
             Ok::<_, Error>(request)
         };
-        let name = format!("{}://{authority}", url.scheme_str().unwrap_or("http"));
-        let kept = lock(&self.idle).get_mut(&name).and_then(Vec::pop);
+        let kept = lock(&self.idle).get_mut(&origin).and_then(Vec::pop);
         if let Some(mut kept) = kept
             && kept.sender.ready().await.is_ok()
             // The server may have closed it meanwhile.
-            && let Ok(answer) = exchange(kept, request()?, settings.stall, &name).await
+            && let Ok(answer) = exchange(kept, request()?, settings.stall, &origin).await
         {
             return Ok(answer);
         }
-        let connection = self.connect(settings, &server).await?;
-        exchange(connection, request()?, settings.stall, &name).await
+        let connection = self.connect(settings, &origin, proxy).await?;
+        let answer = exchange(connection, request()?, settings.stall, &origin).await?;
+        forwarder.map_or(Ok(()), |proxy| proxy.check_login(answer.response.status()))?;
+        Ok(answer)
     }
 
-    async fn connect(&self, settings: &Settings, server: &Server<'_>) -> Result<Connection, Error> {
-        let (host, port) = match server.proxy {
-            Some(proxy) => (proxy.host.as_str(), proxy.port),
-            None => (server.host, server.port),
+    async fn connect(&self, settings: &Settings, origin: &Origin, proxy: Option<&Proxy>) -> Result<Connection, Error> {
+        let (host, port, step) = match proxy {
+            Some(proxy) => (
+                &proxy.host,
+                proxy.port,
+                format!("cannot connect through the proxy {proxy}"),
+            ),
+            None => (&origin.host, origin.port, "cannot connect".to_owned()),
         };
         let connect = async {
-            let mut stream = dial::connect(host, port).await?;
+            let stream = dial::connect(host, port).await?;
             stream.set_nodelay(true)?;
-            if let Some(proxy) = server.proxy.filter(|_| server.is_https) {
-                proxy::connect_through(&mut stream, proxy, server.host, server.port).await?;
-            }
-            Ok::<_, io::Error>(stream)
+            Ok(stream)
         };
-        let stream = in_time(CONNECT_TIMEOUT, connect)
-            .await
-            .map_err(|error| broken("cannot connect", &error))?;
-        if !server.is_https {
+        let stream = in_time(CONNECT_TIMEOUT, connect).await;
+        let mut stream = stream.map_err(|error| broken(&step, &error))?;
+        if !origin.is_https {
             return handshake(TokioIo::new(stream)).await;
         }
-        self.encrypt(settings, server.host, stream).await
+        if let Some(proxy) = proxy {
+            let status = in_time(CONNECT_TIMEOUT, proxy.open_tunnel(&mut stream, origin)).await;
+            let status = status.map_err(|error| broken(&step, &error))?;
+            proxy.check_login(status)?;
+            if !status.is_success() {
+                return Err(Error::Broken(format!("the proxy {proxy} answers {status}")));
+            }
+        }
+        self.encrypt(settings, origin, stream).await
     }
 
-    async fn encrypt(&self, settings: &Settings, host: &str, stream: TcpStream) -> Result<Connection, Error> {
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| Error::Refused(error.to_string()))?;
+    async fn encrypt(&self, settings: &Settings, origin: &Origin, stream: TcpStream) -> Result<Connection, Error> {
+        let name = ServerName::try_from(origin.host.clone()).map_err(|error| Error::Refused(error.to_string()))?;
         let known = lock(&self.trust).get(&settings.added_ca_file).cloned();
         let trust = match known {
             Some(trust) => trust,
@@ -246,12 +293,13 @@ impl Connections {
         };
         let stream = in_time(CONNECT_TIMEOUT, TlsConnector::from(trust).connect(name, stream)).await;
         let stream = stream.map_err(|error| {
+            if let Some(refusal) = trust::refusal(&error, &origin.to_string(), CA_SETTINGS) {
+                return Error::Untrusted(format!("TLS: {refusal}"));
+            }
             let text = format!("TLS: {error}");
             let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
             match cause {
                 Some(rustls::Error::InvalidMessage(_)) => Error::Plain(text),
-                // A certificate does not become better.
-                Some(rustls::Error::InvalidCertificate(_)) => Error::Untrusted(text),
                 Some(_) => Error::Refused(text),
                 None => broken("TLS", &error),
             }
@@ -261,6 +309,20 @@ impl Connections {
 }
 
 impl Answer {
+    /// Checks that the status is 200.
+    ///
+    /// # Errors
+    /// [`Error::Broken`] if a retry may succeed, and otherwise [`Error::Refused`].
+    pub fn check_status(&self) -> Result<(), Error> {
+        let status = self.response.status();
+        let problem = || format!("the server answers {status}");
+        match status.as_u16() {
+            200 => Ok(()),
+            408 | 425 | 429 | 500.. => Err(Error::Broken(problem())),
+            _ => Err(Error::Refused(problem())),
+        }
+    }
+
     /// The next part of the body; none at its end.
     ///
     /// # Errors
@@ -298,7 +360,10 @@ fn redirected(base: &Uri, location: &str) -> Result<Uri, String> {
         base.scheme_str().unwrap_or("http"),
         base.authority().map_or("", |authority| authority.as_str()),
     );
-    let text = if location.contains("://") {
+    let has_scheme = location
+        .split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains(['/', '?']));
+    let text = if has_scheme {
         location.to_owned()
     } else if location.starts_with("//") {
         format!("{scheme}:{location}")
@@ -329,9 +394,9 @@ where
 
 async fn exchange(
     mut connection: Connection,
-    request: Request<Empty<Bytes>>,
+    request: Request<Full<Bytes>>,
     stall: Duration,
-    server: &str,
+    origin: &Origin,
 ) -> Result<Answer, Error> {
     let response = tokio::time::timeout(stall, connection.sender.send_request(request)).await;
     let response = response
@@ -339,8 +404,8 @@ async fn exchange(
         .map_err(|error| broken("no answer", &error))?;
     Ok(Answer {
         response,
+        origin: origin.clone(),
         connection,
-        server: server.to_owned(),
     })
 }
 
@@ -377,6 +442,7 @@ mod tests {
             ("http://o/x", "http://o/x"),
             ("//o/x", "https://o/x"),
             ("/x?y", "https://h:1/x?y"),
+            ("/x?from=http://o/", "https://h:1/x?from=http://o/"),
             ("x#z", "https://h:1/a/x"),
         ] {
             assert_eq!(redirected(&base, location).unwrap().to_string(), next, "{location}");

@@ -1,13 +1,15 @@
-//! Which proxy leads to a server, and how it is asked for the way (RFC 9110, section 9.3.6).
+//! HTTP proxies: which one applies to a server, its login, and tunnels (RFC 9110, section 9.3.6).
 
-use std::io;
 use std::net::IpAddr;
+use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::Uri;
+use http::{StatusCode, Uri};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use super::{Error, Origin, percent};
 
 /// The longest answer of a proxy.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -17,7 +19,7 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 pub struct Proxies {
     http: Option<Proxy>,
     https: Option<Proxy>,
-    exceptions: Vec<String>,
+    exceptions: Vec<Exception>,
 }
 
 /// One proxy.
@@ -29,9 +31,33 @@ pub struct Proxy {
     pub(super) authorization: Option<String>,
 }
 
-impl std::fmt::Debug for Proxy {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+/// An entry of `NO_PROXY`, in the forms that Go's `httpproxy` and curl accept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Exception {
+    hosts: Hosts,
+    port: Option<u16>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Hosts {
+    All,
+    /// An address, and the length of the prefix in bits.
+    Network(IpAddr, u32),
+    /// A name and its subdomains.
+    Domain(String),
+    Subdomains(String),
+}
+
+/// `host:port`, without the login.
+impl fmt::Display for Proxy {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}", self.host, self.port)
+    }
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
     }
 }
 
@@ -39,20 +65,92 @@ impl std::str::FromStr for Proxy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let whole = match text.contains("://") {
-            true => text.to_owned(),
-            false => format!("http://{text}"),
-        };
         let bad = || "expected http://HOST:PORT, perhaps with USER:PASSWORD@ before the host".to_owned();
-        let url: Uri = whole.parse().map_err(|_| bad())?;
+        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+        let (login, server) = match rest.rsplit_once('@') {
+            Some((login, server)) => (Some(login), server),
+            None => (None, rest),
+        };
+        let url: Uri = format!("{scheme}://{server}").parse().map_err(|_| bad())?;
         let authority = url.authority().filter(|_| url.scheme_str() == Some("http"));
         let authority = authority.ok_or_else(bad)?;
-        let login = authority.as_str().rsplit_once('@').map(|(login, _)| login);
+        let basic = |login: &str| {
+            let (user, password) = login.split_once(':').unwrap_or((login, ""));
+            let pair = [percent::decode(user), percent::decode(password)].join(&b':');
+            format!("Basic {}", STANDARD.encode(pair))
+        };
         Ok(Proxy {
             host: authority.host().trim_matches(['[', ']']).to_owned(),
             port: authority.port_u16().unwrap_or(3128),
-            authorization: login.map(|login| format!("Basic {}", STANDARD.encode(login))),
+            authorization: login.map(basic),
         })
+    }
+}
+
+impl Proxy {
+    /// Asks for a tunnel to a server, and returns the status of the answer.
+    pub(super) async fn open_tunnel(&self, stream: &mut TcpStream, to: &Origin) -> io::Result<StatusCode> {
+        let login = self.authorization.as_ref();
+        let login = login.map_or_else(String::new, |login| format!("Proxy-Authorization: {login}\r\n"));
+        let request = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{login}\r\n");
+        stream.write_all(request.as_bytes()).await?;
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            if head.len() > HEAD_BYTES_MAX {
+                return Err(io::Error::other("its answer is too long"));
+            }
+            head.push(stream.read_u8().await?);
+        }
+        let status = head.split(u8::is_ascii_whitespace).nth(1).unwrap_or_default();
+        StatusCode::from_bytes(status).map_err(|_| io::Error::other("its answer is not HTTP"))
+    }
+
+    /// Fails if the status says that the proxy refuses the login.
+    pub(super) fn check_login(&self, status: StatusCode) -> Result<(), Error> {
+        let problem = match (status, &self.authorization) {
+            (StatusCode::PROXY_AUTHENTICATION_REQUIRED, Some(_)) => "refuses the login",
+            (StatusCode::PROXY_AUTHENTICATION_REQUIRED, None) => "needs a login",
+            _ => return Ok(()),
+        };
+        Err(Error::Refused(format!("the proxy {self} {problem} (407)")))
+    }
+}
+
+impl Exception {
+    fn parse(text: &str) -> Self {
+        let (host, port) = match text.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
+            // An IPv6 address has a port only after brackets.
+            Some((host, Ok(port))) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
+            _ => (text, None),
+        };
+        let (address, bits) = match host.split_once('/') {
+            Some((address, bits)) => (address, bits.parse()),
+            None => (host, Ok(u32::MAX)),
+        };
+        let hosts = match (address.trim_matches(['[', ']']).parse(), bits, host.strip_prefix("*.")) {
+            (Ok(address), Ok(bits), _) => Hosts::Network(address, bits),
+            (_, _, Some(domain)) => Hosts::Subdomains(domain.to_owned()),
+            _ if host == "*" => Hosts::All,
+            _ => Hosts::Domain(host.trim_matches('.').to_owned()),
+        };
+        Exception { hosts, port }
+    }
+
+    fn matches(&self, host: &str, port: u16) -> bool {
+        let is_below = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
+        let matches_host = match (&self.hosts, host.parse()) {
+            (Hosts::All, _) => true,
+            (Hosts::Network(IpAddr::V4(network), bits), Ok(IpAddr::V4(address))) => {
+                (network.to_bits() ^ address.to_bits()).leading_zeros() >= u32::BITS.min(*bits)
+            }
+            (Hosts::Network(IpAddr::V6(network), bits), Ok(IpAddr::V6(address))) => {
+                (network.to_bits() ^ address.to_bits()).leading_zeros() >= u128::BITS.min(*bits)
+            }
+            (Hosts::Network(..), _) => false,
+            (Hosts::Domain(domain), _) => host == domain || is_below(domain),
+            (Hosts::Subdomains(domain), _) => is_below(domain),
+        };
+        matches_host && self.port.is_none_or(|own| own == port)
     }
 }
 
@@ -71,16 +169,15 @@ impl Proxies {
             let parsed = found.map(|(name, value)| value.parse().map_err(|problem| format!("{name}: {problem}")));
             parsed.transpose()
         };
-        let exceptions = variable("NO_PROXY")
-            .or_else(|| variable("no_proxy"))
-            .unwrap_or_default();
+        let exceptions = ["NO_PROXY", "no_proxy"].into_iter().filter_map(&variable);
+        let exceptions = exceptions.collect::<Vec<_>>().join(",").to_ascii_lowercase();
         Ok(Proxies {
             http: read(&["http_proxy"])?,
             https: read(&["HTTPS_PROXY", "https_proxy"])?,
             exceptions: exceptions
-                .split(',')
-                .map(|part| part.trim().trim_start_matches('.').to_ascii_lowercase())
+                .split([',', ' ', '\t'])
                 .filter(|part| !part.is_empty())
+                .map(Exception::parse)
                 .collect(),
         })
     }
@@ -94,41 +191,12 @@ impl Proxies {
         }
     }
 
-    pub(super) fn to(&self, host: &str, is_https: bool) -> Option<&Proxy> {
+    pub(super) fn to(&self, host: &str, port: u16, is_https: bool) -> Option<&Proxy> {
         let proxy = if is_https { &self.https } else { &self.http };
         let host = host.to_ascii_lowercase();
         let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        let is_excepted = self.exceptions.iter().any(|exception| {
-            let domain = host.strip_suffix(exception.as_str());
-            exception == "*" || domain.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        });
+        let is_excepted = self.exceptions.iter().any(|exception| exception.matches(&host, port));
         proxy.as_ref().filter(|_| !is_excepted && !is_local)
-    }
-}
-
-/// Asks the proxy for a way to a server.
-pub(super) async fn connect_through(stream: &mut TcpStream, proxy: &Proxy, host: &str, port: u16) -> io::Result<()> {
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
-    };
-    let login = proxy.authorization.as_ref();
-    let login = login.map_or_else(String::new, |login| format!("Proxy-Authorization: {login}\r\n"));
-    let request = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n{login}\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        if head.len() > HEAD_BYTES_MAX {
-            return Err(io::Error::other("the proxy answers without end"));
-        }
-        head.push(stream.read_u8().await?);
-    }
-    let line = String::from_utf8_lossy(&head);
-    let line = line.lines().next().unwrap_or_default();
-    match line.split(' ').nth(1) {
-        Some(status) if status.starts_with('2') => Ok(()),
-        _ => Err(io::Error::other(format!("the proxy answers {line:?}"))),
     }
 }
 
@@ -147,14 +215,42 @@ mod tests {
             found.map(|(_, value)| (*value).to_owned())
         };
         let proxies = Proxies::of_environment(variable).unwrap();
-        let proxy = proxies.to("quay.example", true).unwrap();
+        let proxy = proxies.to("quay.example", 443, true).unwrap();
         assert_eq!((proxy.host.as_str(), proxy.port), ("proxy.example", 8080));
         assert!(!format!("{proxies:?}").contains("secret"));
         for direct in ["inner.example", "a.Inner.example", "10.0.0.7", "127.0.0.1", "localhost"] {
-            assert_eq!(proxies.to(direct, true), None, "{direct}");
+            assert_eq!(proxies.to(direct, 443, true), None, "{direct}");
         }
-        assert!(proxies.to("winner.example", true).is_some());
-        assert_eq!(proxies.to("quay.example", false), None);
+        assert!(proxies.to("winner.example", 443, true).is_some());
+        assert_eq!(proxies.to("quay.example", 80, false), None);
         assert!(Proxies::of_environment(|name| (name == "https_proxy").then(|| "socks5://x".into())).is_err());
+    }
+
+    #[test]
+    fn no_proxy_takes_networks_wildcards_and_ports() {
+        for (exception, direct, proxied) in [
+            ("192.0.2.0/24", ("192.0.2.10", 9), ("192.0.3.10", 9)),
+            ("0.0.0.0/0", ("192.0.2.10", 9), ("a.test", 9)),
+            ("2001:db8::/32", ("2001:db8:1::1", 9), ("2001:db9::1", 9)),
+            ("2001:db8::1", ("2001:db8:0::1", 9), ("2001:db8::2", 9)),
+            ("[2001:db8::1]:9", ("2001:db8::1", 9), ("2001:db8::1", 10)),
+            ("192.0.2.1:9", ("192.0.2.1", 9), ("192.0.2.1", 10)),
+            ("*.test", ("a.test", 9), ("test", 9)),
+            ("x y,A.test:5000", ("b.a.test", 5000), ("a.test", 443)),
+            ("*:9", ("a.test", 9), ("a.test", 10)),
+        ] {
+            let variable = |name: &str| Some(if name == "no_proxy" { exception } else { "proxy:1" }.to_owned());
+            let proxies = Proxies::of_environment(variable).unwrap();
+            assert_eq!(proxies.to(direct.0, direct.1, true), None, "{exception}");
+            assert!(proxies.to(proxied.0, proxied.1, true).is_some(), "{exception}");
+        }
+    }
+
+    #[test]
+    fn a_login_is_percent_decoded() {
+        for (login, pair) in [("a%5Cb:p%40ss", "a\\b:p@ss"), ("a:p@s#s/", "a:p@s#s/"), ("a", "a:")] {
+            let proxy: Proxy = format!("http://{login}@proxy:1/").parse().unwrap();
+            assert_eq!(proxy.authorization, Some(format!("Basic {}", STANDARD.encode(pair))));
+        }
     }
 }

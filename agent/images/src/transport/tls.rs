@@ -1,11 +1,9 @@
-//! Whom a client trusts.
+//! The certificates that downloads trust.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use proffer_identity::trust::Trust;
+use rustls::ClientConfig;
 
 use super::{Error, Settings};
 
@@ -30,20 +28,7 @@ pub(super) fn client(settings: &Settings) -> Result<ClientConfig, Error> {
             looked.join(", ")
         )));
     }
-    let mut roots = RootCertStore::empty();
-    for path in main.into_iter().chain(&settings.added_ca_file) {
-        let unreadable = |error: &dyn std::fmt::Display| Error::Refused(format!("https: {}: {error}", path.display()));
-        let before = roots.len();
-        for certificate in CertificateDer::pem_file_iter(path).map_err(|error| unreadable(&error))? {
-            // One that is not understood is not trusted, and that is all.
-            let _ = roots.add(certificate.map_err(|error| unreadable(&error))?);
-        }
-        if roots.len() == before {
-            return Err(unreadable(&"holds no certificate"));
-        }
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| Error::Refused(format!("https: {error}")))?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+    let trust = Trust::read(main.into_iter().chain(&settings.added_ca_file));
+    let trust = trust.map_err(|error| Error::Refused(format!("https: {error}")))?;
+    Ok(trust.client().with_no_client_auth())
 }

@@ -15,31 +15,34 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn begin(&self, layers: usize, made: usize, bytes: u64) {
+    pub(crate) fn begin(&self, layers: usize, made: usize, bytes: u64) {
         self.bytes.store(bytes, Relaxed);
         self.layers_made.store(made, Relaxed);
         self.layers.store(layers, Relaxed);
     }
 
-    pub(super) fn layer(&self) {
+    pub(crate) fn layer(&self) {
         let most = self.layers.load(Relaxed);
         let _ = self
             .layers_made
             .fetch_update(Relaxed, Relaxed, |made| (made < most).then_some(made + 1));
     }
 
-    pub(super) fn come(&self, bytes: u64) {
+    pub(crate) fn come(&self, bytes: u64) {
         self.bytes_come.fetch_add(bytes, Relaxed);
     }
 
     /// What came turned out to be of no use.
-    pub(super) fn back(&self, bytes: u64) {
+    pub(crate) fn back(&self, bytes: u64) {
         self.bytes_come.fetch_sub(bytes, Relaxed);
     }
 
-    /// Something that people should know.
+    /// Adds a line to `fetch.log`, unless it repeats the last one.
     pub(crate) fn note(&self, text: &str) {
-        self.notes().push(text.to_owned());
+        let mut notes = self.notes();
+        if notes.last().is_none_or(|last| last != text) {
+            notes.push(text.to_owned());
+        }
     }
 
     /// What was noted, from this one on.
@@ -66,7 +69,8 @@ impl fmt::Display for Progress {
             return formatter.write_str("asking for it");
         }
         let made = self.layers_made.load(Relaxed).min(layers);
-        let (come, all) = (megabytes(&self.bytes_come), megabytes(&self.bytes));
+        let all = megabytes(&self.bytes);
+        let come = megabytes(&self.bytes_come).min(all);
         write!(formatter, "{made} of {layers} layers, {come} of {all} MB")
     }
 }

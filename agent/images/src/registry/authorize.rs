@@ -1,0 +1,88 @@
+//! The answer to a registry's challenge: a password, or a token from its token server (distribution, `spec/auth/token.md`
+//! and `spec/auth/oauth.md`).
+
+use http::header::{self, HeaderMap, HeaderValue};
+use http::{Method, StatusCode};
+use serde::Deserialize;
+
+use super::challenge::Challenge;
+use super::{Problem, Registry, SHORT_BODY_BYTES_MAX, lock};
+use crate::login::Login;
+use crate::transport::{self, percent};
+
+#[derive(Deserialize)]
+struct Token {
+    token: Option<String>,
+    access_token: Option<String>,
+}
+
+/// What requests to a registry carry.
+#[derive(Debug, Clone)]
+pub(super) struct Authorization {
+    pub(super) header: HeaderValue,
+    /// The login that it came from; none for an anonymous token.
+    pub(super) login: Option<Login>,
+}
+
+impl Registry {
+    /// Answers a challenge, which must have come from the registry itself. Makes one attempt.
+    pub(super) async fn authorize(&self, challenge: Challenge) -> Result<Authorization, Problem> {
+        let login = self.credentials.login().await.map_err(Problem::Helper)?;
+        let value = match challenge {
+            Challenge::Basic => login.as_ref().and_then(Login::basic),
+            Challenge::Bearer { realm, service, scope } => {
+                let scope = scope.unwrap_or_else(|| format!("repository:{}:pull", self.repository));
+                let service = service.map(|service| format!("service={}&", percent::encode(&service)));
+                let parameters = format!("{}scope={}", service.unwrap_or_default(), percent::encode(&scope));
+                let token = self.token(&realm, &parameters, login.as_ref()).await?;
+                token.map(|token| format!("Bearer {token}"))
+            }
+        };
+        let header = HeaderValue::try_from(value.ok_or_else(|| denied(login.as_ref()))?);
+        let mut header = header.map_err(|_| Problem::Refused("gives a token that is no text".into()))?;
+        header.set_sensitive(true);
+        Ok(Authorization { header, login })
+    }
+
+    /// None if the token server refuses the login.
+    async fn token(&self, realm: &str, parameters: &str, login: Option<&Login>) -> Result<Option<String>, Problem> {
+        let refused = |problem: String| Problem::Refused(format!("sends to {realm} for a token, which {problem}"));
+        let url = transport::address(realm).map_err(refused)?;
+        if url.scheme_str() != Some("https") && lock(&self.base).starts_with("https:") {
+            return Err(refused("is not encrypted".into()));
+        }
+        let (connections, settings) = (&self.connections, &self.settings);
+        let is_exchange = matches!(login, Some(Login::IdentityToken(_)));
+        let answer = if let Some(Login::IdentityToken(token)) = login {
+            let token = percent::encode(token);
+            let form = format!("grant_type=refresh_token&client_id=proffer&{parameters}&refresh_token={token}");
+            connections.post(settings, &url, form).await
+        } else {
+            let separator = if realm.contains('?') { '&' } else { '?' };
+            let url = transport::address(&format!("{realm}{separator}{parameters}")).map_err(refused)?;
+            let basic = login.and_then(|login| HeaderValue::try_from(login.basic()?).ok());
+            let headers = HeaderMap::from_iter(basic.map(|basic| (header::AUTHORIZATION, basic)));
+            connections.ask(settings, &Method::GET, &url, &headers, false).await
+        };
+        let answer = answer.map_err(|error| match error {
+            transport::Error::Broken(text) => Problem::Broken(format!("token server {realm}: {text}")),
+            error => error.into(),
+        })?;
+        Problem::check_busy(&answer)?;
+        match answer.response.status() {
+            status if status.is_success() => {}
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Ok(None),
+            // `invalid_grant` (RFC 6749, section 5.2).
+            StatusCode::BAD_REQUEST if is_exchange => return Ok(None),
+            status => return Err(refused(format!("answers {status}"))),
+        }
+        let bytes = connections.whole(settings, answer, SHORT_BODY_BYTES_MAX).await?;
+        let token: Option<Token> = serde_json::from_slice(&bytes).ok();
+        let token = token.and_then(|answer| answer.token.filter(|token| !token.is_empty()).or(answer.access_token));
+        token.map(Some).ok_or_else(|| refused("gives none".into()))
+    }
+}
+
+pub(super) fn denied(login: Option<&Login>) -> Problem {
+    Problem::Denied(login.map(Login::to_string))
+}

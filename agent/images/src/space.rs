@@ -1,0 +1,58 @@
+//! Disk space for a pull: unused images are evicted on demand, the least recently used first.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::shelf::Shelf;
+
+/// The size of a disk and its free space, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Space {
+    pub(crate) size: u64,
+    pub(crate) free: u64,
+}
+
+impl Space {
+    pub(crate) fn of(directory: &Path) -> io::Result<Self> {
+        let status = rustix::fs::statvfs(directory)?;
+        Ok(Space {
+            size: status.f_blocks.saturating_mul(status.f_frsize),
+            free: status.f_bavail.saturating_mul(status.f_frsize),
+        })
+    }
+}
+
+/// Whether so many bytes are free. File systems count the blocks of removed files only after a sync.
+pub(crate) fn is_free(directory: &Path, bytes: u64) -> bool {
+    let is_free = || Space::of(directory).is_ok_and(|space| space.free >= bytes);
+    let sync = || File::open(directory).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
+    is_free() || sync().is_ok() && is_free()
+}
+
+/// Removes unused images until `has_space`, and returns how many.
+pub(crate) fn evict(shelves: &[Arc<Shelf>], has_space: &dyn Fn() -> bool) -> io::Result<u64> {
+    let sweep = |is_wanted: &dyn Fn(Duration) -> bool| {
+        let removed = shelves.iter().map(|shelf| shelf.sweep(&|age, _| is_wanted(age)));
+        removed.sum::<io::Result<u64>>()
+    };
+    let mut evicted = 0;
+    loop {
+        // This keeps all images, but removes the layers that failed pulls have left.
+        let oldest = Cell::new(Duration::ZERO);
+        sweep(&|age| {
+            oldest.set(oldest.get().max(age));
+            true
+        })?;
+        if has_space() {
+            return Ok(evicted);
+        }
+        match sweep(&|age| age < oldest.get())? {
+            0 => return Ok(evicted),
+            removed => evicted += removed,
+        }
+    }
+}
