@@ -1,6 +1,8 @@
 //! How a change of the group goes on: proposed by the leader, applied when committed, and, where a voter is replaced, left by
 //! whoever leads then.
 
+use std::cmp::Reverse;
+
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry};
 
@@ -27,7 +29,11 @@ impl Member {
         let raft = &self.node.raft;
         // Raft would put an empty entry into the log instead, and say nothing.
         let busy = raft.has_pending_conf() || raft.lead_transferee.is_some() || self.node.store().is_joint();
-        if busy || self.change.is_some() || self.node.propose_conf_change(Vec::new(), change).is_err() {
+        if busy || self.change.is_some() {
+            return Err(GroupRefusal::Busy);
+        }
+        self.check_majority(what)?;
+        if self.node.propose_conf_change(Vec::new(), change).is_err() {
             return Err(GroupRefusal::Busy);
         }
         self.change = Some(Change {
@@ -68,6 +74,23 @@ impl Member {
             GroupChange::Remove(id) if !votes(id) && !learns(id) => Err(GroupRefusal::Unknown(id)),
             GroupChange::Remove(id) => Ok(simple(ConfChangeType::RemoveNode, id)),
         }
+    }
+
+    /// Refuses a change after which most voters would be unreachable: no further change could undo it.
+    fn check_majority(&self, what: GroupChange) -> Result<(), GroupRefusal> {
+        let (joins, leaves) = match what {
+            GroupChange::AddLearner(_) => return Ok(()),
+            GroupChange::Promote { id, replaces } => (Some(id), replaces),
+            GroupChange::Remove(id) => (None, Some(id)),
+        };
+        let present = self.node.store().conf_state().voters.iter().copied();
+        let after = present.filter(|id| Some(*id) != leaves).chain(joins);
+        let voters = after.clone().count();
+        let reachable = after.filter(|id| self.reaches(*id)).count();
+        if reachable <= voters / 2 {
+            return Err(GroupRefusal::NoMajority { reachable, voters });
+        }
+        Ok(())
     }
 
     fn check_caught_up(&self, id: u64) -> Result<(), GroupRefusal> {
@@ -125,17 +148,23 @@ impl Member {
         outcomes.extend(change.map(|Change { number: change, .. }| Outcome::ChangeDropped { change }));
     }
 
-    /// Who leads when this member hands over: a voter that stays one.
+    /// Who leads when this member hands over: a voter that stays one; by default one that answers and has the longest log.
     pub(crate) fn successor(&self, wanted: Option<u64>) -> Option<u64> {
         let state = self.node.store().conf_state();
         let others = state.voters.iter().filter(|id| **id != self.settings.id);
-        let matched = |id: u64| {
-            let progress = self.node.raft.prs().get(id);
-            progress.map(|progress| (progress.recent_active, progress.matched))
+        let rank = |id: u64| {
+            let silent = self.contacts.silent_ticks(id).unwrap_or(usize::MAX);
+            let matched = self.node.raft.prs().get(id).map(|progress| progress.matched);
+            (
+                silent < self.settings.election_ticks,
+                matched,
+                Reverse(silent),
+                Reverse(id),
+            )
         };
         match wanted {
             Some(wanted) => others.copied().find(|id| *id == wanted),
-            None => others.copied().max_by_key(|id| (matched(*id), std::cmp::Reverse(*id))),
+            None => others.copied().max_by_key(|id| rank(*id)),
         }
     }
 }

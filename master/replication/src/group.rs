@@ -46,6 +46,16 @@ pub enum GroupRefusal {
         /// How many entries it lacks.
         behind: u64,
     },
+    /// The group would stop, because too few of its new voters answer.
+    #[error(
+        "only {reachable} of the {voters} voters after this change answer, which is no majority; start or remove the others first"
+    )]
+    NoMajority {
+        /// How many of them answer.
+        reachable: usize,
+        /// How many voters there would be.
+        voters: usize,
+    },
     /// Nobody would be left to vote.
     #[error("member {0} is the last that votes")]
     Last(u64),

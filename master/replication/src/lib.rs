@@ -21,6 +21,7 @@ mod chance;
 mod change;
 mod check;
 mod config;
+mod contacts;
 mod disk;
 mod drive;
 mod group;

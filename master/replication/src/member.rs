@@ -9,6 +9,7 @@ use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 use crate::change::Change;
 use crate::check::{self, Verdict};
 use crate::config::Settings;
+use crate::contacts::Contacts;
 use crate::disk::Disk;
 use crate::group::{GroupChange, GroupRefusal};
 use crate::memory::Memory;
@@ -19,6 +20,9 @@ use crate::snapshot::{Mark, Position};
 use crate::status::Status;
 use crate::wire::Refusal;
 use crate::{chance, logger, start, status};
+
+/// A member is unreachable after so many election timeouts without a message: two seconds by default.
+const CONTACT_TIMEOUTS: usize = 4;
 
 /// Replication failed in a way after which this member must stop.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +72,7 @@ pub struct Member {
     pub(crate) disk: Disk,
     pub(crate) proposals: Proposals,
     pub(crate) reads: Reads,
+    pub(crate) contacts: Contacts,
     pub(crate) change: Option<Change>,
     /// What is told by the next [`Member::drive`] before anything else.
     pub(crate) outbox: Vec<Outcome>,
@@ -125,6 +130,7 @@ impl Member {
             settings,
             proposals: Proposals::default(),
             reads: Reads::default(),
+            contacts: Contacts::default(),
             change: None,
             outbox: Vec::new(),
             applied,
@@ -157,6 +163,7 @@ impl Member {
         }
         self.outbox.extend(self.disk.tick().map(Outcome::Write));
         self.reads.tick(2 * self.settings.heartbeat_ticks);
+        self.contacts.tick(CONTACT_TIMEOUTS * self.settings.election_ticks);
         self.snapshot_asked = self.snapshot_asked.saturating_sub(1);
         if self.leads() || self.may_stand() {
             self.node.tick();
@@ -181,6 +188,7 @@ impl Member {
                 return Ok(());
             }
         }
+        self.contacts.heard(message.from);
         let unwanted = match message.get_msg_type() {
             MessageType::MsgTimeoutNow => !self.may_stand(),
             // Nobody can have answered a request that was not sent yet.
@@ -398,6 +406,11 @@ impl Member {
 
     pub(crate) fn leads(&self) -> bool {
         !self.removed && self.node.raft.state == StateRole::Leader
+    }
+
+    /// Whether a member is this one, or was heard lately.
+    pub(crate) fn reaches(&self, id: u64) -> bool {
+        id == self.settings.id || self.contacts.silent_ticks(id).is_some()
     }
 
     /// Whether it leads, and its last `drive` knows that.

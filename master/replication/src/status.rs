@@ -62,7 +62,7 @@ pub struct Progress {
     pub id: u64,
     /// It is known to hold the log up to here.
     pub matched: u64,
-    /// It was heard of within the last election timeout.
+    /// Its last message is less than four election timeouts old.
     pub active: bool,
     /// A snapshot is on its way to it.
     pub snapshot: bool,
@@ -110,7 +110,7 @@ fn progress(member: &Member) -> Vec<Progress> {
     let all = member.node.raft.prs().iter().map(|(id, progress)| Progress {
         id: *id,
         matched: progress.matched,
-        active: *id == member.settings.id || progress.recent_active,
+        active: member.reaches(*id),
         snapshot: progress.state == ProgressState::Snapshot,
     });
     let mut all: Vec<Progress> = all.collect();

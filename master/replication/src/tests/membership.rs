@@ -235,3 +235,57 @@ fn nothing_is_proposed_while_leadership_is_handed_over() {
     assert_eq!(cluster.leader(), Some(1));
     assert!(cluster.propose(1, 10, "y"));
 }
+
+#[test]
+fn a_member_is_active_until_it_has_been_silent_for_forty_ticks() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    let active = |cluster: &Cluster| -> Vec<bool> {
+        let progress = cluster.status(1).progress;
+        progress.iter().map(|progress| progress.active).collect()
+    };
+    for _ in 0..50 {
+        // Before the answers to this tick have arrived.
+        cluster.with(1, crate::Member::tick);
+        assert_eq!(active(&cluster), [true; 3]);
+        cluster.settle();
+    }
+    cluster.crash(3);
+    cluster.ticks(35);
+    assert_eq!(active(&cluster), [true; 3]);
+    cluster.ticks(5);
+    assert_eq!(active(&cluster), [true, true, false]);
+    cluster.restart(3);
+    cluster.ticks(3);
+    assert_eq!(active(&cluster), [true; 3]);
+}
+
+#[test]
+fn a_change_that_would_leave_no_majority_is_refused() {
+    let mut cluster = with_a_learner();
+    cluster.crash(3);
+    cluster.crash(4);
+    cluster.ticks(40);
+    let lacks = |reachable, voters| GroupRefusal::NoMajority { reachable, voters };
+    assert_eq!(refusal(&mut cluster, 1, GroupChange::Remove(2)), lacks(1, 2));
+    let promote = GroupChange::Promote { id: 4, replaces: None };
+    assert_eq!(refusal(&mut cluster, 1, promote), lacks(2, 4));
+    cluster.change(1, 2, GroupChange::Remove(3));
+    cluster.settle();
+    assert_eq!(cluster.status(1).voters, [1, 2]);
+}
+
+#[test]
+fn the_leadership_goes_to_a_voter_that_answers_whenever_it_is_handed_over() {
+    for ticks in 4..25 {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        cluster.ticks(2);
+        cluster.crash(2);
+        cluster.ticks(ticks);
+        cluster.with(1, crate::Member::tick);
+        assert!(cluster.with(1, |member| member.transfer_leadership(None)));
+        cluster.settle();
+        assert_eq!(cluster.leader(), Some(3), "after {ticks} ticks");
+    }
+}

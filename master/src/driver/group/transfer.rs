@@ -19,6 +19,10 @@ impl Driver {
         if to.is_some_and(|id| !self.member.status().voters.contains(&id)) {
             return Err(MastersError::Refused("only a master that votes can lead".to_owned()));
         }
+        let progress = self.member.status().progress;
+        if progress.iter().any(|member| Some(member.id) == to && !member.active) {
+            return Err(MastersError::Refused("that master does not answer".to_owned()));
+        }
         if !self.member.transfer_leadership(to) {
             return Err(MastersError::Refused(
                 "there is no other master that has the whole log and could lead".to_owned(),
