@@ -158,8 +158,8 @@ async fn receive(
     if let Some(cluster) = cluster.as_deref().and_then(|cluster| cluster.parse().ok()) {
         request.metadata_mut().insert(CLUSTER, cluster);
     }
-    let mut patience = REGISTER_TIMEOUT;
-    let attached = tokio::time::timeout(patience, client.attach(request)).await;
+    let mut timeout = REGISTER_TIMEOUT;
+    let attached = proffer_http::timeout(timeout, client.attach(request)).await;
     let response = match attached {
         Ok(Ok(response)) => response,
         Ok(Err(status)) => return Ended::by(&status),
@@ -169,11 +169,11 @@ async fn receive(
     let theirs = theirs.and_then(|theirs| theirs.to_str().ok()).map(str::to_owned);
     let mut messages = response.into_inner();
     loop {
-        let message: MasterMessage = match tokio::time::timeout(patience, messages.message()).await {
+        let message: MasterMessage = match proffer_http::timeout(timeout, messages.message()).await {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => return Ended::unreached("the master ended the stream"),
             Ok(Err(status)) => return Ended::by(&status),
-            Err(_) => return Ended::unreached(format!("heard nothing for {patience:?}")),
+            Err(_) => return Ended::unreached(format!("heard nothing for {timeout:?}")),
         };
         match message.body {
             // Before the next message is looked at, which may launch what strangers must not reach.
@@ -199,7 +199,7 @@ async fn receive(
                 }
             }
             let interval = Duration::try_from_secs_f64(answer.ping_interval_seconds).unwrap_or(REGISTER_TIMEOUT);
-            patience = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
+            timeout = (interval * 3).clamp(Duration::from_secs(1), Duration::from_secs(3600));
         }
         let input = Event::Input(Input::Message(session, message));
         if events.send(input).await.is_err() {

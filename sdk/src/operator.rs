@@ -108,7 +108,7 @@ impl OperatorClient {
     /// Makes any call. It is repeated at the next master where one does not lead or does not answer, so a call that
     /// changes something may be carried out although the answer is an error.
     pub async fn submit(&mut self, call: master::Call) -> Result<master::Response, CallError> {
-        let tried = tokio::time::timeout(self.timeout, async {
+        let tried = proffer_http::timeout(self.timeout, async {
             loop {
                 let connection = self.leader.connection().await;
                 match attempt(&connection, call.clone()).await {
@@ -208,7 +208,7 @@ fn attempt_within(
 ) -> BoxFuture<'_, Result<master::Response, (CallError, Failed)>> {
     Box::pin(async move {
         let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match tokio::time::timeout(timeout, client.submit(call)).await {
+        match proffer_http::timeout(timeout, client.submit(call)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             // An operator has no subscription: what fails a precondition cannot be done as things are.
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => Err((

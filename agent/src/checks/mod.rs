@@ -77,8 +77,9 @@ async fn make(launcher: &Launcher, order: &CheckOrder) -> (Seen, String) {
 }
 
 /// What a question gives within its time, from the connection to the answer. Nothing of it goes on afterwards.
+/// A pause of the agent does not fail a check.
 async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (Seen, String) {
-    match tokio::time::timeout(limit, ask).await {
+    match proffer_http::timeout(limit, ask).await {
         Ok(Ok(seen)) => seen,
         Ok(Err(problem)) => (Seen::Nothing, problem),
         Err(_) => (Seen::Nothing, format!("no answer within {}", seconds(limit))),

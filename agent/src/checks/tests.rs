@@ -184,3 +184,17 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
         .unwrap()
         .unwrap();
 }
+
+#[tokio::test]
+async fn a_pause_of_the_agent_does_not_fail_a_check() {
+    let limit = Duration::from_millis(200);
+    let (answer, answered) = tokio::sync::oneshot::channel();
+    let (seen, ()) = tokio::join!(super::within(limit, async { answered.await.unwrap() }), async {
+        // The runtime has one thread, so everything stands still. The answer is read after the overdue timers.
+        std::thread::sleep(2 * limit);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::task::yield_now().await;
+        let _ = answer.send(Ok((Seen::Connected(true), String::new())));
+    });
+    assert_eq!(seen.0, Seen::Connected(true));
+}

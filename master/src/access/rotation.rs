@@ -29,8 +29,8 @@ use crate::peers::{Dial, reason_of};
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 /// Agents are told again after so long. Programs have this time to hear the next pin.
 const TELL_EVERY: Duration = Duration::from_secs(1);
-/// Where no agent has asked for so long, the rest is not waited for.
-const AGENTS_PATIENCE: Duration = Duration::from_secs(15);
+/// After so many rounds in which no agent has asked, the rest is not waited for. A pause of this master is one round.
+const IDLE_ROUNDS_MAX: u32 = 15;
 /// A master with a next key looks for it at the others: often at first, and seldom where the rotation seems given up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LOOK_EVERY_LATER: Duration = Duration::from_secs(5);
@@ -286,7 +286,7 @@ impl Rotation {
         let all = agents.len();
         *self.uncertified() = agents;
         let body = Some(master_message::Body::NextKey(NextKey { pin: pin.to_string() }));
-        let (mut left, mut asked) = (all, Instant::now());
+        let (mut left, mut idle_rounds) = (all, 0);
         loop {
             let message = Box::new(MasterMessage { body: body.clone() });
             let told = self.handle.send(Request::TellAgents(message)).await;
@@ -294,10 +294,11 @@ impl Rotation {
             sleep(TELL_EVERY).await;
             self.check_leading()?;
             let uncertified = self.uncertified();
+            idle_rounds += 1;
             if uncertified.len() < left {
-                (left, asked) = (uncertified.len(), Instant::now());
+                (left, idle_rounds) = (uncertified.len(), 0);
             }
-            if !uncertified.values().any(|is_awaited| *is_awaited) || asked.elapsed() >= AGENTS_PATIENCE {
+            if !uncertified.values().any(|is_awaited| *is_awaited) || idle_rounds >= IDLE_ROUNDS_MAX {
                 return Ok(((all - left) as u64, left as u64));
             }
         }

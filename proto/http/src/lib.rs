@@ -10,6 +10,7 @@
 //! | [`listen()`] | opens a port for many callers at once |
 //! | [`serve()`] | answers at a port |
 //! | [`metrics`] | writes what Prometheus reads |
+//! | [`timeout()`] | limits the wait for a peer, not counting pauses of this process |
 //! | [`tls`] | opens encrypted connections |
 //! | [`first_byte`], [`newcomers`] | take encrypted connections beside others, and never too many |
 
@@ -23,11 +24,13 @@ mod listen;
 pub mod metrics;
 pub mod newcomers;
 mod serve;
+mod timeout;
 pub mod tls;
 
 pub use encoding::Encoding;
 pub use listen::listen;
 pub use serve::serve;
+pub use timeout::timeout;
 
 use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use proffer_http::tls::Connector;
 use proffer_proto::access::{PassAnswer, PassRequest, Right};
@@ -20,7 +20,17 @@ const KEPT_FOR: Duration = Duration::from_secs(55);
 const RENEWED_WITHIN: Duration = Duration::from_secs(1);
 
 /// For each right a pass, if one is needed, and when it was got.
-type Kept = BTreeMap<Right, (Instant, Option<String>)>;
+type Kept = BTreeMap<Right, (Issued, Option<String>)>;
+
+/// When a pass was asked for, by both clocks: the monotonic one stops while the machine sleeps, and the time of day may be set back.
+#[derive(Debug, Clone, Copy)]
+struct Issued(Instant, SystemTime);
+
+impl Issued {
+    fn elapsed(self) -> Duration {
+        self.0.elapsed().max(self.1.elapsed().unwrap_or_default())
+    }
+}
 
 /// What a caller needs at one agent. The masters are asked for it only if he has a credential: without one, agents are called as in an open
 /// cluster. Cheap to clone; the clones share their passes.
@@ -100,7 +110,7 @@ impl Passes {
             Some(_) => self.access.clone().timeout(RENEWED_WITHIN),
             None => self.access.clone(),
         };
-        let asked = Instant::now();
+        let asked = Issued(Instant::now(), SystemTime::now());
         match (self.ask_by(access, Some(right)).await, kept) {
             (Ok(answer), _) => {
                 self.kept().insert(right, (asked, answer.token.clone()));
@@ -128,7 +138,18 @@ impl Passes {
         access.pass(request).await
     }
 
-    fn kept(&self) -> MutexGuard<'_, BTreeMap<Right, (Instant, Option<String>)>> {
+    fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_ages_while_the_machine_sleeps() {
+        let slept = Issued(Instant::now(), SystemTime::now() - Duration::from_secs(3600));
+        assert!(slept.elapsed() > KEPT_FOR);
     }
 }

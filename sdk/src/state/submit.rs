@@ -52,7 +52,7 @@ impl State {
                     }
                 }
             };
-            match tokio::time::timeout(self.timeout, reading).await {
+            match proffer_http::timeout(self.timeout, reading).await {
                 Ok(answer) => answer,
                 Err(_) => Err(StateError::Unavailable(self.leader.why().await)),
             }
@@ -82,7 +82,7 @@ impl State {
                     }
                 }
             };
-            let written = tokio::time::timeout(self.timeout, writing).await;
+            let written = proffer_http::timeout(self.timeout, writing).await;
             match written {
                 Ok(Ok((body, in_doubt))) => Ok(Answered { body, in_doubt }),
                 // What is rejected now was rejected before.
@@ -126,7 +126,7 @@ impl State {
 }
 
 async fn submit(connection: &Connection, call: &Call) -> Result<answer::Body, Failure> {
-    let answered = tokio::time::timeout(connection.answer_timeout, answer(connection, call)).await;
+    let answered = proffer_http::timeout(connection.answer_timeout, answer(connection, call)).await;
     let answered = answered.map_err(|_| {
         let why = format!("{} does not answer", connection.address);
         Failure::Again(Failed::Silent, why)

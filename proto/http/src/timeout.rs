@@ -1,0 +1,23 @@
+//! A timeout that does not blame the peer for a pause of this process.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::error::Elapsed;
+
+/// The limit is waited for in so many parts, each of which begins when the one before it was seen to end.
+const PARTS: u32 = 4;
+
+/// As [`tokio::time::timeout`], but a pause of this process, however long, uses up at most a quarter of the limit.
+///
+/// # Errors
+/// The future did not complete in time.
+pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
+    let mut future = pin!(future);
+    for _ in 1..PARTS {
+        if let Ok(output) = tokio::time::timeout(limit / PARTS, &mut future).await {
+            return Ok(output);
+        }
+    }
+    tokio::time::timeout(limit / PARTS, future).await
+}
