@@ -60,6 +60,8 @@ struct Plan {
     /// The file `cluster.key`, and what it holds.
     key_file: PathBuf,
     authority: Option<Arc<Authority>>,
+    /// When the token of the administrator was written.
+    administrator_issued: Option<SystemTime>,
     restart: watch::Sender<bool>,
     certificates: watch::Sender<Option<Arc<tls::Server>>>,
     leads: watch::Sender<bool>,
@@ -110,6 +112,7 @@ impl Server {
             dial: Dial::default(),
             key_file,
             authority: None,
+            administrator_issued: None,
             certificates,
             leads,
             routers,
@@ -321,7 +324,7 @@ impl Plan {
         }
         self.certificates.send_replace(Some(Arc::new(server)));
         let file = self.administrator();
-        administrator::renew(file.clone(), authority.clone()).await;
+        self.administrator_issued = administrator::renew(file.clone(), authority.clone()).await;
         administrator::publish(file, self.local_addresses()).await;
         self.authority = Some(authority);
         Ok(())
@@ -466,7 +469,12 @@ impl Plan {
         };
         let running = blocking(move || start(home, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {
-            tokio::spawn(administrator::keep(administrator, authority, running.handle.clone()));
+            tokio::spawn(administrator::keep(
+                administrator,
+                authority,
+                self.administrator_issued,
+                running.handle.clone(),
+            ));
         }
         let rotation = keys.map(|keys| Rotation::start(keys, advertise, running.handle.clone(), self.dial.clone()));
         let router = transport::router(

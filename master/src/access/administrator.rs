@@ -1,4 +1,4 @@
-//! The administrator of a master's machine: whoever can read its work directory has a token that may do everything. It is made anew every
+//! The administrator of a master's machine: whoever can read its work directory has a token that may do everything. It is renewed every
 //! day, and every master of the cluster knows it by the cluster's key.
 
 use std::path::PathBuf;
@@ -13,18 +13,23 @@ use crate::driver::Handle;
 
 /// The file's name in the work directory.
 pub const FILE: &str = "admin";
+/// How often the token's age is checked. It expires by the time of day, which jumps when the machine has slept.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 /// What is read just before it is renewed is valid for a while.
 const VALID: Duration = Duration::from_secs(25 * 60 * 60);
 
-/// Writes a new token. A master goes on without one.
-pub async fn renew(path: PathBuf, authority: Arc<Authority>) {
-    let token = book::administrator(&authority, SystemTime::now() + VALID).to_string();
+/// Writes a new token, and returns the time of its issue. A master goes on without one.
+pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTime> {
+    let now = SystemTime::now();
+    let token = book::administrator(&authority, now + VALID).to_string();
     let file = path.clone();
     let written = tokio::task::spawn_blocking(move || write_secretly(&file, format!("{token}\n"))).await;
-    if let Ok(Err(error)) = written {
+    if let Err(error) = written.ok()? {
         tracing::warn!(%error, path = %path.display(), "the administrator's token cannot be written");
+        return None;
     }
+    Some(now)
 }
 
 /// Lets commands of the same user find the file by the addresses of this master.
@@ -37,12 +42,35 @@ pub async fn publish(path: PathBuf, addresses: Vec<String>) {
     }
 }
 
-/// Writes a new one every day, until the master stops.
-pub async fn keep(path: PathBuf, authority: Arc<Authority>, handle: Handle) {
+/// Renews the token every day, and retries a failed renewal, until the master stops.
+pub async fn keep(path: PathBuf, authority: Arc<Authority>, mut issued: Option<SystemTime>, handle: Handle) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(RENEWED_AFTER) => renew(path.clone(), authority.clone()).await,
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = handle.stopped() => return,
         }
+        if is_due(issued, SystemTime::now()) {
+            issued = renew(path.clone(), authority.clone()).await;
+        }
+    }
+}
+
+/// A token from the future is replaced too: it would be valid for too long.
+fn is_due(issued: Option<SystemTime>, now: SystemTime) -> bool {
+    let age = issued.and_then(|issued| now.duration_since(issued).ok());
+    age.is_none_or(|age| age >= RENEWED_AFTER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_is_renewed_by_the_time_of_day() {
+        let issued = SystemTime::now();
+        assert!(!is_due(Some(issued), issued + RENEWED_AFTER - CHECK_INTERVAL));
+        assert!(is_due(Some(issued), issued + VALID), "the machine slept");
+        assert!(is_due(Some(issued), issued - VALID), "the clock was set back");
+        assert!(is_due(None, issued), "the last write failed");
     }
 }
