@@ -39,6 +39,10 @@ async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyho
             let (_, rotated) = tokio::try_join!(revive, rotate)?;
             let is_new = place.0 != KEY_STAGED.0;
             ensure!(is_new || !rotated.status.success(), "{rotated:?}");
+            let message = String::from_utf8_lossy(&rotated.stderr);
+            if !is_new && behind_leader == 0 {
+                ensure!(message.contains("The key has not changed"), "{message}");
+            }
             until(&format!("one key after {}", place.0), async || {
                 let keys = keys(&mut cluster)?;
                 Ok(keys.len() == 1 && (keys != before) == is_new)
