@@ -32,13 +32,16 @@ const READ_SEARCH: u64 = 1 << 2;
 const PERFMON: u64 = 1 << 38;
 const BPF: u64 = 1 << 39;
 
+/// The libc crate lacks this number for arm64 with musl. Other architectures use that of `asm-generic/unistd.h`.
+const KEXEC_FILE_LOAD: c_long = if cfg!(target_arch = "x86_64") { 320 } else { 294 };
+
 /// The system calls, and the capabilities of which one lets them pass.
+///
+/// `adjtimex` and `clock_adjtime` are not listed: programs read the clock's state with them, and the kernel guards changes.
 const DENIED: &[(c_long, u64)] = &[
     (libc::SYS_acct, SYS_PACCT),
     (libc::SYS_add_key, NONE),
-    (libc::SYS_adjtimex, SYS_TIME),
     (libc::SYS_bpf, SYS_ADMIN | BPF),
-    (libc::SYS_clock_adjtime, SYS_TIME),
     (libc::SYS_clock_settime, SYS_TIME),
     (libc::SYS_delete_module, SYS_MODULE),
     (libc::SYS_finit_module, SYS_MODULE),
@@ -51,7 +54,7 @@ const DENIED: &[(c_long, u64)] = &[
     (libc::SYS_io_uring_register, NONE),
     (libc::SYS_io_uring_setup, NONE),
     (libc::SYS_kcmp, SYS_PTRACE),
-    (libc::SYS_kexec_file_load, SYS_BOOT),
+    (KEXEC_FILE_LOAD, SYS_BOOT),
     (libc::SYS_kexec_load, SYS_BOOT),
     (libc::SYS_keyctl, NONE),
     (libc::SYS_lookup_dcookie, SYS_ADMIN),

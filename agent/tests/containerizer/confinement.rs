@@ -164,11 +164,10 @@ fn system_calls_of_no_use_are_denied() {
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
-    const CALLS: [(&str, u32); 16] = [
+    const CALLS: [(&str, u32); 15] = [
         ("ptrace", 101),
         ("ustat", 136),
         ("sysfs", 139),
-        ("adjtimex", 159),
         ("mount", 165),
         ("umount2", 166),
         ("quotactl", 179),
@@ -200,6 +199,21 @@ fn denied_calls_fail_by_the_filter_and_not_by_the_kernel() {
             assert_eq!(host.run(&spec).await.code, Some(0), "{}", host.output(id));
             assert_eq!(host.output(id), denied, "{id}");
         }
+        host.finish().await;
+    });
+}
+
+#[test]
+fn a_task_can_read_the_state_of_the_clock() {
+    on_host("clock", async |host| {
+        // A zeroed `struct timex` changes nothing.
+        let script = format!(
+            r#"$t = "\0" x 512; syscall({}, $t) >= 0 or die $!; $t = "\0" x 512; syscall({}, 0, $t) >= 0 or die $!"#,
+            libc::SYS_adjtimex,
+            libc::SYS_clock_adjtime
+        );
+        let spec = host.program("clock", &["perl", "-e", &script]);
+        assert_eq!(host.run(&spec).await.code, Some(0), "{}", host.output("clock"));
         host.finish().await;
     });
 }
