@@ -43,7 +43,8 @@ pub(crate) fn attach(
     let attributes = libc::mount_attr {
         attr_set: set | if users.is_some() { libc::MOUNT_ATTR_IDMAP } else { 0 },
         attr_clr: 0,
-        propagation: 0,
+        // The copy was a peer of the host's mount: what is mounted inside it would appear on the host.
+        propagation: libc::MS_SLAVE,
         userns_fd: users.map_or(0, |users| users.0 as u64),
     };
     let place = open(root, path, resolve)?;
