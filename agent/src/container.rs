@@ -204,6 +204,9 @@ pub struct ImageRoot {
     pub has_places: bool,
     /// The host's numbers for its users; none where they are the same.
     pub ids: Option<Ids>,
+    /// Whether the program is process 1 of a pid namespace.
+    #[serde(default)]
+    pub is_pid_1: bool,
 }
 
 impl ImageRoot {
@@ -256,6 +259,17 @@ impl ContainerSpec {
     /// The host's numbers for its users, where they are others than in the container.
     pub(crate) fn ids(&self) -> Option<Ids> {
         self.image.as_ref()?.ids
+    }
+
+    /// Whether the program starts as root in the user namespace of images, and so can switch users.
+    pub(crate) fn is_image_root(&self) -> bool {
+        self.ids().is_some_and(|ids| ids.first == self.user.uid)
+    }
+
+    /// The uid and gid as the program sees them.
+    pub(crate) fn inner_owner(&self) -> (u32, u32) {
+        let inner = |id: u32| self.image.as_ref().map_or(id, |image| image.inner_id(id));
+        (inner(self.user.uid), inner(self.user.gid))
     }
 }
 

@@ -166,6 +166,9 @@ impl Launcher {
                 (spec, begun)
             }
         };
+        if spec.image.is_some() {
+            sandbox::share(&spec).map_err(|error| failed(format!("cannot set the mode of the sandbox: {error}")))?;
+        }
         self.tell_networks(&order.container, events);
         let launched = begun.launch(&spec, || gate.blocking_recv().is_ok());
         let launched = launched.map_err(|error| match self.images.of(&spec.id) {

@@ -21,8 +21,10 @@ use crate::core::{FailureKind, LaunchFailure, VolumeMount};
 use crate::disk::{Choice, Disk};
 use crate::task_volumes;
 
-/// The access to a volume that a task has.
+/// The mode of a volume that is given to a task without an image.
 const MODE: u32 = 0o750;
+/// The mode with which the disk creates a volume, and which closes its parent.
+const ROOT_ONLY: u32 = 0o700;
 
 /// The volumes of one agent.
 #[derive(Debug)]
@@ -111,7 +113,7 @@ impl Persistent {
         }
     }
 
-    /// What a container mounts, which belongs to the task's user from now on.
+    /// What a container mounts, with the owner and mode that its task needs.
     ///
     /// # Errors
     /// The volume cannot be made or given away, or its place makes no sense.
@@ -140,7 +142,8 @@ impl Persistent {
             }
             made => made.map_err(|error| failed(cannot_make(&path, &error)))?,
         }
-        give(&path, spec).map_err(|error| failed(format!("give {} away: {error}", path.display())))?;
+        let given = give(&path, &target, spec);
+        given.map_err(|error| failed(format!("set the owner of {}: {error}", path.display())))?;
         Ok(containerizer::Volume {
             source: VolumeSource::Persistent { path },
             target,
@@ -211,20 +214,65 @@ fn place(layout: &Layout, volume: &Volume) -> Result<PathBuf, String> {
     path.map_err(|error| with_causes(&error))
 }
 
-/// Where nothing is to be changed nothing is written: there may be no room for it.
-fn give(path: &Path, spec: &ContainerSpec) -> io::Result<()> {
+/// Sets the owner and mode of a new volume, or of one that the task could not use otherwise. A task's own changes are kept, and
+/// nothing is written then: the disk may be full.
+///
+/// The disk holds the ids that the program sees, so that a service can move into an image and out of it.
+fn give(path: &Path, target: &Path, spec: &ContainerSpec) -> io::Result<()> {
     let directory = File::open(path)?;
     let status = directory.metadata()?;
-    if status.mode() & 0o7777 != MODE {
-        rustix::fs::fchmod(&directory, Mode::from_raw_mode(MODE))?;
-    }
-    // On the disk are the numbers that the program sees, so that a service can move into an image and out of it.
-    let inner = |id: u32| spec.image.as_ref().map_or(id, |image| image.inner_id(id));
-    let owner = (inner(spec.user.uid), inner(spec.user.gid));
-    if !rustix::process::geteuid().is_root() || (status.uid(), status.gid()) == owner {
+    let (owner, mode) = ((status.uid(), status.gid()), status.mode() & 0o7777);
+    let used_by_image = spec.image.is_some() && close_parent(path)?;
+    let is_default = match mode {
+        ROOT_ONLY => std::fs::read_dir(path)?.next().is_none(),
+        MODE => !used_by_image,
+        _ => false,
+    };
+    let is_new = is_default && owner == (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let is_usable = match spec.ids() {
+        Some(ids) if spec.is_image_root() => owner.0 < ids.count && owner.1 < ids.count,
+        _ => owner.0 == spec.inner_owner().0,
+    };
+    if is_usable && !is_new {
         return Ok(());
     }
-    std::os::unix::fs::fchown(&directory, Some(owner.0), Some(owner.1))
+    let (new_owner, new_mode) = initial_access(target, spec)?;
+    if new_owner != owner && rustix::process::geteuid().is_root() {
+        std::os::unix::fs::fchown(&directory, Some(new_owner.0), Some(new_owner.1))?;
+    }
+    if new_mode != mode && (is_new || spec.image.is_none()) {
+        rustix::fs::fchmod(&directory, Mode::from_raw_mode(new_mode))?;
+    }
+    Ok(())
+}
+
+/// The owner and mode of a new volume: those of the image's directory that it covers. A task that cannot change owners gets it as
+/// its own.
+fn initial_access(target: &Path, spec: &ContainerSpec) -> io::Result<((u32, u32), u32)> {
+    let Some(image) = &spec.image else {
+        return Ok((spec.inner_owner(), MODE));
+    };
+    let covered = image
+        .upper(&spec.sandbox)
+        .metadata(&spec.inner_sandbox().join(target))?;
+    Ok(match covered.filter(std::fs::Metadata::is_dir) {
+        Some(covered) if spec.is_image_root() => {
+            let owner = (image.inner_id(covered.uid()), image.inner_id(covered.gid()));
+            (owner, covered.mode() & 0o7777)
+        }
+        Some(covered) => (spec.inner_owner(), covered.mode() & 0o7777 | 0o700),
+        None => (spec.inner_owner(), 0o755),
+    })
+}
+
+/// Keeps the host's users out of a volume, whatever mode an image gives it. Returns whether the parent was closed already.
+fn close_parent(volume: &Path) -> io::Result<bool> {
+    let parent = volume.parent().ok_or(io::ErrorKind::NotFound)?;
+    let was_closed = std::fs::metadata(parent)?.mode() & 0o777 == ROOT_ONLY;
+    if !was_closed {
+        rustix::fs::chmod(parent, Mode::from_raw_mode(ROOT_ONLY))?;
+    }
+    Ok(was_closed)
 }
 
 /// The directories of all volumes below the one that holds them.

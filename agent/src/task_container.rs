@@ -6,7 +6,6 @@ use proffer_proto::v1;
 
 use crate::container::{ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize};
 use crate::core::Part;
-use crate::images::Running;
 use crate::task_environment::Host;
 use crate::{shell, task_environment};
 
@@ -35,7 +34,7 @@ pub(crate) fn container(
     };
     let command = task.command.clone().unwrap_or_default();
     let environment = task_environment::of_task(id, framework_id, task, host, &resources.ports);
-    let image = host.image.map(Running::root);
+    let image = host.image.map(|image| image.root(&command));
     let argv = match host.image {
         Some(image) => image.argv(&command)?,
         None => shell::argv(&command, &environment)?,

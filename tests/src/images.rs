@@ -117,7 +117,12 @@ impl Workshop {
 
     /// What podman says to the same. Its exit code has to be zero.
     pub fn podman(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
-        let run = ["run", "--rm", "--tls-verify=false", "--network", "host"];
+        self.podman_run(image, &[&["--rm"], flags].concat(), command)
+    }
+
+    /// The same, but the container is kept.
+    pub fn podman_run(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
+        let run = ["run", "--tls-verify=false", "--network", "host"];
         let limits = ["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=5000:5000"];
         self.ask_podman(&[&run[..], &limits, flags, &[image], command].concat())
     }

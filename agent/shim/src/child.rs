@@ -115,6 +115,7 @@ impl<'a> Task<'a> {
 /// Creates the task; returns when its program has been executed, with its pid as the supervisor names it.
 pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
     task.stage(Stage::Clone);
+    task.given.streams.into_iter().for_each(share_pipe);
     let cgroup = task.plan.cgroup();
     let cgroup = if cgroup.is_empty() {
         Ok(None)
@@ -143,6 +144,17 @@ pub(crate) fn start(task: &Task<'_>) -> Result<i32, (Stage, Errno)> {
     unsafe { libc::waitpid(pid, &mut status, libc::__WALL) };
     // Killed before its program ran: the memory limit was too small even for that, or someone was quicker.
     Err((stage, if errno == 0 { libc::ENOMEM } else { errno }))
+}
+
+/// Lets every user of the container reopen a pipe as `/dev/stdin`, `/dev/stdout` or `/dev/stderr`. Others cannot reach it: it has no
+/// path outside `/proc/PID/fd`.
+fn share_pipe(stream: Descriptor) {
+    // SAFETY: plain system calls with numbers. The first fails on all but pipes.
+    unsafe {
+        if libc::fcntl(stream.0, libc::F_GETPIPE_SZ) > 0 {
+            libc::fchmod(stream.0, 0o666);
+        }
+    }
 }
 
 fn run(task: &Task<'_>) -> Result<(), Errno> {
@@ -272,7 +284,7 @@ fn apply(task: &Task<'_>, step: &Step<'_>, held: &mut Held) -> Result<(), Errno>
             unsafe { libc::umask(0o022) };
             system::duplicate(*stream, Descriptor(descriptor as libc::c_int))
         }
-        Step::Console { rows, columns } => make_terminal(task.given.console, rows, columns),
+        Step::Console { rows, columns, log } => make_terminal(task.given.console, rows, columns, log),
         // SAFETY: a plain system call with numbers.
         Step::Terminal => check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) }).map(drop),
         Step::ResourceLimit { resource, soft, hard } => {
@@ -405,8 +417,8 @@ fn open_stream(path: &CStr, flags: libc::c_int) -> Result<Descriptor, Errno> {
     Ok(file)
 }
 
-/// By the user, whose terminal it then is. What it shows goes to the file `stdout`, through the supervisor.
-fn make_terminal(console: Descriptor, rows: u16, columns: u16) -> Result<(), Errno> {
+/// By the user, whose terminal it then is. What it shows goes to the file `log`, through the supervisor.
+fn make_terminal(console: Descriptor, rows: u16, columns: u16, log: &CStr) -> Result<(), Errno> {
     let kept = system::open(c"/dev/ptmx", libc::O_RDWR | libc::O_NOCTTY | libc::O_NONBLOCK, 0)?;
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     let size = libc::winsize {
@@ -421,7 +433,7 @@ fn make_terminal(console: Descriptor, rows: u16, columns: u16) -> Result<(), Err
         check(libc::ioctl(kept.0, libc::TIOCSWINSZ, &size))?;
         Descriptor(check(libc::ioctl(kept.0, libc::TIOCGPTPEER, flags))?)
     };
-    let log = open_stream(c"stdout", libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND)?;
+    let log = open_stream(log, libc::O_WRONLY | libc::O_CREAT | libc::O_APPEND)?;
     system::send(console, [kept, log])?;
     for stream in 0..3 {
         system::duplicate(terminal, Descriptor(stream))?;

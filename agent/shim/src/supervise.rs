@@ -1,6 +1,6 @@
 //! The supervisor: creates the task, waits for the container to end, and leaves the record of it.
 //!
-//! When the main process has ended, what is left is killed. After SIGTERM, which the agent announces by SIGUSR2, all to whom it was sent
+//! When the main process has ended, what is left is killed. After the stop signal, which the agent announces by SIGUSR2, all to whom it was sent
 //! have the grace period: the main process may be a shell that the signal ends at once, and the server behind it not.
 
 use std::ffi::CStr;

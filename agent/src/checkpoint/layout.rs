@@ -16,13 +16,13 @@
 //! ├── layers                                  0700, the files of container images: see `proffer_images`
 //! ├── volumes                                 root:root 0755
 //! │   └── <role, its slashes as %2F>
-//! │       └── <id of a persistent volume>
-//! │           └── <admission>-<version>       the data of one that was made then, owned by its task's user, 0750
+//! │       └── <id of a persistent volume>     0700 once an image has used it
+//! │           └── <admission>-<version>       the data of one that was made then: see `persistent_volumes`
 //! ├── volume-images                           0700, the file systems of volumes that are in files, at the same paths
 //! └── sandboxes                               root:root 0755
 //!     └── <framework id>
-//!         ├── <task id, or that of a custom executor>
-//!         │   └── <container id>              the sandbox, owned by the task's user, 0750
+//!         ├── <task id, or that of a custom executor>    0700 with an image
+//!         │   └── <container id>              the sandbox, owned by the task's user, 0750; with an image see `sandbox::share`
 //!         │       ├── stdout
 //!         │       └── stderr
 //!         └── <id of a default executor>

@@ -39,35 +39,105 @@ pub struct ImageArgs {
         value_parser = proffer_settings::duration
     )]
     pub image_patience: Duration,
-    /// Numbers on this host for the users of images, so that their root is nobody here; `none` for the same numbers
+    /// Range of host ids for the users and groups of images, so that their root is unprivileged; `none` for no mapping
     ///
-    /// With `none`, programs of images that start as root need `--allow-root-tasks`.
+    /// `auto` is 700000000:65536, or 500000:65536 if the work directory has an image store for that range. With `none`, images that
+    /// start as root need `--allow-root-tasks`.
     #[arg(
         long,
         env = "PROFFER_AGENT_IMAGE_UIDS",
-        default_value = "500000:65536",
+        default_value = "auto",
         value_name = "FIRST:COUNT",
         value_parser = uids
     )]
     pub image_uids: Uids,
 }
 
-/// The numbers of the users of images.
+/// The host's ids for the users of images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Uids(pub Option<Ids>);
+pub enum Uids {
+    /// The default range of the work directory.
+    Auto,
+    /// This range.
+    Range(Ids),
+    /// The ids of the image, unmapped.
+    None,
+}
+
+/// Above the subordinate ids that `useradd` assigns, which end at 600100000 (`SUB_UID_MAX`, login.defs(5)).
+const DEFAULT_IDS: Ids = Ids {
+    first: 700_000_000,
+    count: 65_536,
+};
+/// The default of earlier releases. Their image stores, running containers and files in host volumes have these owners.
+const LEGACY_IDS: Ids = Ids {
+    first: 500_000,
+    count: 65_536,
+};
+
+impl Uids {
+    /// The range for the image stores below `directory`.
+    fn resolve(self, directory: &Path) -> Option<Ids> {
+        match self {
+            Uids::Auto => {
+                let mut known = [DEFAULT_IDS, LEGACY_IDS].into_iter();
+                known
+                    .find(|ids| store(directory, Some(*ids)).is_dir())
+                    .or(Some(DEFAULT_IDS))
+            }
+            Uids::Range(ids) => Some(ids),
+            Uids::None => None,
+        }
+    }
+}
+
+/// The image store of a range: the owners of its files are shifted.
+fn store(directory: &Path, ids: Option<Ids>) -> PathBuf {
+    let range = ids.map_or_else(|| "0".into(), |ids| format!("{}-{}", ids.first, ids.count));
+    directory.join("1").join(range)
+}
 
 fn uids(text: &str) -> Result<Uids, String> {
-    if text == "none" {
-        return Ok(Uids(None));
+    match text {
+        "auto" => return Ok(Uids::Auto),
+        "none" => return Ok(Uids::None),
+        _ => {}
     }
-    let accepted = || "FIRST:COUNT, such as 500000:65536, is accepted, or `none`".to_owned();
+    let accepted = || "FIRST:COUNT, such as 700000000:65536, is accepted, or `auto` or `none`".to_owned();
     let (first, count) = text.split_once(':').ok_or_else(accepted)?;
     let number = |text: &str| text.trim().parse::<u32>().ok().filter(|number| *number > 0);
     let ids = number(first)
         .zip(number(count))
         .filter(|(first, count)| first.checked_add(*count).is_some());
     let (first, count) = ids.ok_or_else(accepted)?;
-    Ok(Uids(Some(Ids { first, count })))
+    Ok(Uids::Range(Ids { first, count }))
+}
+
+/// Warns of accounts that can act as users of images through their subordinate ids.
+fn warn_of_overlaps(ids: Ids) {
+    for file in ["/etc/subuid", "/etc/subgid"] {
+        for account in overlapping(&std::fs::read_to_string(file).unwrap_or_default(), ids) {
+            tracing::warn!(
+                file,
+                account,
+                first = ids.first,
+                count = ids.count,
+                "the subordinate ids of an account overlap --image-uids, so it can act as the users of images; \
+                 drain the agent and choose a free range"
+            );
+        }
+    }
+}
+
+/// The accounts in a subuid(5) file whose ranges overlap `ids`.
+fn overlapping(file: &str, ids: Ids) -> impl Iterator<Item = &str> {
+    let (begin, end) = (u64::from(ids.first), u64::from(ids.first) + u64::from(ids.count));
+    file.lines().filter_map(move |line| {
+        let mut fields = line.trim().split(':');
+        let account = fields.next().filter(|account| !account.starts_with('#'))?;
+        let (first, count): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        (first.max(begin) < first.saturating_add(count).min(end)).then_some(account)
+    })
 }
 
 /// The validated settings.
@@ -100,27 +170,31 @@ impl Images {
             path.as_ref()
                 .map_or_else(String::new, |path| path.display().to_string())
         };
-        let ids = args.image_uids.0;
+        let uids = match args.image_uids {
+            Uids::Auto => "auto".into(),
+            Uids::Range(ids) => format!("{}:{}", ids.first, ids.count),
+            Uids::None => "none".into(),
+        };
         vec![
             ("image-dir", path(&args.image_dir)),
             ("registries", path(&args.registries)),
             ("docker-config", path(&args.docker_config)),
             ("image-bytes-max", args.image_bytes_max.to_string()),
             ("image-patience", args.image_patience.as_secs_f64().to_string()),
-            (
-                "image-uids",
-                ids.map_or_else(|| "none".into(), |ids| format!("{}:{}", ids.first, ids.count)),
-            ),
+            ("image-uids", uids),
         ]
     }
 
     /// In `directory`, for the format and the numbers that the files have; with the connections of the fetcher.
     pub(crate) fn settings(&self, directory: &Path, fetch: &super::Fetch, boot_id: &str) -> Settings {
         let args = &self.args;
-        let ids = args.image_uids.0;
-        let numbers = ids.map_or_else(|| "0".into(), |ids| format!("{}-{}", ids.first, ids.count));
+        let ids = args.image_uids.resolve(directory);
+        if let Some(ids) = ids {
+            tracing::info!(first = ids.first, count = ids.count, "host ids of the users of images");
+            warn_of_overlaps(ids);
+        }
         Settings {
-            directory: directory.join("1").join(numbers),
+            directory: store(directory, ids),
             ids,
             bytes_max: args.image_bytes_max,
             patience: args.image_patience,
@@ -149,10 +223,28 @@ mod tests {
             first: 500_000,
             count: 65_536,
         };
-        assert_eq!(uids("500000:65536"), Ok(Uids(Some(ids))));
-        assert_eq!(uids("none"), Ok(Uids(None)));
+        assert_eq!(uids("500000:65536"), Ok(Uids::Range(ids)));
+        assert_eq!(uids("none"), Ok(Uids::None));
         for bad in ["", "0:65536", "1", "1:0", "4294967295:2", "a:b"] {
             assert!(uids(bad).unwrap_err().contains("FIRST:COUNT"), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_work_directory_keeps_the_default_range_of_its_store() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = || Uids::Auto.resolve(directory.path()).unwrap().first;
+        assert_eq!(first(), 700_000_000);
+        std::fs::create_dir_all(directory.path().join("1/500000-65536")).unwrap();
+        assert_eq!(first(), 500_000);
+        std::fs::create_dir_all(directory.path().join("1/700000000-65536")).unwrap();
+        assert_eq!(first(), 700_000_000, "the operator has moved to the new range");
+    }
+
+    #[test]
+    fn overlapping_subordinate_ids_are_found() {
+        let file = "before:434464:65536\nseventh:493216:65536\n#old:500000:1\nbad\nlast:565535:1\nafter:565536:9\n";
+        assert_eq!(overlapping(file, LEGACY_IDS).collect::<Vec<_>>(), ["seventh", "last"]);
+        assert_eq!(overlapping(file, DEFAULT_IDS).count(), 0);
     }
 }

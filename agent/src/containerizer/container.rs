@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use proffer_shim::record::{self, Process, State};
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -24,6 +24,8 @@ pub(super) struct Container {
     pub(super) exit: OnceCell<Exit>,
     /// One change at a time.
     pub(super) updating: Mutex<()>,
+    /// The stop signal in whose place the agent kills the main process: see [`super::stop`].
+    pub(super) killed_for: OnceLock<i32>,
 }
 
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl Container {
             processes: Some(processes),
             exit: OnceCell::new(),
             updating: Mutex::default(),
+            killed_for: OnceLock::new(),
         }))
     }
 
@@ -76,6 +79,7 @@ impl Container {
             processes: None,
             exit: OnceCell::new_with(Some(exit)),
             updating: Mutex::default(),
+            killed_for: OnceLock::new(),
         }
     }
 
@@ -148,8 +152,8 @@ impl Container {
         }
     }
 
-    /// Signals the main process's group. Of SIGTERM the supervisor hears before.
-    pub(super) fn signal(&self, signal: i32) -> io::Result<()> {
+    /// Signals the main process's group. The group may then outlive the main process.
+    pub(super) fn signal_group(&self, signal: i32) -> io::Result<()> {
         let Some(Processes {
             shim,
             task: Some(task),
@@ -159,7 +163,7 @@ impl Container {
         else {
             return Ok(());
         };
-        announce(shim, signal);
+        announce(shim);
         // An unreaped or living process keeps its pid; one that is gone is not signalled by number.
         match proffer_shim::pidfd::signal_group(task.as_fd(), *task_pid, signal) {
             Err(error) if error.raw_os_error() == Some(Errno::SRCH.raw_os_error()) => Ok(()),
@@ -179,12 +183,10 @@ impl Container {
     }
 }
 
-/// Tells a supervisor that all to whom SIGTERM is sent now are to have time to end. One of an older agent has the signal blocked.
-pub(super) fn announce(supervisor: &OwnedFd, signal: i32) {
-    if signal == Signal::TERM.as_raw() {
-        // Where it has ended there is nobody left.
-        let _ = rustix::process::pidfd_send_signal(supervisor, Signal::USR2);
-    }
+/// Tells a supervisor to let the process group exit after the main process. One of an older agent has the signal blocked.
+pub(super) fn announce(supervisor: &OwnedFd) {
+    // Where it has ended there is nobody left.
+    let _ = rustix::process::pidfd_send_signal(supervisor, Signal::USR2);
 }
 
 /// Takes note of the end of a process, where it is a child of ours.

@@ -75,7 +75,9 @@ impl EnteredProgram {
         let Some(main) = self.main.as_ref().filter(|_| self.end.borrow().is_none()) else {
             return Ok(());
         };
-        container::announce(&self.supervisor, signal);
+        if signal == libc::SIGTERM {
+            container::announce(&self.supervisor);
+        }
         match proffer_shim::pidfd::signal_group(main.as_fd(), self.main_pid, signal) {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::SRCH.raw_os_error()) => Ok(()),
             result => result,

@@ -14,7 +14,7 @@ use super::container::Container;
 use super::starter::{hear, wait_for_supervisor};
 use super::{Inner, LaunchError, network};
 use crate::cgroups::Version;
-use crate::container::{ContainerId, ContainerInput, ContainerSpec, Launched, WindowSize};
+use crate::container::{ContainerId, ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
 use crate::faults;
 use crate::isolators::{self, LaunchPlan, Overlay};
 
@@ -210,7 +210,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
         spec.working_directory().as_os_str().as_encoded_bytes(),
     )?));
     steps.append(&launch_plan.privileges);
-    push_streams(spec.input, &mut steps);
+    push_streams(spec, &mut steps)?;
     steps.append(&launch_plan.confinement);
 
     let state_dir = inner.records.directory(&spec.id);
@@ -257,20 +257,24 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
 }
 
 /// The standard streams: what the task writes goes to the supervisor, which divides it among files.
-fn push_streams(input: ContainerInput, steps: &mut Steps) {
-    match input {
+fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
+    match spec.input {
         ContainerInput::Empty => steps.push(&Step::Stdio {
             descriptor: 0,
             path: c"/dev/null",
         }),
         ContainerInput::Pipe => steps.push(&Step::Stream(0)),
         ContainerInput::Terminal(WindowSize { rows, columns }) => {
-            steps.push(&Step::Console { rows, columns });
-            return;
+            // Without an image the sandbox is the working directory, and its path may be closed to the user.
+            let sandbox = spec.image.as_ref().map_or(".", |_| ImageRoot::SANDBOX);
+            let log = &CString::new(format!("{sandbox}/stdout"))?;
+            steps.push(&Step::Console { rows, columns, log });
+            return Ok(());
         }
     }
     steps.push(&Step::Stream(1));
     steps.push(&Step::Stream(2));
+    Ok(())
 }
 
 /// The steps to join the version 1 cgroups; in the unified tree's a process is created.

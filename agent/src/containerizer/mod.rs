@@ -17,6 +17,7 @@ mod records;
 mod recovery;
 mod shim;
 mod starter;
+mod stop;
 mod users;
 
 use std::collections::HashMap;
@@ -256,15 +257,17 @@ impl Containerizer {
                 ..Exit::default()
             })
         });
-        ended.await.cloned()
+        let mut exit = ended.await?.clone();
+        if exit.signal == Some(libc::SIGKILL) {
+            exit.signal = container.killed_for.get().copied().or(exit.signal);
+        }
+        Ok(exit)
     }
 
-    /// Sends a signal to the process group of the main process. A container that has ended is not an error.
+    /// Sends the stop signal: to the main process alone if it is process 1 and handles the signal, otherwise to its process group.
+    /// A container that has ended is not an error. Must be called on the runtime.
     pub fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
-        self.inner
-            .container(id)?
-            .signal(signal)
-            .map_err(system("signal a container"))
+        stop::stop(self.inner.container(id)?, signal).map_err(system("signal a container"))
     }
 
     /// Kills every process of the container at once; `wait` then returns. A container that has ended is not an error.

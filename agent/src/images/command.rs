@@ -44,6 +44,11 @@ pub(crate) fn of_task(command: &v1::CommandInfo) -> Option<Vec<String>> {
     })
 }
 
+/// Whether the task gives a line for the shell.
+pub(super) fn is_shell_line(command: &v1::CommandInfo) -> bool {
+    command.shell() && !command.value().is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

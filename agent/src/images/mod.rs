@@ -6,6 +6,7 @@
 
 mod command;
 mod request;
+mod signal;
 mod user;
 
 use std::collections::{HashMap, HashSet};
@@ -25,20 +26,6 @@ use crate::container::{ContainerId, ImageRoot, User};
 
 /// How many tasks wait for images at once, each on a thread of its own.
 const WAITING_MAX: usize = 256;
-/// Which signal a number means is said by name, or by number.
-const SIGNALS: [(&str, i32); 11] = [
-    ("HUP", 1),
-    ("INT", 2),
-    ("QUIT", 3),
-    ("ABRT", 6),
-    ("KILL", 9),
-    ("USR1", 10),
-    ("USR2", 12),
-    ("PIPE", 13),
-    ("ALRM", 14),
-    ("TERM", 15),
-    ("WINCH", 28),
-];
 
 /// The images of an agent's containers.
 #[derive(Debug)]
@@ -101,8 +88,8 @@ impl Running {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))
     }
 
-    /// The root of the container.
-    pub(crate) fn root(&self) -> ImageRoot {
+    /// The root of the container that runs a command.
+    pub(crate) fn root(&self, command: &v1::CommandInfo) -> ImageRoot {
         let (directory, layers) = match &self.image {
             Some(image) => {
                 let (directory, layers) = image.layers();
@@ -119,17 +106,13 @@ impl Running {
             working_directory: self.run.config.working_directory(),
             has_places: self.image.as_ref().is_some_and(|image| image.has_places()),
             ids: self.run.ids,
+            is_pid_1: !command::is_shell_line(command),
         }
     }
 
-    /// The signal that asks its program to end, where that is not SIGTERM.
+    /// The image's `STOPSIGNAL`, if it has a valid one.
     pub(crate) fn stop_signal(&self) -> Option<i32> {
-        let text = self.run.config.stop_signal.as_ref()?.to_ascii_uppercase();
-        let name = text.strip_prefix("SIG").unwrap_or(&text);
-        let known = SIGNALS.iter().find(|(own, _)| *own == name).map(|(_, number)| *number);
-        known
-            .or_else(|| name.parse().ok())
-            .filter(|number| (1..=64).contains(number))
+        signal::parse(self.run.config.stop_signal.as_ref()?)
     }
 }
 
@@ -189,6 +172,12 @@ impl Images {
         let run = self.run(&name, &pulled.digest, &pulled.image, user).map_err(failed)?;
         if run.config.has_health_check {
             tell("its health check is passed over; a task has its own");
+        }
+        if let Some(signal) = &run.config.stop_signal
+            && signal::parse(signal).is_none()
+        {
+            tracing::warn!(image = name, signal = ?signal, "unknown STOPSIGNAL; SIGTERM is used");
+            tell(&format!("unknown STOPSIGNAL {signal:?}; SIGTERM is used"));
         }
         let running = Running {
             run,

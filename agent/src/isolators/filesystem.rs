@@ -69,7 +69,9 @@ impl FilesystemIsolator {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo")
             .map_err(|error| unenforceable(format!("/proc/self/mountinfo cannot be read: {error}")))?;
         if kernel_version() < Some((5, 12)) {
-            return Err(unenforceable("Linux 5.12 or newer is needed (mount_setattr)".into()));
+            return Err(unenforceable(
+                "the kernel lacks mount_setattr; Linux 5.14 or newer is needed".into(),
+            ));
         }
         // A fresh /proc shows the pid namespace that it is mounted from, so it belongs to one.
         let own_proc = config.isolation.iter().any(|name| name == "namespaces");
@@ -131,14 +133,14 @@ impl Isolator for FilesystemIsolator {
             }
         }
         if container.image.is_some() {
-            self.dev.prepare(&mut plan.mounts, &plan.devices);
+            self.dev.prepare(container, &mut plan.mounts, &plan.devices);
             return Ok(());
         }
         for path in self.read_only.iter().filter(|path| is_mounted(path)) {
             plan.mounts
                 .push(&Step::ReadOnly(&text("mounts", path.as_os_str().as_encoded_bytes())?));
         }
-        self.dev.prepare(&mut plan.mounts, &plan.devices);
+        self.dev.prepare(container, &mut plan.mounts, &plan.devices);
         private_tmp(container, plan)?;
         match &self.program {
             Some(program) => program::show(program, container, plan),

@@ -108,11 +108,14 @@ impl Isolator for PortsIsolator {
         if self.allow == ALLOW {
             text.push_str("; ports below 1024 need CAP_NET_BIND_SERVICE on this kernel, which tasks do not have");
         }
+        if self.host.is_none() {
+            text.push_str("; also in a task's own network, as the kernel lacks SO_NETNS_COOKIE (Linux 5.14 is needed)");
+        }
         text.push_str(self.missed.unwrap_or_default());
         EnforcementNote {
             isolator: "ports",
             text,
-            enforced: self.missed.is_none(),
+            enforced: self.missed.is_none() && self.host.is_some(),
         }
     }
 

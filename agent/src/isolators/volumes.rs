@@ -4,16 +4,18 @@
 //! runtime directory, which only root can enter; they go with the container.
 
 use std::ffi::CString;
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use proffer_images::Place;
 use proffer_shim::plan::Step;
+use rustix::fs::{Mode, OFlags};
 
 use super::{Config, Error, Isolator, LaunchPlan, text};
-use crate::beneath::Destination;
-use crate::container::{ContainerId, ContainerSpec, EnforcementNote, Volume, VolumeSource};
+use crate::beneath::{self, Destination};
+use crate::container::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
 
 /// `RESOLVE_*` of openat2(2).
 const NO_MAGIC_LINKS: u64 = 0x02;
@@ -53,6 +55,9 @@ impl VolumesIsolator {
             VolumeSource::Pod { path } => {
                 let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
                 Destination::open(shared, &spec.user)?.directory(path)?;
+                if spec.image.is_some() {
+                    share_in_pod(shared, path)?;
+                }
                 (shared.clone(), path.clone(), BENEATH | NO_LINKS)
             }
             VolumeSource::Persistent { path } => {
@@ -75,40 +80,96 @@ impl VolumesIsolator {
                     .open(directory.join(&name))?;
                 io::Write::write_all(&mut file, secret.bytes())?;
                 fchown(&file, Some(spec.user.uid), Some(spec.user.gid))?;
+                if spec.is_image_root() {
+                    // For the user that the entry point switches to.
+                    rustix::fs::fchmod(&file, Mode::from_raw_mode(0o444))?;
+                }
                 (directory, name, BENEATH | NO_LINKS)
             }
         })
     }
 }
 
-/// Where a volume goes: a trusted directory, the path below it, and how that is resolved. In the sandbox, and in an image, it is made.
-fn target(spec: &ContainerSpec, volume: &Volume, is_directory: bool) -> io::Result<(PathBuf, PathBuf, u64)> {
-    if let Ok(path) = volume.target.strip_prefix("/") {
-        if let Some(image) = &spec.image {
-            let place = if is_directory {
-                Place::Directory(0o755)
-            } else {
-                Place::File
-            };
-            image.upper(&spec.sandbox).make_place(path, place)?;
-        }
-        return Ok((PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS));
+/// Makes a directory of a pod writable for all its tasks, whose images have different users, and closes it to the host's users.
+fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
+    let shared = File::open(shared)?;
+    rustix::fs::fchmod(&shared, Mode::RWXU)?;
+    let directory = File::from(beneath::resolve(
+        &shared,
+        path,
+        OFlags::RDONLY | OFlags::DIRECTORY,
+        Mode::empty(),
+    )?);
+    // Any other mode was set by a task.
+    if directory.metadata()?.mode() & 0o7777 == 0o755 {
+        rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o777))?;
     }
-    let sandbox = Destination::open(&spec.sandbox, &spec.user)?;
-    if is_directory {
-        sandbox.directory(&volume.target)?;
-    } else {
-        match sandbox.create(&volume.target) {
-            Ok(file) => sandbox.give(&file, 0o600)?,
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(error),
-        }
+    Ok(())
+}
+
+/// The absolute path of a volume in the container.
+fn inner_path(spec: &ContainerSpec, volume: &Volume) -> PathBuf {
+    spec.inner_sandbox().join(&volume.target)
+}
+
+/// Where a volume goes: a trusted directory, the path below it, and how that is resolved.
+fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
+    match volume.target.strip_prefix("/") {
+        Ok(path) => (PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS),
+        Err(_) => (
+            spec.inner_sandbox().to_owned(),
+            volume.target.clone(),
+            BENEATH | NO_LINKS,
+        ),
     }
-    Ok((
-        spec.inner_sandbox().to_owned(),
-        volume.target.clone(),
-        BENEATH | NO_LINKS,
-    ))
+}
+
+/// Creates the mount point of a volume in what encloses it: another volume, the sandbox or the image. On the host it has to exist.
+fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool) -> io::Result<()> {
+    let path = inner_path(spec, volume);
+    let own = spec
+        .volumes
+        .iter()
+        .filter(|other| !matches!(other.source, VolumeSource::Host { .. }));
+    let enclosing = own.filter_map(|other| {
+        let rest = path.strip_prefix(inner_path(spec, other)).ok()?;
+        rest.file_name().map(|_| (&other.source, rest))
+    });
+    let create = |root: &Path, user: &User, path: &Path| {
+        let root = Destination::open(root, user)?;
+        if is_directory {
+            return root.directory(path);
+        }
+        match root.create(path) {
+            Ok(file) => root.give(&file, 0o600),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
+        }
+    };
+    match enclosing.min_by_key(|(_, rest)| rest.components().count()) {
+        Some((VolumeSource::Sandbox { path }, rest)) => create(&spec.sandbox, &spec.user, &path.join(rest)),
+        Some((VolumeSource::Pod { path }, rest)) => {
+            let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            create(shared, &spec.user, &path.join(rest))
+        }
+        Some((VolumeSource::Persistent { path }, rest)) => {
+            let (uid, gid) = spec.inner_owner();
+            let groups = Vec::new();
+            create(path, &User { uid, gid, groups }, rest)
+        }
+        _ => match (path.strip_prefix(spec.inner_sandbox()), &spec.image) {
+            (Ok(rest), _) => create(&spec.sandbox, &spec.user, rest),
+            (Err(_), Some(image)) => {
+                let place = if is_directory {
+                    Place::Directory(0o755)
+                } else {
+                    Place::File
+                };
+                image.upper(&spec.sandbox).make_place(&path, place)
+            }
+            (Err(_), None) => Ok(()),
+        },
+    }
 }
 
 impl Isolator for VolumesIsolator {
@@ -131,7 +192,14 @@ impl Isolator for VolumesIsolator {
     }
 
     fn prepare(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
-        for (slot, volume) in spec.volumes.iter().enumerate() {
+        // Outer volumes first, so that none covers another.
+        let mut volumes: Vec<_> = spec.volumes.iter().enumerate().collect();
+        volumes.sort_by_cached_key(|(_, volume)| {
+            let path = inner_path(spec, volume);
+            let encloses = |other: &&Volume| path.starts_with(inner_path(spec, other));
+            spec.volumes.iter().filter(encloses).count()
+        });
+        for (slot, volume) in volumes {
             let failed = |what: &str| {
                 let attempted = format!("{what} the volume {}", volume.target.display());
                 |source| Error::System { attempted, source }
@@ -144,8 +212,8 @@ impl Isolator for VolumesIsolator {
                     .map_err(failed("find the source of"))?
                     .is_dir(),
             };
-            let (target_root, target, target_resolve) =
-                target(spec, volume, is_directory).map_err(failed("make a place for"))?;
+            create_mount_point(spec, volume, is_directory).map_err(failed("make a place for"))?;
+            let (target_root, target, target_resolve) = target(spec, volume);
             let slot = slot as u32;
             plan.holds.push(&Step::HoldBeneath {
                 slot,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Mode;
 
 use crate::checkpoint::layout::{SHARED, TASKS};
-use crate::container::User;
+use crate::container::{ContainerSpec, User};
 use crate::disk::{Disk, Limit};
 
 /// A step of making a sandbox failed.
@@ -35,11 +35,43 @@ pub(crate) fn make(sandbox: &Path, user: &User, disk: &Disk, limit: Option<Limit
         move |source| Error { action, path, source }
     };
     disk.make(sandbox, limit).map_err(failed("make", sandbox))?;
+    reopen_parent(sandbox, user).map_err(failed("open the parent of", sandbox))?;
     // Last, so that nobody but the agent can touch what is made in it.
     let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
     rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
         .map_err(|errno| failed("open up", sandbox)(errno.into()))?;
     own(&directory, user).map_err(failed("give away", sandbox))
+}
+
+/// Lets every user of a container enter its sandbox, and still no other user of the host. Only for a container of an image, which
+/// reaches its sandbox through a mount and not by the host's path.
+///
+/// # Errors
+/// A mode or group cannot be changed.
+pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
+    let chmod = |path: &Path, mode| rustix::fs::chmod(path, Mode::from_raw_mode(mode));
+    let Some(pod) = spec.shared.as_deref().and_then(Path::parent) else {
+        chmod(spec.sandbox.parent().ok_or(io::ErrorKind::NotFound)?, 0o700)?;
+        return Ok(chmod(&spec.sandbox, 0o755)?);
+    };
+    // The other tasks of a pod need the path. It admits only the pod's group, so that group is denied.
+    let group = std::fs::metadata(pod)?.gid();
+    if group == spec.user.gid {
+        return Ok(chmod(&spec.sandbox, 0o755)?);
+    }
+    chmod(&spec.sandbox, 0o700)?;
+    std::os::unix::fs::chown(&spec.sandbox, None, Some(group))?;
+    Ok(chmod(&spec.sandbox, 0o705)?)
+}
+
+/// If [`share`] closed the parent for an earlier task of the same id, admits the group of this task's user.
+fn reopen_parent(sandbox: &Path, user: &User) -> io::Result<()> {
+    let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
+    if std::fs::metadata(parent)?.mode() & 0o001 != 0 || !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    std::os::unix::fs::chown(parent, None, Some(user.gid))?;
+    Ok(rustix::fs::chmod(parent, Mode::from_raw_mode(0o750))?)
 }
 
 /// Gives a sandbox that was made for somebody else, and the file of that name in it, to the user. Nothing of the user ran yet.
@@ -74,6 +106,7 @@ pub(crate) fn make_pod(sandbox: &Path, user: &User, disk: &Disk, limit: Option<L
     };
     if let Some(parent) = sandbox.parent() {
         std::fs::create_dir_all(parent).map_err(failed("make the parent of", sandbox))?;
+        reopen_parent(sandbox, user).map_err(failed("open the parent of", sandbox))?;
     }
     let shared = sandbox.join(SHARED);
     for (path, made) in [

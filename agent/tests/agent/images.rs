@@ -160,8 +160,8 @@ async fn a_program_sees_its_image_and_is_nobody_outside() -> anyhow::Result<()> 
     let said = output(&agent, "look").await?;
     assert!(said.starts_with("uid=0(root) gid=0(root)\n/\n"), "{said}");
     for expected in [
-        "500000",
-        "\n0 1777\n0 644\n0 750\n",
+        "700000000",
+        "\n0 1777\n0 644\n0 755\n",
         "\n33\n",
         "\nhosts\n",
         "\nsys\n",
@@ -196,6 +196,91 @@ async fn a_program_sees_its_image_and_is_nobody_outside() -> anyhow::Result<()> 
         agent.cgroups_left().is_empty().then_some(())
     })
     .await
+}
+
+#[tokio::test]
+async fn a_store_of_the_former_default_range_stays_in_use() -> anyhow::Result<()> {
+    let Some((master, mut agent)) = start(&["--image-uids=500000:65536"]).await? else {
+        return Ok(());
+    };
+    master
+        .launch(in_image("plain", shell("old", "exec sleep 1000")))
+        .await?;
+    master.update("old", TaskRunning).await?;
+    agent.kill().await?;
+    agent.flags.truncate(1);
+    agent.restart()?;
+    master.registered(2).await?;
+    master
+        .launch(in_image("plain", shell("new", "cat /proc/self/uid_map")))
+        .await?;
+    master.update("new", TaskFinished).await?;
+    assert!(output(&agent, "new").await?.contains(" 500000 "));
+    assert_eq!(std::fs::read_dir(agent.work.join("layers/1"))?.count(), 1);
+    master.kill("old", Duration::ZERO).await?;
+    master.update("old", TaskKilled).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn process_1_without_a_handler_does_not_wait_out_the_grace_period() -> anyhow::Result<()> {
+    let Some((master, agent)) = start(&[]).await? else {
+        return Ok(());
+    };
+    // An entry point that starts its server without `exec`.
+    let script = "sh -c 'trap \"sleep 0.3; echo saved; exit\" TERM; echo up; sleep 1000 & wait'; echo next step";
+    let mut task = in_image("whole", shell("wrapped", ""));
+    task.command = Some(v1::CommandInfo {
+        shell: Some(false),
+        arguments: vec![script.into()],
+        ..Default::default()
+    });
+    master.launch(task).await?;
+    let running = master.update("wrapped", TaskRunning).await?;
+    agent.printed("wrapped", "up").await?;
+    let pid = running
+        .container_status
+        .and_then(|status| status.executor_pid)
+        .context("a pid")?;
+    until("process 1 waits for its child", || {
+        let syscall = std::fs::read_to_string(format!("/proc/{pid}/syscall")).ok()?;
+        syscall.starts_with(&format!("{} ", libc::SYS_wait4)).then_some(())
+    })
+    .await?;
+    master.kill("wrapped", Duration::from_secs(3600)).await?;
+    let killed = master.update("wrapped", TaskKilled).await?;
+    assert_eq!(killed.exit_status, Some(libc::SIGTERM));
+    assert_eq!(agent.output("wrapped").await?, "up\nsaved\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_task_id_is_reused_without_an_image() -> anyhow::Result<()> {
+    let Some((master, agent)) = start(&[]).await? else {
+        return Ok(());
+    };
+    master.launch(in_image("plain", shell("same", "exit 1"))).await?;
+    master.update("same", TaskFailed).await?;
+    until("the container is gone", || {
+        agent.cgroups_left().is_empty().then_some(())
+    })
+    .await?;
+    master.launch(shell("same", "touch $MESOS_SANDBOX/file")).await?;
+    master.update("same", TaskFinished).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_terminal_is_logged_in_the_sandbox() -> anyhow::Result<()> {
+    let Some((master, agent)) = start(&[]).await? else {
+        return Ok(());
+    };
+    let mut task = in_image("whole", shell("terminal", "test -t 1 && stat -c %g /dev/pts/0"));
+    task.container.as_mut().unwrap().tty_info = Some(Default::default());
+    master.launch(task).await?;
+    master.update("terminal", TaskFinished).await?;
+    assert_eq!(agent.output("terminal").await?, "5\r\n");
+    Ok(())
 }
 
 #[tokio::test]
@@ -282,7 +367,7 @@ async fn a_container_of_an_image_is_entered_by_the_next_agent_too() -> anyhow::R
         ..Default::default()
     };
     agent.call(pruned).await?;
-    let layers = agent.work.join("layers/1/500000-65536/layers");
+    let layers = agent.work.join("layers/1/700000000-65536/layers");
     assert!(std::fs::read_dir(&layers)?.count() > 0, "its image is in use");
     // It goes on to be checked: a check that fails would end it.
     master.launch(in_image("plain", shell("next", "true"))).await?;

@@ -9,6 +9,9 @@ use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{proffer, until};
 
+mod stopping;
+mod users;
+
 const SMALL: [&str; 5] = ["run", "--cpus", "0.1", "--mem", "32MiB"];
 
 async fn run(master: &str, image: &str, more: &[&str]) -> anyhow::Result<Output> {
@@ -26,6 +29,11 @@ fn text(output: &Output) -> String {
 /// What a program sees of its image and of itself.
 const LOOK: &str = "id; pwd; echo $A $HOME; stat -c '%u:%g %a %n' /tmp /etc/passwd; touch /new /tmp/new && ls /tmp";
 
+/// Starts a syslog daemon and logs to it.
+const SYSLOG: &str = "stat -c '%u:%g %a' /dev; busybox syslogd -O /tmp/log; \
+                      for _ in $(busybox seq 300); do busybox logger hello; grep -qs hello /tmp/log && break; sleep 0.1; done; \
+                      test -S /dev/log && grep -om1 hello /tmp/log";
+
 /// The name of an image, its configuration, flags, and what is run.
 type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [&'a str]);
 
@@ -39,7 +47,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("images").start().await?;
     let master = cluster.masters().to_string();
     let look = ["--", "sh", "-c", LOOK];
-    let cases: [Case<'_>; 8] = [
+    let cases: [Case<'_>; 10] = [
         ("root", &[], &[], &look),
         (
             "variables",
@@ -80,6 +88,19 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
             &["--user", "www-data"],
             &["--", "id"],
         ),
+        // As s6-overlay and cron jobs expect.
+        (
+            "init",
+            &[],
+            &[],
+            &[
+                "--",
+                "sh",
+                "-c",
+                "echo $$; sh -c 'echo logged >/proc/1/fd/1' >/dev/null",
+            ],
+        ),
+        ("syslog", &[], &[], &["--", "sh", "-c", SYSLOG]),
         // As databases do that begin as root.
         (
             "becomes",
@@ -107,7 +128,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
     let output = run(&master, &image, &["--", "sh", "-c", script]).await?;
     let said = text(&output);
     ensure!(
-        said.contains("500000") && said.matches("denied").count() + said.matches("Read-only").count() >= 2,
+        said.contains("700000000") && said.matches("denied").count() + said.matches("Read-only").count() >= 2,
         "{said}"
     );
     ensure!(said.contains("/home: No such file"), "{said}");

@@ -284,7 +284,7 @@ async fn workers_run_from_an_image() -> anyhow::Result<()> {
     written.sort_unstable();
     assert_eq!(written, (0..1000).collect::<Vec<_>>());
     let file = std::fs::read_dir(&out)?.next().context("there are files")??;
-    assert_eq!(file.metadata()?.uid(), 500_000, "the root of the image wrote it");
+    assert_eq!(file.metadata()?.uid(), 700_000_000, "the root of the image wrote it");
     jobs.stop().await?;
     cluster.stop().await
 }

@@ -157,8 +157,9 @@ impl<'a> Reader<'a> {
                 Step::FilterCalls(self.take(length)?)
             }
             33 => {
-                let size = self.u32()?;
+                let (log, size) = (self.text()?, self.u32()?);
                 Step::Console {
+                    log,
                     rows: (size >> 16) as u16,
                     columns: size as u16,
                 }

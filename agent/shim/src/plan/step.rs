@@ -137,12 +137,14 @@ pub enum Step<'a> {
     Stream(u32),
     /// Makes standard input the controlling terminal.
     Terminal,
-    /// Makes the standard streams a new terminal of this size, and gives the supervisor its other side and the file `stdout`.
+    /// Makes the standard streams a new terminal of this size, and gives the supervisor its other side and the log file.
     Console {
         /// Lines.
         rows: u16,
         /// Characters a line.
         columns: u16,
+        /// The file that gets the terminal's output.
+        log: &'a CStr,
     },
     /// Sets a resource limit.
     ResourceLimit {

@@ -64,7 +64,11 @@ const STEPS: &[Step<'static>] = &[
     Step::Enter(1 << 33),
     Step::Stream(2),
     Step::Terminal,
-    Step::Console { rows: 24, columns: 80 },
+    Step::Console {
+        rows: 24,
+        columns: 80,
+        log: c"stdout",
+    },
     Step::ResourceLimit {
         resource: 7,
         soft: 8,

@@ -96,8 +96,8 @@ impl Steps {
                 put_u32(bytes, &[descriptor]);
             }
             Step::Terminal => bytes.push(32),
-            Step::Console { rows, columns } => {
-                bytes.push(33);
+            Step::Console { rows, columns, log } => {
+                tagged(bytes, 33, &[log]);
                 put_u32(bytes, &[u32::from(rows) << 16 | u32::from(columns)]);
             }
             Step::ResourceLimit { resource, soft, hard } => {

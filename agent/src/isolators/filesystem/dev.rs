@@ -1,8 +1,9 @@
 //! A `/dev` of the container's own: the harmless devices, and its own terminals, shared memory and message queues.
 //!
-//! Devices and links are the same in every container. They are made once, in a file system that is mounted nowhere; each
-//! container gets a read-only copy of that mount, which costs two system calls instead of fifteen and a file system. Kernels that
-//! copy no mount that is mounted nowhere (before Linux 6.15) make them anew in each container.
+//! A container of an image, of root, or with devices gets a tmpfs of its own, in which its root can create files such as `/dev/log`.
+//!
+//! Other containers cannot write to `/dev` anyway. They get a read-only copy of one detached mount, which costs two system calls
+//! instead of fifteen and a file system. Before Linux 6.15, which cannot copy a detached mount, they get their own tmpfs too.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -18,6 +19,7 @@ use rustix::mount::{
 };
 
 use super::DeviceNode;
+use crate::container::ContainerSpec;
 
 /// `MS_*` of mount(2).
 const NO_SUID: u64 = 2;
@@ -41,6 +43,8 @@ const LINKS: [(&CStr, &CStr); 5] = [
 ];
 const DIRECTORIES: [&CStr; 3] = [c"/dev/pts", c"/dev/shm", c"/dev/mqueue"];
 const SIZE: &CStr = c"64k";
+/// The group `tty`.
+const TTY_GID: u32 = 5;
 
 /// What goes into the plans.
 #[derive(Debug)]
@@ -68,16 +72,22 @@ impl Dev {
     }
 
     /// Adds the steps. `devices` are the container's own.
-    pub(super) fn prepare(&self, steps: &mut Steps, devices: &[DeviceNode]) {
-        if self.shared.is_some() && devices.is_empty() {
+    pub(super) fn prepare(&self, container: &ContainerSpec, steps: &mut Steps, devices: &[DeviceNode]) {
+        let on_host = |id: u32| container.ids().and_then(|ids| ids.host(id)).unwrap_or(id);
+        let options = |text: String| CString::new(text).expect("numbers contain no NUL");
+        let may_write = container.image.is_some() || container.user.uid == 0;
+        if self.shared.is_some() && devices.is_empty() && !may_write {
             steps.push(&Step::AttachShared(c"/dev"));
             steps.push(&Step::ReadOnly(c"/dev"));
         } else {
-            make(steps);
+            make(
+                steps,
+                &options(format!("mode=755,size=64m,uid={0},gid={0}", on_host(0))),
+            );
             devices.iter().for_each(|device| make_device(steps, device));
         }
-        let options = c"newinstance,ptmxmode=0666,mode=0620,gid=5";
-        steps.push(&mount(c"devpts", c"/dev/pts", NO_SUID | NO_EXEC, options));
+        let terminals = options(format!("newinstance,ptmxmode=0666,mode=0620,gid={}", on_host(TTY_GID)));
+        steps.push(&mount(c"devpts", c"/dev/pts", NO_SUID | NO_EXEC, &terminals));
         steps.push(&mount(c"tmpfs", c"/dev/shm", NO_SUID | NO_DEVICES, c"mode=1777"));
         if self.mqueue {
             steps.push(&mount(c"mqueue", c"/dev/mqueue", NO_SUID | NO_DEVICES | NO_EXEC, c""));
@@ -86,8 +96,8 @@ impl Dev {
 }
 
 /// The steps that make what is otherwise shared.
-fn make(steps: &mut Steps) {
-    steps.push(&mount(c"tmpfs", c"/dev", NO_SUID | NO_EXEC, c"mode=755,size=64k"));
+fn make(steps: &mut Steps, options: &CStr) {
+    steps.push(&mount(c"tmpfs", c"/dev", NO_SUID | NO_EXEC, options));
     for (path, major, minor) in DEVICES {
         steps.push(&Step::Device {
             path,

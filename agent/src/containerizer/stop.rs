@@ -1,0 +1,124 @@
+//! Delivery of the stop signal.
+//!
+//! A main process that is process 1 of its pid namespace and handles the signal gets it alone, and stops its own workers. In every
+//! other case the process group gets it.
+//!
+//! The kernel drops a signal that process 1 does not handle (pid_namespaces(7)). The agent applies the default action instead, so that
+//! such a program does not wait out its grace period. It cannot kill process 1 at once, since that kills the whole namespace. So it
+//! suspends process 1, and kills it when the rest of the group has exited.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proffer_shim::pidfd;
+
+use super::container::Container;
+
+/// How often a process group is checked for members.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How a stop signal is delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Delivery {
+    /// To the process group.
+    Group,
+    /// To process 1 alone.
+    MainProcess,
+    /// To the process group, with the default action applied to process 1.
+    DefaultAction,
+}
+
+/// Sends the stop signal. Must be called on the runtime.
+pub(super) fn stop(container: Arc<Container>, signal: i32) -> io::Result<()> {
+    let Some(main) = container.task() else { return Ok(()) };
+    let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", container.task_pid()));
+    let read = |file: &str| read(file).unwrap_or_default();
+    let (before, status, after) = (read("syscall"), read("status"), read("syscall"));
+    match delivery(&status, (before == after).then_some(&before), signal) {
+        Delivery::Group => container.signal_group(signal),
+        Delivery::MainProcess => pidfd::signal(main, signal),
+        Delivery::DefaultAction => {
+            let _ = container.killed_for.set(signal);
+            pidfd::signal(main, libc::SIGSTOP)?;
+            container.signal_group(signal)?;
+            tokio::spawn(async move {
+                while container.runs() && has_live_children(container.task_pid()) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                // If this fails, the end of the grace period kills it.
+                let _ = container.terminate();
+            });
+            Ok(())
+        }
+    }
+}
+
+/// Decides from the main process's `status` and `syscall` files (proc_pid_status(5), proc_pid_syscall(5)).
+fn delivery(status: &str, syscall: Option<&str>, signal: i32) -> Delivery {
+    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
+    let has_signal = |name: &str| {
+        let mask = field(name).and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+        mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+    };
+    if field("NSpid:").and_then(|pids| pids.split_whitespace().last()) != Some("1") {
+        return Delivery::Group;
+    }
+    // tini and dumb-init wait in sigtimedwait(2), which hides the blocked signals. A process that is running may be about to leave it.
+    let number = syscall.and_then(|text| text.split_whitespace().next()?.parse::<libc::c_long>().ok());
+    let may_wait_for_signals = number.is_none_or(|number| number == libc::SYS_rt_sigtimedwait);
+    if has_signal("SigCgt:") || has_signal("SigBlk:") || may_wait_for_signals {
+        Delivery::MainProcess
+    } else if has_signal("SigIgn:") {
+        Delivery::Group
+    } else {
+        Delivery::DefaultAction
+    }
+}
+
+/// Whether process 1 has children in its own process group that are not zombies. True if that cannot be determined.
+fn has_live_children(pid: u32) -> bool {
+    let Ok(threads) = std::fs::read_dir(format!("/proc/{pid}/task")) else {
+        return true;
+    };
+    let is_live = |child: &str| {
+        let stat = std::fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
+        let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        let (state, group) = (fields.next(), fields.nth(1).and_then(|group| group.parse().ok()));
+        state != Some("Z") && group == Some(pid)
+    };
+    threads.flatten().any(|thread| {
+        let children = std::fs::read_to_string(thread.path().join("children"));
+        children.map_or(true, |children| children.split_whitespace().any(is_live))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_action_is_applied_only_if_process_1_certainly_drops_the_signal() {
+        let (asleep, waiting) = (
+            format!("{} 0x1", libc::SYS_read),
+            format!("{} 0x1", libc::SYS_rt_sigtimedwait),
+        );
+        for (pids, mask, syscall, expected) in [
+            ("900\t2", "SigCgt", Some(&*asleep), Delivery::Group),
+            ("900\t2\t1", "SigCgt", Some(&asleep), Delivery::MainProcess),
+            ("900\t2\t1", "SigBlk", Some(&asleep), Delivery::MainProcess),
+            ("900\t2\t1", "SigIgn", Some(&asleep), Delivery::Group),
+            ("900\t2\t1", "SigPnd", Some(&asleep), Delivery::DefaultAction),
+            ("900\t2\t1", "SigPnd", Some(&waiting), Delivery::MainProcess),
+            ("900\t2\t1", "SigPnd", Some("running"), Delivery::MainProcess),
+            ("900\t2\t1", "SigPnd", None, Delivery::MainProcess),
+        ] {
+            let status = format!("NSpid:\t{pids}\n{mask}:\t0000000000004000\n");
+            assert_eq!(
+                delivery(&status, syscall, libc::SIGTERM),
+                expected,
+                "{status} {syscall:?}"
+            );
+        }
+    }
+}
