@@ -8,6 +8,6 @@ mod result;
 mod version;
 
 pub(crate) use chain::{Chain, Place};
-pub(crate) use configuration::{Configuration, find, names};
+pub(crate) use configuration::{Configuration, find, names, report_invalid};
 pub(crate) use orphans::end as end_orphans;
 pub(crate) use result::{Names, Outcome};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::netlink::{ACKNOWLEDGE, Message, Socket, attribute};
+use crate::netlink::{ACKNOWLEDGE, Message, Socket, attribute, number};
 use crate::ports::{HostPort, Protocol};
 
 /// `NFNL_SUBSYS_CTNETLINK`, `IPCTNL_MSG_CT_*`
@@ -18,6 +18,7 @@ const IPV4: [u8; 4] = [2, 0, 0, 0];
 /// `CTA_*`
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
 const FILTER: u16 = 25;
@@ -87,6 +88,30 @@ pub(crate) fn forget_ports(socket: &Socket, ports: &[HostPort]) -> io::Result<()
             && numbers.iter().any(|number| port == Some(number))
     };
     forget(socket, (ORIGINAL, BY_PROTOCOL), ask, is_meant)
+}
+
+/// Forgets connections from these containers and to these host ports that were tracked while the NAT rules were missing. They would
+/// stay untranslated for as long as their senders go on. TCP connections that got an answer are kept: they need no NAT.
+pub(crate) fn forget_untranslated(
+    socket: &Socket,
+    is_container: impl Fn(Ipv4Addr) -> bool,
+    is_host_port: impl Fn(HostPort) -> bool,
+) -> io::Result<()> {
+    /// `IPS_*`
+    const SEEN_REPLY: u32 = 1 << 1;
+    const TRANSLATED: u32 = 1 << 4 | 1 << 5;
+    delete(socket, &socket.list(&all())?, |entry| {
+        let original = |path: [u16; 2]| attribute(entry, &[ORIGINAL, path[0], path[1]]);
+        let protocol = original([PORTS, PROTOCOL]).and_then(|number| Protocol::from_number(*number.first()?));
+        let port = original([PORTS, DESTINATION_PORT]).and_then(|port| port.first_chunk().copied());
+        let port = protocol.zip(port.map(u16::from_be_bytes));
+        let source = number(original([ADDRESSES, SOURCE])).map(Ipv4Addr::from_bits);
+        let is_ours = source.is_some_and(&is_container)
+            || port.is_some_and(|(protocol, port)| is_host_port(HostPort { protocol, port }));
+        let status = number(attribute(entry, &[STATUS])).unwrap_or(0);
+        let works = status & TRANSLATED != 0 || protocol == Some(Protocol::Tcp) && status & SEEN_REPLY != 0;
+        is_ours && !works
+    })
 }
 
 /// Asks for all connections.

@@ -4,15 +4,20 @@
 //! A container is connected by a link of two ends, without a bridge: see [`crate::links`]. The table of [`crate::rules`] does the rest.
 //! Nothing of the host's network changes before the first container is connected.
 
+mod inspection;
+mod repair;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use self::inspection::Inspection;
 use crate::error::{Error, system};
 use crate::links::Link;
+use crate::name_files::Resolver;
 use crate::namespace::Namespace;
 use crate::netlink::Socket;
 use crate::ports::{HostPort, PortMapping};
@@ -28,8 +33,10 @@ const TRIES_MAX: u32 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct DefaultNetwork {
-    table: Table,
+    plan: Plan,
     state: Mutex<State>,
+    /// Locked before `state`.
+    inspection: Mutex<Inspection>,
     sockets: OnceLock<Sockets>,
 }
 
@@ -45,6 +52,12 @@ struct State {
     /// Of those that have ended since the last comparison, and before it. The kernel takes a link away with its network, many at once.
     /// But a connection that was not closed keeps a network for minutes.
     ended: [Vec<Link>; 2],
+    /// For each container without a link, how many comparisons in a row have found it so.
+    unlinked: HashMap<String, u32>,
+    /// The addresses of containers in CNI networks.
+    exempt: HashMap<String, Vec<Ipv4Addr>>,
+    /// Whether the log says that packets of others are not forwarded.
+    has_reported_refusals: bool,
 }
 
 /// How it stands with the connections of a container that has ended.
@@ -68,8 +81,13 @@ struct Sockets {
 pub(crate) struct Plan {
     pub(crate) table: String,
     pub(crate) subnet: Subnet,
-    pub(crate) names: Option<SocketAddrV4>,
+    pub(crate) resolver: Resolver,
     pub(crate) agent: Option<SocketAddrV4>,
+    pub(crate) mtu: Option<u16>,
+    pub(crate) forwards_for_others: bool,
+    pub(crate) enforces_firewall_check: bool,
+    /// A file that exists while the host forwards because this agent enabled it. Unlike the table, it survives a flush.
+    pub(crate) forwarding_marker: PathBuf,
 }
 
 impl DefaultNetwork {
@@ -84,14 +102,12 @@ impl DefaultNetwork {
                 made: None,
                 links: HashMap::new(),
                 ended: Default::default(),
+                unlinked: HashMap::new(),
+                exempt: HashMap::new(),
+                has_reported_refusals: false,
             }),
-            table: Table {
-                name: plan.table,
-                subnet: plan.subnet,
-                names: plan.names,
-                agent: plan.agent,
-                is_router: false,
-            },
+            plan,
+            inspection: Mutex::default(),
             sockets: OnceLock::new(),
         }
     }
@@ -112,39 +128,6 @@ impl DefaultNetwork {
         Ok(self.sockets.get_or_init(|| sockets))
     }
 
-    /// Why no container can be connected on this host, if none can: with the command that changes it. Only looks.
-    pub(crate) fn obstacle(&self, has_others: bool) -> Option<String> {
-        let found = self.look_for_obstacle(has_others);
-        found.unwrap_or_else(|error| Some(format!("the host's network cannot be read: {error}")))
-    }
-
-    fn look_for_obstacle(&self, has_others: bool) -> io::Result<Option<String>> {
-        let sockets = self.sockets()?;
-        if let Err(error) = rules::are_there(&sockets.rules) {
-            return Ok(Some(format!(
-                "nf_tables is missing in this kernel ({error}); run: modprobe nf_tables"
-            )));
-        }
-        let subnet = self.table.subnet;
-        if let Some((route, link)) = links::route_within(&sockets.links, subnet)? {
-            return Ok(Some(format!(
-                "{subnet} has the route {route} of {link}; start the agent with another --container-subnet"
-            )));
-        }
-        if let Some(dropped) = rules::dropped_by(&sockets.rules)? {
-            return Ok(Some(format!(
-                "{} drops forwarded packets; run: {}",
-                dropped.by, dropped.remedy
-            )));
-        }
-        let leaves_it = has_others && !is_forwarding()?;
-        Ok(leaves_it.then(|| {
-            "the host forwards no packets, and has CNI networks, whose operator decides about that; run: sysctl -w \
-             net.ipv4.ip_forward=1"
-                .to_owned()
-        }))
-    }
-
     /// Whether a container was connected since the process was started.
     pub(crate) fn is_made(&self) -> bool {
         self.state().made.is_some()
@@ -153,7 +136,7 @@ impl DefaultNetwork {
     /// An address for a container.
     pub(crate) fn take(&self) -> Result<Ipv4Addr, Error> {
         let address = self.state().addresses.take();
-        address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.table.subnet)))
+        address.ok_or_else(|| Error::failed(DEFAULT, format!("no address left in {}", self.plan.subnet)))
     }
 
     /// Gives an address back that has no connections.
@@ -170,8 +153,16 @@ impl DefaultNetwork {
         ports: &[PortMapping],
     ) -> Result<Option<()>, Error> {
         let sockets = self.sockets().map_err(system("reach the kernel"))?;
-        self.prepare(sockets)?;
-        let connected = links::connect(&sockets.links, &namespace.links, namespace.as_fd(), interface, address);
+        self.prepare(sockets)
+            .map_err(system("set up the table of host ports"))?;
+        let connected = links::connect(
+            &sockets.links,
+            &namespace.links,
+            namespace.as_fd(),
+            interface,
+            address,
+            self.mtu(),
+        );
         let Some(link) = connected.map_err(system(format!("connect {address}")))? else {
             return Ok(None);
         };
@@ -197,50 +188,6 @@ impl DefaultNetwork {
         0..TRIES_MAX
     }
 
-    /// Makes the table, and lets the host forward, before the first container.
-    fn prepare(&self, sockets: &Sockets) -> Result<(), Error> {
-        let mut state = self.state();
-        if state.made.is_some() {
-            return Ok(());
-        }
-        let mut table = self.table.clone();
-        let is_forwarding = is_forwarding().map_err(system(format!("read {FORWARDING}")))?;
-        let was_router = table
-            .found_router(&sockets.rules)
-            .map_err(system("read the table of ports"))?;
-        table.is_router = !is_forwarding || was_router;
-        self.agree(sockets, &mut state, table)
-            .map_err(system("make the table of ports"))?;
-        if !is_forwarding {
-            // After the rule that drops everybody else's packets.
-            std::fs::write(FORWARDING, "1").map_err(system(format!("write {FORWARDING}")))?;
-            tracing::info!("the host forwards packets from now on, those of its containers alone");
-        }
-        Ok(())
-    }
-
-    /// Makes the kernel's table say what ours says; returns whether it did not.
-    fn agree(&self, sockets: &Sockets, state: &mut State, table: Table) -> io::Result<bool> {
-        let found = table.forwards(&sockets.rules)?;
-        let differs = match found {
-            Some(found) if table.is_whole(&sockets.rules)? => {
-                let only_in = |these: &Forwards, those: &Forwards| -> Forwards {
-                    let other = these.iter().filter(|(port, to)| those.get(port) != Some(to));
-                    other.map(|(port, to)| (*port, *to)).collect()
-                };
-                let (without, with) = (only_in(&found, &state.forwards), only_in(&state.forwards, &found));
-                table.change(&sockets.rules, &without, &with)?;
-                !without.is_empty() || !with.is_empty()
-            }
-            _ => {
-                table.make(&sockets.rules, &state.forwards)?;
-                true
-            }
-        };
-        state.made = Some(table);
-        Ok(differs)
-    }
-
     /// Leads host ports to a container. One may still be that of another whose traces are being removed.
     pub(crate) fn lead(&self, address: Ipv4Addr, ports: &[PortMapping]) -> Result<(), Error> {
         let led = self
@@ -260,7 +207,10 @@ impl DefaultNetwork {
         let mut state = self.state();
         let before = with.keys().filter_map(|port| Some((*port, *state.forwards.get(port)?)));
         let without: Forwards = before.collect();
-        if let Some(table) = &state.made {
+        if let Some(table) = state.made.clone()
+            && table.change(&sockets.rules, &without, &with).is_err()
+        {
+            self.repair(sockets, &mut state)?;
             table.change(&sockets.rules, &without, &with)?;
         }
         state.forwards.extend(with.iter().map(|(port, to)| (*port, *to)));
@@ -316,43 +266,30 @@ impl DefaultNetwork {
         state.forwards.extend(ports.iter().map(to));
     }
 
-    /// Takes over what an earlier process left.
-    pub(crate) fn recover(&self) -> io::Result<()> {
-        let has_containers = !self.state().forwards.is_empty();
-        let sockets = self.sockets()?;
-        let is_there = || Ok::<_, io::Error>(self.table.forwards(&sockets.rules)?.is_some());
-        match has_containers || is_there().unwrap_or(false) {
-            true => self.prepare(sockets).map_err(io::Error::other),
-            false => Ok(()),
-        }
+    /// Lets the host forward for a container of CNI networks, which has these addresses beside those that it had.
+    pub(crate) fn exempt(&self, container: &str, addresses: impl Iterator<Item = Ipv4Addr>) -> io::Result<()> {
+        let mut state = self.state();
+        state.exempt.entry(container.to_owned()).or_default().extend(addresses);
+        self.write_exemptions(&state)
     }
 
-    /// Compares the host with what should be there, and mends it. `containers` are the addresses of those that run.
-    pub(crate) fn compare(&self, containers: &HashMap<Ipv4Addr, String>) -> io::Result<()> {
-        let Some(table) = self.state().made.clone() else {
+    /// Undoes [`exempt`](Self::exempt).
+    pub(crate) fn revoke_exemption(&self, container: &str) -> io::Result<()> {
+        let mut state = self.state();
+        state.exempt.remove(container);
+        self.write_exemptions(&state)
+    }
+
+    fn write_exemptions(&self, state: &State) -> io::Result<()> {
+        let Some(table) = state.made.as_ref().filter(|table| table.is_router) else {
             return Ok(());
         };
-        let (sockets, name) = (self.sockets()?, table.name.clone());
-        if self.agree(sockets, &mut self.state(), table)? {
-            tracing::warn!(
-                table = name,
-                "somebody changed the table of host ports; it is as it was again"
-            );
+        let addresses: Vec<Ipv4Addr> = state.exempt.values().flatten().copied().collect();
+        match table.exempt(&self.sockets()?.rules, &addresses) {
+            // A table that was flushed drops nothing, and its repair writes them.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
         }
-        if !is_forwarding()? {
-            std::fs::write(FORWARDING, "1")?;
-            tracing::warn!("somebody set net.ipv4.ip_forward to 0, which cuts containers off; it is 1 again");
-        }
-        let overdue = {
-            let [lately, before] = &mut self.state().ended;
-            std::mem::replace(before, std::mem::take(lately))
-        };
-        overdue.into_iter().try_for_each(|link| link.remove(&sockets.links))?;
-        let there = links::addresses(&sockets.links)?;
-        for (address, container) in containers.iter().filter(|(address, _)| !there.contains(address)) {
-            tracing::warn!(container_id = container, %address, "somebody removed the link of a container, which has no network now");
-        }
-        Ok(())
     }
 
     /// Removes the table, when no container is left. The host forwards as little as before then, unless other agents need it.
@@ -372,6 +309,7 @@ impl DefaultNetwork {
                 return Ok(());
             }
             std::fs::write(FORWARDING, "0")?;
+            self.mark_forwarding(false)?;
         }
         table.remove(&sockets.rules)?;
         state.made = None;
@@ -380,5 +318,5 @@ impl DefaultNetwork {
 }
 
 fn is_forwarding() -> io::Result<bool> {
-    Ok(std::fs::read_to_string(Path::new(FORWARDING))?.trim() != "0")
+    Ok(std::fs::read_to_string(FORWARDING)?.trim() != "0")
 }

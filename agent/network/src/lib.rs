@@ -8,6 +8,7 @@ mod connections;
 mod default_network;
 mod error;
 pub mod faults;
+mod firewall;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
@@ -18,6 +19,7 @@ mod netlink;
 mod networks;
 mod ports;
 mod record;
+mod routes;
 mod rules;
 mod subnet;
 
@@ -25,6 +27,6 @@ pub use default_network::DEFAULT;
 pub use error::Error;
 pub use links::HOST_ADDRESS;
 pub use name_files::FILES;
-pub use networks::{Joined, Network, Networks, Origin, Request, Settings, Wanted};
+pub use networks::{Availability, Joined, Network, Networks, Origin, Request, Settings, Wanted};
 pub use ports::{PortMapping, Protocol};
 pub use subnet::Subnet;

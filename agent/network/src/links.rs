@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 
-use crate::netlink::{ACKNOWLEDGE, CREATE, EXCLUSIVE, Message, Socket, attribute};
-use crate::subnet::Subnet;
+use rustix::io::Errno;
+
+use crate::netlink::{ACKNOWLEDGE, CREATE, EXCLUSIVE, Message, Socket, attribute, native_number, text};
 
 /// What the host's ends of our links are called: the container's address follows, as eight digits. No name of a link is longer.
 pub(crate) const NAME_PREFIX: &str = "proffer";
@@ -21,11 +22,11 @@ const GET_LINK: u16 = 18;
 const SET_LINK: u16 = 19;
 const NEW_ADDRESS: u16 = 20;
 const NEW_ROUTE: u16 = 24;
-const GET_ROUTE: u16 = 26;
 
 /// `IFLA_*`
 const ADDRESS: u16 = 1;
 const NAME: u16 = 3;
+const MTU: u16 = 4;
 const LINK_INFO: u16 = 18;
 const FAMILY_SPECIFIC: u16 = 26;
 const NAMESPACE: u16 = 28;
@@ -54,6 +55,8 @@ const TABLE_MAIN: u8 = 254;
 const TABLE_OWN: u8 = 77;
 const SCOPE_UNIVERSE: u8 = 0;
 const SCOPE_LINK: u8 = 253;
+/// The largest MTU of a veth pair.
+const MTU_MAX: u32 = 65535;
 
 /// A socket for links, addresses and routes of the network that the caller is in.
 pub(crate) fn open() -> io::Result<Socket> {
@@ -79,9 +82,10 @@ pub(crate) fn connect(
     namespace: BorrowedFd<'_>,
     interface: &str,
     address: Ipv4Addr,
+    mtu: Option<u32>,
 ) -> io::Result<Option<Link>> {
     let name = name_of(address);
-    match host.request(vec![pair(&name, namespace, interface, address)]) {
+    match host.request(vec![pair(&name, namespace, interface, address, mtu)]) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
         made => made?,
     }
@@ -140,60 +144,51 @@ impl Link {
     }
 }
 
-/// A route of the host's that lies within a subnet, and is none of ours: its destination and its interface.
-pub(crate) fn route_within(socket: &Socket, subnet: Subnet) -> io::Result<Option<(Subnet, String)>> {
-    let routes = socket.list(&Message::new(
-        GET_ROUTE,
-        0,
-        &[FAMILY_IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
-    ))?;
-    for route in routes {
-        let (Some(&bits), Some(rest)) = (route.get(1), route.get(12..)) else {
-            continue;
-        };
-        let Some(destination) = attribute(rest, &[DESTINATION]).and_then(|bytes| bytes.first_chunk::<4>()) else {
-            continue;
-        };
-        let Some(destination) = Subnet::new(Ipv4Addr::from(*destination), bits) else {
-            continue;
-        };
-        let index = attribute(rest, &[INTERFACE]).and_then(|bytes| bytes.first_chunk());
-        let index = index.map_or(0, |bytes| u32::from_ne_bytes(*bytes));
-        let name = rustix::net::netdevice::index_to_name(socket.as_fd(), index).unwrap_or_default();
-        if subnet.holds(destination) && !name.starts_with(NAME_PREFIX) {
-            return Ok(Some((destination, name)));
-        }
-    }
-    Ok(None)
+/// A network interface of the host.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Interface {
+    pub(crate) index: u32,
+    pub(crate) name: String,
+    pub(crate) mtu: u32,
+    pub(crate) is_bridge: bool,
 }
 
-/// The containers' addresses that links of this host are named for, those of other agents too.
-pub(crate) fn addresses(socket: &Socket) -> io::Result<Vec<Ipv4Addr>> {
-    let links = socket.list(&Message::new(GET_LINK, 0, &link_header(0, 0)))?;
-    let names = links.iter().filter_map(|link| attribute(link.get(16..)?, &[NAME]));
-    let address = |name: &[u8]| {
-        let name = std::str::from_utf8(name).ok()?.trim_end_matches('\0');
-        let digits = name.strip_prefix(NAME_PREFIX).filter(|digits| digits.len() == 8)?;
-        u32::from_str_radix(digits, 16).ok().map(Ipv4Addr::from_bits)
+/// The interface with this index, unless it is gone.
+pub(crate) fn interface(socket: &Socket, index: u32) -> io::Result<Option<Interface>> {
+    let header = link_header(index, 0);
+    let link = match socket.get(&Message::new(GET_LINK, 0, &header)) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => return Ok(None),
+        link => link?,
     };
-    Ok(names.filter_map(address).collect())
+    let link = link.get(header.len()..).unwrap_or_default();
+    let (name, mtu) = (text(attribute(link, &[NAME])), native_number(attribute(link, &[MTU])));
+    Ok(name.zip(mtu).map(|(name, mtu)| Interface {
+        index,
+        name,
+        mtu,
+        is_bridge: text(attribute(link, &[LINK_INFO, INFO_KIND])).is_some_and(|kind| kind == "bridge"),
+    }))
 }
 
-fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr) -> Message {
+fn pair(name: &str, namespace: BorrowedFd<'_>, interface: &str, address: Ipv4Addr, mtu: Option<u32>) -> Message {
     let [a, b, c, d] = address.octets();
     let header = link_header(0, 0);
-    // Unless it is told, the kernel makes a queue for each processor, and then takes all but one away again.
-    let with_one_queue = |end: Message| {
+    let configure = |end: Message| {
+        // Unless it is told, the kernel makes a queue for each processor, and then takes all but one away again.
         let one = 1u32.to_ne_bytes();
-        end.with(SENDING_QUEUES, &one).with(RECEIVING_QUEUES, &one)
+        let end = end.with(SENDING_QUEUES, &one).with(RECEIVING_QUEUES, &one);
+        match mtu {
+            Some(mtu) => end.with(MTU, &mtu.min(MTU_MAX).to_ne_bytes()),
+            None => end,
+        }
     };
-    with_one_queue(Message::new(NEW_LINK, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header))
+    configure(Message::new(NEW_LINK, ACKNOWLEDGE | CREATE | EXCLUSIVE, &header))
         .with_text(NAME, name)
         .with(ADDRESS, &HOST_ETHERNET)
         .with_nested(LINK_INFO, |info| {
             info.with(INFO_KIND, b"veth").with_nested(INFO_DATA, |data| {
                 data.with_nested(VETH_PEER, |peer| {
-                    with_one_queue(peer.with_bytes(&header))
+                    configure(peer.with_bytes(&header))
                         .with_text(NAME, interface)
                         .with(ADDRESS, &[0x02, 0x50, a, b, c, d])
                         .with(NAMESPACE, &namespace.as_raw_fd().to_ne_bytes())

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -14,7 +14,9 @@ pub const FILES: [&str; 3] = ["resolv.conf", "hosts", "hostname"];
 const HOST_RESOLVER: &str = "/etc/resolv.conf";
 /// Where systemd keeps the servers that its own resolver asks.
 const BEHIND_SYSTEMD: &str = "/run/systemd/resolve/resolv.conf";
-const NAME_PORT: u16 = 53;
+/// The addresses of systemd's resolver, which answers on `lo` alone.
+const SYSTEMD_STUBS: [Ipv4Addr; 2] = [Ipv4Addr::new(127, 0, 0, 53), Ipv4Addr::new(127, 0, 0, 54)];
+pub(crate) const NAME_PORT: u16 = 53;
 
 /// Whom containers ask for names.
 #[derive(Clone, Debug)]
@@ -29,50 +31,61 @@ impl Resolver {
         Resolver { named, search }
     }
 
-    /// The server that containers reach at the host's address alone: it has another port, or listens on the host's 127.0.0.1.
-    pub(crate) fn led_to(&self) -> Option<SocketAddrV4> {
-        match self.named.first() {
-            Some(first) => Some(*first),
-            None => {
-                let host = read(HOST_RESOLVER);
-                let is_far = |server: &IpAddr| !server.is_loopback();
-                if host.servers.iter().any(is_far) || read(BEHIND_SYSTEMD).servers.iter().any(is_far) {
-                    return None;
-                }
-                host.servers.iter().find_map(|server| match server {
-                    IpAddr::V4(server) => Some(SocketAddrV4::new(*server, NAME_PORT)),
-                    IpAddr::V6(_) => None,
-                })
-            }
-        }
+    /// The server that containers ask first. Queries to the host's address are redirected to it.
+    pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
+        self.named.first().copied().or_else(|| first_ipv4(&of_host().servers))
     }
 
     /// What a container's file says, where its network does not say it. `is_default` is whether it reaches the host's address.
     pub(crate) fn names(&self, is_default: bool) -> Names {
-        let mut names = read(HOST_RESOLVER);
+        let mut names = of_host();
         if !self.search.is_empty() {
             names.search.clone_from(&self.search);
         }
-        let led_to = self.led_to().filter(|_| is_default);
+        let of_host = || first_ipv4(&names.servers).filter(|server| server.ip().is_loopback());
+        let redirected = self.named.first().copied().or_else(of_host).filter(|_| is_default);
         let plain = |server: &SocketAddrV4| server.port() == NAME_PORT && !server.ip().is_loopback();
         let own = self
             .named
             .iter()
-            .filter(|server| Some(**server) != led_to && plain(server));
+            .filter(|server| Some(**server) != redirected && plain(server));
         let mut servers: Vec<IpAddr> = own.map(|server| (*server.ip()).into()).collect();
         if self.named.is_empty() {
-            if names.servers.iter().all(IpAddr::is_loopback) {
+            if !is_default && names.servers.iter().all(IpAddr::is_loopback) {
                 names.servers = read(BEHIND_SYSTEMD).servers;
             }
             // There is no way to servers of IPv6 in the default network.
             let is_reached = |server: &IpAddr| !server.is_loopback() && (server.is_ipv4() || !is_default);
             servers.extend(names.servers.iter().copied().filter(is_reached));
         }
-        if led_to.is_some() {
+        if redirected.is_some() {
             servers.insert(0, HOST_ADDRESS.into());
         }
         Names { servers, ..names }
     }
+}
+
+/// The host's settings, with systemd's resolver replaced by the servers that it asks.
+fn of_host() -> Names {
+    let mut names = read(HOST_RESOLVER);
+    if first_ipv4(&names.servers).is_some_and(|first| SYSTEMD_STUBS.contains(first.ip())) {
+        let behind = read(BEHIND_SYSTEMD).servers;
+        if !behind.is_empty() {
+            names.servers = behind;
+        }
+    }
+    // The C library asks the local host if no server is named. A server at ::1 usually listens on 127.0.0.1, too.
+    if first_ipv4(&names.servers).is_none() && names.servers.first().is_none_or(IpAddr::is_loopback) {
+        names.servers.insert(0, Ipv4Addr::LOCALHOST.into());
+    }
+    names
+}
+
+fn first_ipv4(servers: &[IpAddr]) -> Option<SocketAddrV4> {
+    servers.iter().find_map(|server| match server {
+        IpAddr::V4(server) => Some(SocketAddrV4::new(*server, NAME_PORT)),
+        IpAddr::V6(_) => None,
+    })
 }
 
 /// A file of resolv.conf(5); one that cannot be read says nothing.
@@ -148,7 +161,7 @@ mod tests {
                 .collect()
         };
         let two = resolver(&["127.0.0.1:8053", "192.0.2.7:53"]);
-        assert_eq!(two.led_to(), Some("127.0.0.1:8053".parse().unwrap()));
+        assert_eq!(two.primary(), Some("127.0.0.1:8053".parse().unwrap()));
         assert_eq!(servers(&two, true), ["169.254.1.1", "192.0.2.7"]);
         assert_eq!(
             servers(&two, false),

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size, set_socket_timeout};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
 
-pub(crate) use message::{Attributes, Message, attribute, number};
+pub(crate) use message::{Attributes, Message, attribute, native_number, number, text};
 
 /// `NLM_F_*`.
 pub(crate) const REQUEST: u16 = 1;
@@ -31,7 +31,7 @@ const ANSWER_BYTES: usize = 64 << 10;
 /// As much as every kernel lets a process have; one request must fit.
 const SEND_BYTES: usize = 212_992;
 /// The kernel answers at once; this is for what nobody foresaw.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a list that changed while it was read is read anew.
 const READS_MAX: u32 = 20;
 
@@ -46,7 +46,7 @@ pub(crate) struct Socket {
 impl Socket {
     pub(crate) fn open(protocol: Option<Protocol>) -> io::Result<Self> {
         let file = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
-        set_socket_timeout(&file, Timeout::Recv, Some(PATIENCE))?;
+        set_socket_timeout(&file, Timeout::Recv, Some(TIMEOUT))?;
         set_socket_send_buffer_size(&file, SEND_BYTES)?;
         Ok(Socket {
             file,
@@ -97,12 +97,22 @@ impl Socket {
 
     /// Lists things: the payload of each, without its header.
     pub(crate) fn list(&self, message: &Message) -> io::Result<Vec<Vec<u8>>> {
+        self.query(message, DUMP)
+    }
+
+    /// Gets one thing: its payload.
+    pub(crate) fn get(&self, message: &Message) -> io::Result<Vec<u8>> {
+        let answer = self.query(message, ACKNOWLEDGE)?.pop();
+        answer.ok_or_else(|| io::Error::other("the kernel's answer is empty"))
+    }
+
+    fn query(&self, message: &Message, flags: u16) -> io::Result<Vec<Vec<u8>>> {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..READS_MAX {
             let sequence = *next;
             *next = next.wrapping_add(1);
             let mut message = message.clone();
-            message.add_flags(DUMP);
+            message.add_flags(flags);
             send(&self.file, &message.finish(sequence), SendFlags::empty())?;
             if let Some(list) = self.read_list(sequence)? {
                 return Ok(list);

@@ -27,7 +27,7 @@ use crate::record::{Attachment, Plugins, Record, Records};
 use crate::subnet::Subnet;
 
 /// How long plugins may take to let go of a container whose host ports another one needs, or when the agent leaves.
-const LEAVING_PATIENCE: Duration = Duration::from_secs(10);
+const LEAVING_TIMEOUT: Duration = Duration::from_secs(10);
 /// What Marathon calls the network of containers with host ports, where the operator has none of this name.
 const OF_MARATHON: &str = "mesos-bridge";
 /// The file by which a network is kept without processes.
@@ -48,8 +48,14 @@ pub struct Settings {
     pub names: Vec<SocketAddrV4>,
     /// The domains in which they look for names; none for the host's.
     pub search: Vec<String>,
-    /// Where the agent listens, unless containers reach it at the host's address anyway.
+    /// Where the agent listens; 0.0.0.0 for all of the host's addresses.
     pub agent: Option<SocketAddrV4>,
+    /// The MTU of containers in the default network; none for that of the host's default route.
+    pub mtu: Option<u16>,
+    /// Whether the host forwards everybody's packets after the agent has enabled forwarding, and not only those of containers.
+    pub forwards_for_others: bool,
+    /// Whether a firewall that drops packets of containers turns the default network off. Otherwise it is only logged.
+    pub enforces_firewall_check: bool,
     /// The files that describe networks of CNI plugins.
     pub cni_configurations: PathBuf,
     /// Where the plugins are.
@@ -67,6 +73,9 @@ impl Default for Settings {
             names: Vec::new(),
             search: Vec::new(),
             agent: None,
+            mtu: None,
+            forwards_for_others: false,
+            enforces_firewall_check: true,
             cni_configurations: PathBuf::new(),
             cni_plugins: Vec::new(),
         }
@@ -132,6 +141,17 @@ pub enum Origin {
     Somebody,
 }
 
+/// Which networks containers can join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Availability {
+    /// Their names.
+    pub names: Vec<String>,
+    /// Why the default network is not among them, with the remedy.
+    pub obstacle: Option<String>,
+    /// Whether containers have joined the default network.
+    pub is_default_in_use: bool,
+}
+
 /// The handle; cheap to clone. Methods block.
 #[derive(Clone, Debug)]
 pub struct Networks(Arc<Inner>);
@@ -169,8 +189,12 @@ impl Networks {
         let plan = Plan {
             table: settings.table.clone(),
             subnet: settings.subnet,
-            names: resolver.led_to(),
+            resolver: resolver.clone(),
             agent: settings.agent,
+            mtu: settings.mtu,
+            forwards_for_others: settings.forwards_for_others,
+            enforces_firewall_check: settings.enforces_firewall_check,
+            forwarding_marker: settings.runtime.with_extension("forwarding"),
         };
         Networks(Arc::new(Inner {
             resolver,
@@ -184,15 +208,14 @@ impl Networks {
         }))
     }
 
-    /// The networks that containers can join now.
-    pub fn names(&self) -> Vec<String> {
-        self.0.names(self.obstacle().is_none())
-    }
-
-    /// Why there is no default network, with what to do about it.
-    pub fn obstacle(&self) -> Option<String> {
-        let others = cni::names(&self.0.settings.cni_configurations);
-        self.0.default.obstacle(!others.is_empty())
+    /// Inspects the host, and changes nothing.
+    pub fn availability(&self) -> Availability {
+        let obstacle = self.0.obstacle();
+        Availability {
+            names: self.0.names(obstacle.is_none()),
+            obstacle,
+            is_default_in_use: self.0.default.is_made(),
+        }
     }
 
     /// Makes a container's network. One that has its network already, as a pod has from its first task on, keeps it.
@@ -264,6 +287,7 @@ impl Networks {
     /// The records cannot be read.
     pub fn recover(&self, runs: impl Fn(&str) -> bool) -> io::Result<Vec<(String, Network)>> {
         let inner = &self.0;
+        cni::report_invalid(&inner.settings.cni_configurations);
         let records = inner.records.read_all()?;
         let mut networks = records.iter().flat_map(|record| &record.networks);
         if networks.any(|network| network.plugins.is_some()) {
@@ -280,6 +304,10 @@ impl Networks {
                         inner.default.own_link(address);
                     }
                 }
+            }
+            let of_plugins = record.networks.iter().filter(|network| network.plugins.is_some());
+            if is_running && of_plugins.clone().next().is_some() {
+                inner.default.exempt(&container, of_plugins.flat_map(ipv4))?;
             }
             let held = Held {
                 record,
@@ -302,7 +330,7 @@ impl Networks {
         Ok(running)
     }
 
-    /// Looks whether somebody has changed what should be there, and mends it. Tries again what plugins could not undo.
+    /// Looks whether somebody has changed what should be there, and repairs it. Tries again what plugins could not undo.
     pub fn look_after(&self) {
         let (mut addresses, mut owed) = (HashMap::new(), Vec::new());
         for (container, held) in self.0.containers().iter() {
@@ -346,7 +374,7 @@ impl Networks {
     /// The kernel refuses it.
     pub fn leave(&self) -> io::Result<()> {
         self.0.sweep();
-        let until = Instant::now() + LEAVING_PATIENCE;
+        let until = Instant::now() + LEAVING_TIMEOUT;
         let mut containers = self.0.containers();
         while !containers.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
@@ -373,6 +401,11 @@ struct Chosen {
 impl Inner {
     fn containers(&self) -> MutexGuard<'_, HashMap<String, Held>> {
         self.containers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        let has_cni = !cni::names(&self.settings.cni_configurations).is_empty();
+        self.default.obstacle(has_cni)
     }
 
     fn names(&self, has_default: bool) -> Vec<String> {
@@ -428,6 +461,7 @@ impl Inner {
                 name => match cni::find(&self.settings.cni_configurations, name) {
                     None if name == OF_MARATHON => None,
                     None => {
+                        cni::report_invalid(&self.settings.cni_configurations);
                         return Err(Error::Unknown {
                             name: name.to_owned(),
                             there: self.names(true),
@@ -442,17 +476,29 @@ impl Inner {
                     problem: "gives each container an address that is free; name none".into(),
                 });
             }
+            if let Some(configuration) = &configuration
+                && !wanted.ports.is_empty()
+                && !configuration.maps_ports()
+            {
+                return Err(Error::Refused {
+                    network: wanted.name.clone(),
+                    problem:
+                        "none of its plugins has the capability `portMappings`; publish no port, or add the plugin \
+                              `portmap` with that capability"
+                            .into(),
+                });
+            }
             Ok(Chosen {
                 wanted: wanted.clone(),
                 configuration,
             })
         };
         let chosen = request.networks.iter().map(choose).collect::<Result<Vec<_>, _>>()?;
-        if chosen.iter().any(|chosen| chosen.configuration.is_none()) && !self.default.is_made() {
-            let others = cni::names(&self.settings.cni_configurations);
-            if let Some(obstacle) = self.default.obstacle(!others.is_empty()) {
-                return Err(Error::failed(DEFAULT, format!("is off on this agent: {obstacle}")));
-            }
+        if chosen.iter().any(|chosen| chosen.configuration.is_none())
+            && !self.default.is_just_inspected()
+            && let Some(obstacle) = self.obstacle()
+        {
+            return Err(Error::failed(DEFAULT, format!("is off on this agent: {obstacle}")));
         }
         Ok(chosen)
     }
@@ -466,7 +512,7 @@ impl Inner {
             let mut own = of_plugins.flat_map(|network| &network.ports);
             held.is_leaving && own.any(|port| ports.contains(&port.host_port()))
         };
-        let until = Instant::now() + LEAVING_PATIENCE;
+        let until = Instant::now() + LEAVING_TIMEOUT;
         let mut containers = self.containers();
         while let Some(held) = containers.values().find(|held| is_taken(held)) {
             let left = until.saturating_duration_since(Instant::now());
@@ -629,7 +675,18 @@ impl Inner {
         self.containers()
             .get_mut(place.container)
             .and_then(|held| held.record.networks.pop());
-        self.note(place.container, attachment)?;
+        self.note(place.container, attachment.clone())?;
+        let is_given = |wanted: &IpAddr| attachment.addresses.iter().any(|own| own.address == *wanted);
+        if let Some(missing) = wanted.addresses.iter().find(|wanted| !is_given(wanted)) {
+            return Err(Error::Refused {
+                network: wanted.name.clone(),
+                problem: format!(
+                    "its plugins did not assign the address {missing}; name no address, or give a plugin the capability `ips`"
+                ),
+            });
+        }
+        let exempted = self.default.exempt(place.container, ipv4(&attachment));
+        exempted.map_err(system(format!("allow forwarding for {}", place.container)))?;
         Ok(outcome.names)
     }
 

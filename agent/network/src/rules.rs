@@ -4,7 +4,6 @@
 //! All that is done to it is one transaction of the kernel's.
 
 mod expression;
-mod others;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,46 +11,49 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use rustix::net::netlink::NETFILTER;
 
-use self::expression::{Expression, TCP, UDP, VALUE};
+use self::expression::{Expression, TCP, UDP};
 use crate::links::{HOST_ADDRESS, NAME_PREFIX};
-use crate::netlink::{ACKNOWLEDGE, APPEND, Attributes, CREATE, Message, Socket, attribute};
+use crate::netlink::{ACKNOWLEDGE, APPEND, Attributes, CREATE, Message, Socket, attribute, text};
 use crate::ports::{HostPort, Protocol};
 use crate::subnet::Subnet;
 
-pub(crate) use others::dropped_by;
+pub(crate) use expression::VALUE;
 
 /// `NFNL_SUBSYS_NFTABLES`
-const SUBSYSTEM: u16 = 10;
+pub(crate) const SUBSYSTEM: u16 = 10;
 const NEW_TABLE: u16 = 0;
-const GET_TABLE: u16 = 1;
+pub(crate) const GET_TABLE: u16 = 1;
 const DELETE_TABLE: u16 = 2;
 const NEW_CHAIN: u16 = 3;
 const NEW_RULE: u16 = 6;
-const GET_RULE: u16 = 7;
+pub(crate) const GET_RULE: u16 = 7;
 const NEW_SET: u16 = 9;
 const NEW_ELEMENTS: u16 = 12;
-const GET_ELEMENTS: u16 = 13;
+pub(crate) const GET_ELEMENTS: u16 = 13;
 const DELETE_ELEMENTS: u16 = 14;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 
 /// `struct nfgenmsg` for IPv4.
 const IPV4: [u8; 4] = [2, 0, 0, 0];
-const FIXED_BYTES: usize = 4;
+pub(crate) const FIXED_BYTES: usize = 4;
 
 /// In messages of rules, sets and elements the table is the first attribute.
-const TABLE: u16 = 1;
-const RULE_CHAIN: u16 = 2;
-const RULE_EXPRESSIONS: u16 = 4;
+pub(crate) const TABLE: u16 = 1;
+pub(crate) const RULE_CHAIN: u16 = 2;
+pub(crate) const RULE_EXPRESSIONS: u16 = 4;
 const RULE_DATA: u16 = 7;
-const SET_NAME: u16 = 2;
-const SET_ELEMENTS: u16 = 3;
-const ELEMENT: u16 = 1;
-const ELEMENT_KEY: u16 = 1;
-const ELEMENT_DATA: u16 = 2;
+pub(crate) const SET_NAME: u16 = 2;
+pub(crate) const SET_KEY_BYTES: u16 = 5;
+pub(crate) const SET_ELEMENTS: u16 = 3;
+pub(crate) const ELEMENT: u16 = 1;
+pub(crate) const ELEMENT_KEY: u16 = 1;
+pub(crate) const ELEMENT_DATA: u16 = 2;
 
 /// The map.
 const PORTS: &str = "ports";
+/// The set of addresses in CNI networks, which [`ROUTER`] does not apply to.
+const CNI: &str = "cni";
 /// What the rule is for that a host has only if it was no router before.
 const ROUTER: &str = "the host forwards for its containers alone";
 /// How many elements one message holds.
@@ -85,6 +87,14 @@ struct Chain<'a> {
     rules: Vec<(String, Vec<Expression<'a>>)>,
 }
 
+/// A rule as the kernel has it.
+struct FoundRule {
+    chain: String,
+    comment: Vec<u8>,
+    /// 0 without a counter.
+    packets: u64,
+}
+
 /// A socket for tables.
 pub(crate) fn open() -> io::Result<Socket> {
     Socket::open(Some(NETFILTER))
@@ -93,15 +103,15 @@ pub(crate) fn open() -> io::Result<Socket> {
 impl Table {
     fn chains(&self) -> Vec<Chain<'_>> {
         use Expression::{
-            Accept, Drop, Established, ForwardBy, ForwardTo, Forwarded, From, Masquerade, Over, Port, To, ToHost,
-            Towards,
+            Accept, ClampSegmentSize, Count, Drop, Established, ForwardBy, ForwardTo, Forwarded, From, FromDestination,
+            Masquerade, NeitherIn, Over, Port, To, ToHost, Towards,
         };
         let ours = NAME_PREFIX;
         let loopback = Subnet::new(Ipv4Addr::new(127, 0, 0, 0), 8).expect("127.0.0.0/8 is a subnet");
         let host = Subnet::new(HOST_ADDRESS, 32).expect("an address is a subnet");
         let rule = |purpose: &str, rule: Vec<_>| (purpose.to_owned(), rule);
         let lead = || rule("host ports lead to containers", vec![ToHost, ForwardBy(PORTS)]);
-        let mut arriving = Vec::new();
+        let (mut arriving, mut to_host) = (Vec::new(), Vec::new());
         if let Some(names) = self.names {
             for protocol in [UDP, TCP] {
                 let to = vec![
@@ -112,6 +122,18 @@ impl Table {
                     ForwardTo(names),
                 ];
                 arriving.push((format!("containers ask {names} for names"), to));
+                let server = Subnet::new(*names.ip(), 32).expect("an address is a subnet");
+                let query = vec![
+                    Over(ours, true),
+                    To(server, true),
+                    Expression::Protocol(protocol),
+                    Port(names.port()),
+                    FromDestination,
+                ];
+                to_host.push((
+                    format!("queries to {names} come from the host, as its access rules may demand"),
+                    query,
+                ));
             }
         }
         if let Some(agent) = self.agent {
@@ -126,6 +148,14 @@ impl Table {
         }
         arriving.push(lead());
         let mut between = vec![
+            rule(
+                "segments from containers fit the route",
+                vec![Towards(ours, true), ClampSegmentSize],
+            ),
+            rule(
+                "segments to containers fit the route",
+                vec![Over(ours, true), ClampSegmentSize],
+            ),
             rule("answers pass", vec![Established, Accept]),
             rule(
                 "what came to a host port passes",
@@ -134,7 +164,7 @@ impl Table {
             rule("nothing else reaches a container", vec![Towards(ours, true), Drop]),
         ];
         if self.is_router {
-            let others = vec![Over(ours, false), Towards(ours, false), Drop];
+            let others = vec![Over(ours, false), Towards(ours, false), NeitherIn(CNI), Count, Drop];
             between.insert(0, rule(ROUTER, others));
         }
         let chain = |name, kind, hook, priority, rules| Chain {
@@ -147,6 +177,7 @@ impl Table {
         let (subnet, inside, outside) = (self.subnet, To(self.subnet, true), To(self.subnet, false));
         vec![
             chain("arriving", "nat", 0, -100, arriving),
+            chain("to-host", "nat", 1, 100, to_host),
             chain("from-host", "nat", 3, -100, vec![lead()]),
             chain(
                 "leaving",
@@ -187,6 +218,10 @@ impl Table {
         let table = |kind| message(kind, CREATE).with_text(TABLE, &self.name);
         // The second can only remove what is there.
         let mut batch = vec![table(NEW_TABLE), table(DELETE_TABLE), table(NEW_TABLE), self.map()];
+        if self.is_router {
+            let (ipv4_address, id) = (7, 2);
+            batch.push(self.set(CNI, &[(4, ipv4_address), (SET_KEY_BYTES, 4), (10, id)]));
+        }
         for chain in self.chains() {
             batch.push(
                 message(NEW_CHAIN, CREATE)
@@ -242,14 +277,32 @@ impl Table {
         }
     }
 
-    /// Whether the table that is there is that of a host which was no router before.
-    pub(crate) fn found_router(&self, socket: &Socket) -> io::Result<bool> {
-        let router = comment(ROUTER);
-        Ok(self.rules(socket)?.iter().any(|(_, comment)| *comment == router))
+    /// Replaces the addresses for which the host forwards although they are not of the default network.
+    pub(crate) fn exempt(&self, socket: &Socket, addresses: &[Ipv4Addr]) -> io::Result<()> {
+        let set = |kind, flags| {
+            message(kind, flags)
+                .with_text(TABLE, &self.name)
+                .with_text(SET_NAME, CNI)
+        };
+        let element = |list: Message, address: &Ipv4Addr| {
+            list.with_nested(ELEMENT, |element| {
+                element.with_nested(ELEMENT_KEY, |data| data.with(VALUE, &address.octets()))
+            })
+        };
+        let additions = addresses
+            .chunks(ELEMENTS_MAX)
+            .map(|some| set(NEW_ELEMENTS, CREATE).with_nested(SET_ELEMENTS, |list| some.iter().fold(list, element)));
+        transact(socket, [set(DELETE_ELEMENTS, 0)].into_iter().chain(additions).collect())
     }
 
-    /// Chain and comment of all rules.
-    fn rules(&self, socket: &Socket) -> io::Result<Vec<(String, Vec<u8>)>> {
+    /// How many packets of others the kernel's table has refused to forward; none if it has no rule for that.
+    pub(crate) fn refused(&self, socket: &Socket) -> io::Result<Option<u64>> {
+        let router = comment(ROUTER);
+        let rule = self.rules(socket)?.into_iter().find(|rule| rule.comment == router);
+        Ok(rule.map(|rule| rule.packets))
+    }
+
+    fn rules(&self, socket: &Socket) -> io::Result<Vec<FoundRule>> {
         let rules = match socket.list(&message(GET_RULE, 0).with_text(TABLE, &self.name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             rules => rules?,
@@ -259,7 +312,8 @@ impl Table {
 
     /// Whether the table has all its rules, and no others.
     pub(crate) fn is_whole(&self, socket: &Socket) -> io::Result<bool> {
-        let mut found = self.rules(socket)?;
+        let found = self.rules(socket)?.into_iter();
+        let mut found: Vec<_> = found.map(|rule| (rule.chain, rule.comment)).collect();
         let chains = self.chains();
         let chains = chains.iter().flat_map(|chain| {
             let rules = chain.rules.iter();
@@ -300,16 +354,20 @@ impl Table {
         let numbers = [
             (3, MAP),
             (4, PROTOCOL_AND_PORT),
-            (5, 8),
+            (SET_KEY_BYTES, 8),
             (6, ADDRESS_AND_PORT),
             (7, 8),
             (10, 1),
         ];
-        let map = message(NEW_SET, CREATE)
+        self.set(PORTS, &numbers)
+    }
+
+    fn set(&self, name: &str, numbers: &[(u16, u32)]) -> Message {
+        let set = message(NEW_SET, CREATE)
             .with_text(TABLE, &self.name)
-            .with_text(SET_NAME, PORTS);
-        let with = |map: Message, (kind, number): (u16, u32)| map.with(kind, &number.to_be_bytes());
-        numbers.into_iter().fold(map, with)
+            .with_text(SET_NAME, name);
+        let with = |set: Message, (kind, number): &(u16, u32)| set.with(*kind, &number.to_be_bytes());
+        numbers.iter().fold(set, with)
     }
 
     fn elements(&self, kind: u16, flags: u16, forwards: &[(&HostPort, &SocketAddrV4)]) -> Message {
@@ -339,7 +397,7 @@ pub(crate) fn are_there(socket: &Socket) -> io::Result<()> {
 /// The names of IPv4 tables.
 pub(crate) fn tables(socket: &Socket) -> io::Result<Vec<String>> {
     let tables = socket.list(&message(GET_TABLE, 0))?;
-    let name = |table: &Vec<u8>| text(attribute(table.get(FIXED_BYTES..)?, &[TABLE])?);
+    let name = |table: &Vec<u8>| text(attribute(table.get(FIXED_BYTES..)?, &[TABLE]));
     Ok(tables.iter().filter_map(name).collect())
 }
 
@@ -377,13 +435,17 @@ fn read_element(element: &[u8]) -> Option<(HostPort, SocketAddrV4)> {
     Some((port, to))
 }
 
-/// Chain and comment of a rule of this table.
-fn read_rule(rule: &[u8], table: &str) -> Option<(String, Vec<u8>)> {
+/// None for a rule of another table.
+fn read_rule(rule: &[u8], table: &str) -> Option<FoundRule> {
     let rule = rule.get(FIXED_BYTES..)?;
-    let of = text(attribute(rule, &[TABLE])?)?;
-    let chain = text(attribute(rule, &[RULE_CHAIN])?)?;
-    let data = attribute(rule, &[RULE_DATA]).unwrap_or_default();
-    (of == table).then(|| (chain, data.to_vec()))
+    let found = FoundRule {
+        chain: text(attribute(rule, &[RULE_CHAIN]))?,
+        comment: attribute(rule, &[RULE_DATA]).unwrap_or_default().to_vec(),
+        packets: attribute(rule, &[RULE_EXPRESSIONS])
+            .and_then(expression::counted)
+            .unwrap_or(0),
+    };
+    (text(attribute(rule, &[TABLE]))? == table).then_some(found)
 }
 
 /// As the program nft keeps comments: a kind, a length, and a text with its NUL.
@@ -392,9 +454,4 @@ fn comment(text: &str) -> Vec<u8> {
     comment.extend(text.bytes().take(usize::from(u8::MAX) - 1));
     comment.push(0);
     comment
-}
-
-fn text(bytes: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    Some(text.trim_end_matches('\0').to_owned())
 }

@@ -29,6 +29,11 @@ impl Subnet {
         self.address
     }
 
+    /// The length of the prefix.
+    pub(crate) fn bits(self) -> u8 {
+        self.bits
+    }
+
     /// Whether an address is one of it.
     pub fn contains(self, address: Ipv4Addr) -> bool {
         address & self.mask() == self.address

@@ -37,6 +37,32 @@ pub struct NetworkArgs {
         value_name = "DOMAIN,..."
     )]
     pub container_search: Vec<String>,
+    /// MTU of containers in the default network; by default that of the host's default route
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_CONTAINER_MTU",
+        value_name = "BYTES",
+        value_parser = clap::value_parser!(u16).range(576..)
+    )]
+    pub container_mtu: Option<u16>,
+    /// What happens if the host's firewall drops packets of the default network: `enforce` turns the network off, `warn` only logs it
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_FIREWALL_CHECK",
+        default_value = "enforce",
+        value_name = "MODE",
+        value_parser = ["enforce", "warn"]
+    )]
+    pub firewall_check: String,
+    /// Whose packets the host forwards if it was the agent that enabled forwarding: `containers` or `all`
+    #[arg(
+        long,
+        env = "PROFFER_AGENT_HOST_FORWARDING",
+        default_value = "containers",
+        value_name = "WHOSE",
+        value_parser = ["containers", "all"]
+    )]
+    pub host_forwarding: String,
     /// Directory of the files that describe networks of CNI plugins
     #[arg(
         long,
@@ -49,7 +75,7 @@ pub struct NetworkArgs {
     #[arg(
         long,
         env = "PROFFER_AGENT_CNI_PLUGIN_DIR",
-        default_value = "/usr/lib/cni:/opt/cni/bin",
+        default_value = "/usr/lib/cni:/opt/cni/bin:/usr/libexec/cni",
         value_name = "DIR:..."
     )]
     pub cni_plugin_dir: String,
@@ -64,6 +90,12 @@ pub struct Network {
     pub names: Vec<SocketAddrV4>,
     /// See [`NetworkArgs::container_search`].
     pub search: Vec<String>,
+    /// See [`NetworkArgs::container_mtu`].
+    pub mtu: Option<u16>,
+    /// See [`NetworkArgs::firewall_check`].
+    pub enforces_firewall_check: bool,
+    /// See [`NetworkArgs::host_forwarding`].
+    pub forwards_for_others: bool,
     /// See [`NetworkArgs::cni_config_dir`].
     pub cni_configurations: PathBuf,
     /// See [`NetworkArgs::cni_plugin_dir`].
@@ -80,6 +112,9 @@ impl Network {
                 .into_iter()
                 .filter(|domain| !domain.is_empty())
                 .collect(),
+            mtu: args.container_mtu,
+            enforces_firewall_check: args.firewall_check == "enforce",
+            forwards_for_others: args.host_forwarding == "all",
             cni_configurations: args.cni_config_dir,
             cni_plugins: std::env::split_paths(&args.cni_plugin_dir)
                 .filter(|path| !path.as_os_str().is_empty())
@@ -97,9 +132,15 @@ impl Network {
             names: self.names.clone(),
             search: self.search.clone(),
             agent: match listens {
-                SocketAddr::V4(address) if !address.ip().is_unspecified() => Some(address),
-                _ => None,
+                SocketAddr::V4(address) => Some(address),
+                SocketAddr::V6(address) => {
+                    let all = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, address.port());
+                    address.ip().is_unspecified().then_some(all)
+                }
             },
+            mtu: self.mtu,
+            forwards_for_others: self.forwards_for_others,
+            enforces_firewall_check: self.enforces_firewall_check,
             cni_configurations: self.cni_configurations.clone(),
             cni_plugins: self.cni_plugins.clone(),
         }
@@ -108,10 +149,19 @@ impl Network {
     pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
         let names: Vec<String> = self.names.iter().map(SocketAddrV4::to_string).collect();
         let plugins: Vec<String> = self.cni_plugins.iter().map(|path| path.display().to_string()).collect();
+        let check = if self.enforces_firewall_check {
+            "enforce"
+        } else {
+            "warn"
+        };
+        let forwarding = if self.forwards_for_others { "all" } else { "containers" };
         vec![
             ("container-subnet", self.subnet.to_string()),
             ("container-dns", names.join(",")),
             ("container-search", self.search.join(",")),
+            ("container-mtu", self.mtu.map(|mtu| mtu.to_string()).unwrap_or_default()),
+            ("firewall-check", check.to_owned()),
+            ("host-forwarding", forwarding.to_owned()),
             ("cni-config-dir", self.cni_configurations.display().to_string()),
             ("cni-plugin-dir", plugins.join(":")),
         ]

@@ -119,6 +119,8 @@ pub enum Input {
     Found(ContainerId, Recovered),
     /// A container, or the pod that it is in, has networks of its own; before its program runs.
     Joined(ContainerId, Vec<v1::NetworkInfo>),
+    /// The attributes that the agent has now.
+    Attributes(Vec<v1::Attribute>),
     /// A check of the task in this container was made.
     Checked(ContainerId, checks::CheckKind, checks::CheckAnswer),
     /// The task or executor in this container, or what the tasks of this pod share, holds more than its disk.
@@ -335,6 +337,7 @@ impl Core {
                 Some(Owner::Executor(name)) => executors::found(self, now, &name, found, effects),
                 None => {}
             },
+            Input::Attributes(attributes) => register::attributes(self, attributes, effects),
             Input::Joined(container, infos) => self.joined(container, infos),
             Input::DiskExceeded(container) => match self.containers.get(&container).cloned() {
                 Some(Owner::Task(name)) => end::disk_exceeded(self, now, &name, effects),

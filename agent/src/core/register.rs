@@ -70,6 +70,20 @@ pub(super) fn detached(core: &mut Core, now: Timestamp, session: u64, effects: &
     }
 }
 
+/// Registers again if the attributes have changed: only a registration carries them.
+pub(super) fn attributes(core: &mut Core, attributes: Vec<v1::Attribute>, effects: &mut Vec<Effect>) {
+    // An agent that awaits its first id would be admitted twice. It gets this input again.
+    if core.settings.agent.attributes == attributes || matches!(core.session, Session::Registering(_)) {
+        return;
+    }
+    core.settings.agent.attributes = attributes;
+    if let Session::Registered(session) = core.session {
+        tracing::info!("the agent's attributes have changed; registering again");
+        core.session = Session::None;
+        effects.push(Effect::Close(session));
+    }
+}
+
 /// The master has admitted the agent.
 pub(super) fn registered(
     core: &mut Core,

@@ -14,9 +14,12 @@ pub(crate) use status::{infos, with_labels};
 pub(crate) const ATTRIBUTE: &str = "networks";
 /// The attribute that says why an agent has no default network, where it has none.
 pub(crate) const OBSTACLE: &str = "no-default-network";
+/// The attribute that is set with [`OBSTACLE`] if tasks have used the default network: a failure, and not just a missing feature.
+const FAILED: &str = "default-network-failed";
 
-/// What the operator says of the agent, and which networks it has.
+/// The operator's attributes, and those that say which networks the agent has now. Blocks while the host is inspected.
 pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
+    let available = networks.availability();
     let mut attributes = named.to_vec();
     let mut add = |attribute: v1::Attribute| {
         if !named.iter().any(|other| other.name == attribute.name) {
@@ -26,17 +29,23 @@ pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1
     add(v1::Attribute {
         name: ATTRIBUTE.into(),
         r#type: Type::Set.into(),
-        set: Some(v1::value::Set { item: networks.names() }),
+        set: Some(v1::value::Set { item: available.names }),
         ..v1::Attribute::default()
     });
-    if let Some(obstacle) = networks.obstacle() {
-        tracing::warn!(reason = obstacle, "containers have no default network on this host");
-        add(v1::Attribute {
-            name: OBSTACLE.into(),
-            r#type: Type::Text.into(),
-            text: Some(v1::value::Text { value: obstacle }),
-            ..v1::Attribute::default()
-        });
+    if let Some(obstacle) = available.obstacle {
+        add(text(OBSTACLE, obstacle));
+        if available.is_default_in_use {
+            add(text(FAILED, "true".into()));
+        }
     }
     attributes
+}
+
+fn text(name: &str, value: String) -> v1::Attribute {
+    v1::Attribute {
+        name: name.into(),
+        r#type: Type::Text.into(),
+        text: Some(v1::value::Text { value }),
+        ..v1::Attribute::default()
+    }
 }

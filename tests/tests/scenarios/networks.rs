@@ -1,5 +1,6 @@
 //! Tasks with networks of their own, on a host of the test: a whole cluster runs there, and another host asks from outside.
 
+mod firewall;
 mod killed;
 mod leftovers;
 mod names;

@@ -15,7 +15,7 @@ pub(crate) struct Configuration {
     /// Any of these versions will do.
     pub(crate) versions: Vec<String>,
     pub(crate) plugins: Vec<Map<String, Value>>,
-    /// The file as it was: what is removed later is removed by it.
+    /// The file as it was, with the plugins of its directory: what is removed later is removed by it.
     pub(crate) text: String,
 }
 
@@ -56,6 +56,40 @@ impl Configuration {
             text: text.to_owned(),
         })
     }
+
+    /// Reads a network's file. A list is followed by the plugins in the directory that has the network's name (CNI 1.1).
+    fn load(path: &Path) -> Result<Self, String> {
+        let text = read(path).map_err(|error| error.to_string())?;
+        let mut file: Map<String, Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        let is_list = file.contains_key("plugins") || !file.contains_key("type");
+        let name = file.get("name").and_then(Value::as_str).unwrap_or_default();
+        let is_file_name = Path::new(name).file_name().is_some_and(|own| own == name);
+        let is_inlined = file.get("loadOnlyInlinedPlugins") == Some(&Value::Bool(true));
+        let further = match is_list && is_file_name && !is_inlined {
+            true => files(&path.with_file_name(name), &["conf"]),
+            false => Vec::new(),
+        };
+        if further.is_empty() {
+            return Self::parse(&text);
+        }
+        if let Value::Array(plugins) = file.entry("plugins").or_insert_with(|| Value::Array(Vec::new())) {
+            for path in further {
+                let plugin = read(&path).and_then(|text| Ok(serde_json::from_str::<Map<_, _>>(&text)?));
+                plugins.push(plugin.map_err(|error| format!("{}: {error}", path.display()))?.into());
+            }
+        }
+        Self::parse(&Value::Object(file).to_string())
+    }
+
+    /// Whether a plugin implements port mappings. That of Mesos takes them from `args`, and declares no capability.
+    pub(crate) fn maps_ports(&self) -> bool {
+        self.plugins.iter().any(|plugin| {
+            plugin
+                .get("capabilities")
+                .is_some_and(|own| own["portMappings"] == true)
+                || plugin.get("type").is_some_and(|kind| kind == "mesos-cni-port-mapper")
+        })
+    }
 }
 
 fn as_object(value: Value) -> Option<Map<String, Value>> {
@@ -65,28 +99,42 @@ fn as_object(value: Value) -> Option<Map<String, Value>> {
     }
 }
 
-/// All networks of a directory, the first of each name; its files are taken by their names' order. A directory that is not there has none.
-fn read_all(directory: &Path) -> Vec<Configuration> {
+/// The files of a directory that have one of these extensions, sorted. A directory that is not there has none.
+fn files(directory: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = std::fs::read_dir(directory)
         .into_iter()
         .flatten()
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| {
             let extension = path.extension().and_then(|extension| extension.to_str());
-            extension.is_some_and(|extension| EXTENSIONS.contains(&extension))
+            extension.is_some_and(|extension| extensions.contains(&extension))
         })
         .collect();
     files.sort();
+    files
+}
+
+/// All networks of a directory: the first of each name.
+fn read_all(directory: &Path) -> Vec<Configuration> {
     let mut all: Vec<Configuration> = Vec::new();
-    for path in files {
-        let read = read(&path).map_err(|error| error.to_string());
-        match read.and_then(|text| Configuration::parse(&text)) {
-            Ok(found) if all.iter().any(|other| other.name == found.name) => {}
-            Ok(found) => all.push(found),
-            Err(problem) => tracing::warn!(file = %path.display(), problem, "this file describes no network"),
+    for found in files(directory, &EXTENSIONS)
+        .iter()
+        .flat_map(|path| Configuration::load(path))
+    {
+        if !all.iter().any(|other| other.name == found.name) {
+            all.push(found);
         }
     }
     all
+}
+
+/// Logs the files that describe no network.
+pub(crate) fn report_invalid(directory: &Path) {
+    for path in files(directory, &EXTENSIONS) {
+        if let Err(problem) = Configuration::load(&path) {
+            tracing::warn!(file = %path.display(), problem, "this file describes no network");
+        }
+    }
 }
 
 fn read(path: &Path) -> io::Result<String> {
@@ -96,7 +144,7 @@ fn read(path: &Path) -> io::Result<String> {
     }
 }
 
-/// The network of a name, read anew each time.
+/// The network of a name, read from its files each time.
 pub(crate) fn find(directory: &Path, name: &str) -> Option<Configuration> {
     read_all(directory).into_iter().find(|network| network.name == name)
 }

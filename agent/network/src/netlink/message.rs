@@ -106,3 +106,13 @@ pub(crate) fn attribute<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
 pub(crate) fn number(bytes: Option<&[u8]>) -> Option<u32> {
     bytes?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
 }
+
+/// A number of four bytes in the host's order, as rtnetlink has them.
+pub(crate) fn native_number(bytes: Option<&[u8]>) -> Option<u32> {
+    bytes?.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes))
+}
+
+/// A string, without the NUL that ends it.
+pub(crate) fn text(bytes: Option<&[u8]>) -> Option<String> {
+    Some(String::from_utf8_lossy(bytes?).trim_end_matches('\0').to_owned())
+}

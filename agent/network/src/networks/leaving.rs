@@ -142,6 +142,9 @@ impl Inner {
     }
 
     fn leave_by_plugins(&self, container: &str, network: &Attachment, plugins: &Plugins) -> Result<(), String> {
+        self.default
+            .revoke_exemption(container)
+            .map_err(|error| error.to_string())?;
         let configuration = Configuration::parse(&plugins.configuration)?;
         let chain = Chain::open(&configuration, &self.settings.cni_plugins, Some(&plugins.version))?;
         let kept = self.kept(container);

@@ -2,7 +2,7 @@
 //!
 //! An expression puts something into a register, changes one, or compares one and leaves the rule where it differs.
 
-use crate::netlink::Message;
+use crate::netlink::{Attributes, Message, attribute};
 use crate::subnet::Subnet;
 
 /// The register of verdicts, and two of 16 bytes. The second half of a pair of values goes to [`SECOND`].
@@ -15,7 +15,7 @@ const ELEMENT: u16 = 1;
 const NAME: u16 = 1;
 const DATA: u16 = 2;
 /// `NFTA_DATA_VALUE`, `NFTA_DATA_VERDICT`
-pub(super) const VALUE: u16 = 1;
+pub(crate) const VALUE: u16 = 1;
 const DATA_VERDICT: u16 = 2;
 
 pub(super) const TCP: u8 = 6;
@@ -48,6 +48,13 @@ pub(super) enum Expression<'a> {
     ForwardTo(std::net::SocketAddrV4),
     /// Takes the address of the link that the packet goes over.
     Masquerade,
+    /// Replaces the source address with the destination address.
+    FromDestination,
+    /// Neither the source nor the destination is in a set of addresses.
+    NeitherIn(&'a str),
+    /// Lowers the maximum segment size in a TCP SYN to what the routes of both directions carry.
+    ClampSegmentSize,
+    Count,
     Accept,
     Drop,
 }
@@ -84,10 +91,54 @@ impl Expression<'_> {
                 forward(immediate(rule, SECOND, &to.port().to_be_bytes()))
             }
             Expression::Masquerade => one(rule, "masq", |masquerade| masquerade),
+            Expression::FromDestination => one(payload(rule, FIRST, 1, 16, 4), "nat", |nat| {
+                let (source, ipv4) = (0, 2);
+                word(word(word(nat, 1, source), 2, ipv4), 3, FIRST)
+            }),
+            Expression::NeitherIn(set) => [12, 16].into_iter().fold(rule, |rule, offset| {
+                let inverted = 1;
+                one(payload(rule, FIRST, 1, offset, 4), "lookup", |lookup| {
+                    word(word(lookup.with_text(1, set), 2, FIRST), 5, inverted)
+                })
+            }),
+            Expression::ClampSegmentSize => clamp_segment_size(rule),
+            Expression::Count => one(rule, "counter", |counter| counter),
             Expression::Accept => verdict(rule, 1),
             Expression::Drop => verdict(rule, 0),
         }
     }
+}
+
+/// The packets that the counter among a rule's expressions has seen.
+pub(super) fn counted(expressions: &[u8]) -> Option<u64> {
+    let mut expressions = Attributes(expressions).map(|(_, expression)| expression);
+    let counter = expressions.find(|expression| attribute(expression, &[NAME]) == Some(b"counter\0"))?;
+    attribute(counter, &[DATA, 2])?
+        .first_chunk()
+        .copied()
+        .map(u64::from_be_bytes)
+}
+
+/// `tcp flags syn tcp option maxseg size set rt mtu`
+fn clamp_segment_size(rule: Message) -> Message {
+    let (flags, syn, route_segment_size, to_network_order, option, of_tcp) = (13, 2, 3, 1, 2, 1);
+    let rule = payload(compare(meta(rule, 16), true, &[TCP]), FIRST, 2, flags, 1);
+    let rule = compare(mask(rule, [syn, 0, 0, 0]), false, &[0]);
+    let rule = one(rule, "rt", |route| word(word(route, 1, FIRST), 2, route_segment_size));
+    let rule = one(rule, "byteorder", |swap| {
+        word(
+            word(word(word(word(swap, 1, FIRST), 2, FIRST), 3, to_network_order), 4, 2),
+            5,
+            2,
+        )
+    });
+    one(rule, "exthdr", |header| {
+        word(
+            word(word(word(header.with(2, &[option]), 3, 2), 4, 2), 6, of_tcp),
+            7,
+            FIRST,
+        )
+    })
 }
 
 fn one(rule: Message, name: &str, fill: impl FnOnce(Message) -> Message) -> Message {

@@ -4,7 +4,8 @@ use std::net::UdpSocket;
 
 use proffer_network::{HOST_ADDRESS, Origin, Protocol, Request};
 
-use crate::host::{HOST, address, ask, ask_udp, inside, ip, is_silent, on_host, port, run, serve, wait_until, wanted};
+use crate::host::{HOST, address, ask, ask_udp, inside, is_silent, on_host, port, run, serve, wait_until, wanted};
+use crate::log;
 
 #[test]
 fn a_host_port_leads_to_the_container_from_everywhere() {
@@ -84,38 +85,20 @@ fn containers_reach_others_with_the_hosts_address() {
 #[test]
 fn the_host_is_no_router_for_others() {
     on_host(|host| {
+        log::capture();
         let networks = host.networks();
-        // A third host behind this one.
-        let third = networks.connect(
-            "third",
-            &Request {
-                is_kept: true,
-                hostname: "x".into(),
-                ..Request::default()
-            },
-        );
-        let third = third.unwrap();
-        ip(&format!(
-            "link add far type veth peer name far netns {}",
-            third.namespace.display()
-        ));
-        ip("link set far up");
-        ip("address add 198.51.100.1/24 dev far");
-        inside(&third.namespace, || {
-            ip("link set far up");
-            ip("address add 198.51.100.2/24 dev far");
-            ip("route add default via 198.51.100.1");
-        });
-        let _server4 = serve(&third.namespace, 80, "third");
-        host.on_other(|| ip(&format!("route add 198.51.100.0/24 via {HOST}")));
+        let _server = serve(&host.guest(&networks), 80, "guest");
         networks.connect("web", &wanted(&[])).unwrap();
         assert_eq!(
             std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap().trim(),
             "1"
         );
-        assert_eq!(ask("198.51.100.2:80"), "third");
+        assert_eq!(ask("198.51.100.2:80"), "guest");
         assert!(host.on_other(|| is_silent("198.51.100.2:80")));
-        for container in ["third", "web"] {
+        networks.look_after();
+        networks.look_after();
+        assert_eq!(log::count("start the agent with --host-forwarding all"), 1);
+        for container in ["guest", "web"] {
             networks.disconnect(container);
         }
         networks.leave().unwrap();
@@ -124,6 +107,21 @@ fn the_host_is_no_router_for_others() {
             "0"
         );
         assert!(!run("nft", &["list", "ruleset"]).contains("proffer"));
+    });
+}
+
+#[test]
+fn the_host_forwards_for_others_when_the_agent_is_restarted_with_that_setting() {
+    on_host(|host| {
+        let networks = host.networks();
+        let _server = serve(&host.guest(&networks), 80, "guest");
+        networks.connect("web", &wanted(&[])).unwrap();
+        let mut settings = host.settings();
+        settings.forwards_for_others = true;
+        let next = proffer_network::Networks::new(settings);
+        next.recover(|_| true).unwrap();
+        next.look_after();
+        assert_eq!(host.on_other(|| ask("198.51.100.2:80")), "guest");
     });
 }
 

@@ -15,7 +15,7 @@ use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 /// For answers that come.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// For answers that must not come.
 const SILENCE: Duration = Duration::from_millis(300);
 
@@ -93,6 +93,10 @@ pub(crate) fn nft(rules: &str) {
     run("nft", &[rules]);
 }
 
+pub(crate) fn sh(script: &str) -> String {
+    run("sh", &["-ec", script])
+}
+
 /// Returns what it says.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
@@ -109,11 +113,9 @@ impl Host {
             runtime: path("runtime"),
             table: "proffer-test".into(),
             subnet: "10.77.0.0/24".parse().unwrap(),
-            names: Vec::new(),
-            search: Vec::new(),
-            agent: None,
             cni_configurations: path("net.d"),
             cni_plugins: vec![path("bin"), "/usr/lib/cni".into()],
+            ..Settings::default()
         }
     }
 
@@ -124,6 +126,33 @@ impl Host {
     /// Does something on the other host.
     pub(crate) fn on_other<T: Send>(&self, act: impl FnOnce() -> T + Send) -> T {
         inside(&self.other, act)
+    }
+
+    /// A third host, 198.51.100.2, whose way to the other one leads through this one. Returns its namespace.
+    pub(crate) fn guest(&self, networks: &Networks) -> PathBuf {
+        let request = Request {
+            networks: Vec::new(),
+            ..wanted(&[])
+        };
+        let guest = networks.connect("guest", &request).unwrap().namespace;
+        ip(&format!(
+            "link add far type veth peer name far netns {}",
+            guest.display()
+        ));
+        ip("link set far up");
+        ip("address add 198.51.100.1/24 dev far");
+        inside(&guest, || {
+            ip("link set far up");
+            ip("address add 198.51.100.2/24 dev far");
+            ip("route add default via 198.51.100.1");
+        });
+        self.on_other(|| ip(&format!("route add 198.51.100.0/24 via {HOST}")));
+        guest
+    }
+
+    /// Answers on the other host.
+    pub(crate) fn serve_on_other(&self, port: u16) -> Server {
+        serve(&self.other, port, "other")
     }
 
     /// How many links, routes, rules, elements, mounts and files there are.
@@ -164,7 +193,7 @@ impl Host {
 
 /// Waits for a condition, with a deadline for machines that are very slow.
 pub(crate) fn wait_until(mut holds: impl FnMut() -> Result<(), String>) {
-    let until = std::time::Instant::now() + 3 * PATIENCE;
+    let until = std::time::Instant::now() + 3 * TIMEOUT;
     while let Err(problem) = holds() {
         assert!(std::time::Instant::now() < until, "{problem}");
         thread::sleep(Duration::from_millis(5));
@@ -253,13 +282,13 @@ impl Drop for Server {
 
 /// Who answers there by TCP.
 pub(crate) fn ask(address: &str) -> String {
-    try_ask(address, PATIENCE).unwrap_or_else(|error| panic!("{address}: {error}"))
+    try_ask(address, TIMEOUT).unwrap_or_else(|error| panic!("{address}: {error}"))
 }
 
-fn try_ask(address: &str, patience: Duration) -> std::io::Result<String> {
+fn try_ask(address: &str, timeout: Duration) -> std::io::Result<String> {
     let address: SocketAddr = address.parse().unwrap();
-    let mut stream = TcpStream::connect_timeout(&address, patience)?;
-    stream.set_read_timeout(Some(patience))?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)

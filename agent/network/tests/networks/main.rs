@@ -2,7 +2,11 @@
 //! touched.
 
 mod default_network;
+mod firewalls;
 mod host;
+mod inheritance;
+mod log;
 mod obstacles;
+mod packages;
 mod plugins;
 mod recovery;

@@ -1,22 +1,23 @@
 //! Hosts on which there is no default network, and what they say about it.
 
-use crate::host::{ip, nft, on_host, wanted};
+use crate::host::{ip, on_host, wanted};
+use crate::log;
 
 #[test]
 fn a_route_within_the_subnet_is_in_the_way() {
     on_host(|host| {
         let networks = host.networks();
-        assert_eq!(networks.obstacle(), None);
-        assert_eq!(networks.names(), ["default"]);
+        assert_eq!(networks.availability().obstacle, None);
+        assert_eq!(networks.availability().names, ["default"]);
         ip("route add 10.0.0.0/8 dev wide");
-        assert_eq!(networks.obstacle(), None, "a wider one is not");
+        assert_eq!(networks.availability().obstacle, None, "a wider one is not");
         ip("route add 10.77.0.64/26 dev wide");
-        let obstacle = networks.obstacle().unwrap();
+        let obstacle = networks.availability().obstacle.unwrap();
         assert!(
             obstacle.contains("10.77.0.64/26 of wide; start the agent with another"),
             "{obstacle}"
         );
-        assert!(networks.names().is_empty());
+        assert!(networks.availability().names.is_empty());
         let error = networks.connect("web", &wanted(&[])).unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -28,30 +29,21 @@ fn a_route_within_the_subnet_is_in_the_way() {
 }
 
 #[test]
-fn who_drops_forwarded_packets_is_named_with_the_remedy() {
+fn a_route_that_appears_later_is_reported_until_it_is_removed() {
     on_host(|host| {
+        log::capture();
         let networks = host.networks();
-        nft("add table ip filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }");
-        let obstacle = networks.obstacle().unwrap();
-        assert!(
-            obstacle
-                .starts_with("iptables drops forwarded packets; run: iptables -I FORWARD -i proffer+ -j ACCEPT && "),
-            "{obstacle}"
-        );
-        nft("add chain ip filter DOCKER-USER");
-        let obstacle = networks.obstacle().unwrap();
-        assert!(
-            obstacle.starts_with("Docker drops forwarded packets; run: iptables -I DOCKER-USER "),
-            "{obstacle}"
-        );
-        nft("add rule ip filter DOCKER-USER iifname \"proffer*\" accept");
-        nft("add rule ip filter DOCKER-USER oifname \"proffer*\" accept");
-        assert_eq!(networks.obstacle(), None);
-        nft("add table inet mine { chain forward { type filter hook forward priority 0; policy drop; }; }");
-        let obstacle = networks.obstacle().unwrap();
-        let (_, remedy) = obstacle.split_once("run: ").unwrap();
-        crate::host::run("sh", &["-c", remedy]);
-        assert_eq!(networks.obstacle(), None, "the remedy is one: {remedy}");
+        networks.connect("first", &wanted(&[])).unwrap();
+        ip("route add blackhole 10.77.0.128/25");
+        for _ in 0..2 {
+            let found = networks.availability();
+            assert!(found.is_default_in_use && found.obstacle.unwrap().contains("10.77.0.128/25"));
+        }
+        assert_eq!(log::count("containers have no default network"), 1);
+        networks.connect("second", &wanted(&[])).unwrap_err();
+        ip("route delete blackhole 10.77.0.128/25");
+        networks.connect("second", &wanted(&[])).unwrap();
+        assert_eq!(log::count("available again"), 1);
     });
 }
 
@@ -65,12 +57,13 @@ fn with_other_networks_the_operator_decides_about_forwarding() {
         let networks = host.networks();
         assert!(
             networks
-                .obstacle()
+                .availability()
+                .obstacle
                 .unwrap()
                 .ends_with("sysctl -w net.ipv4.ip_forward=1")
         );
-        assert_eq!(networks.names(), ["web"]);
+        assert_eq!(networks.availability().names, ["web"]);
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
-        assert_eq!(networks.names(), ["default", "web"]);
+        assert_eq!(networks.availability().names, ["default", "web"]);
     });
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use proffer_network::{Network, Protocol, Request, Wanted};
 
-use crate::host::{HOST, Host, ask, inside, ip, on_host, port, run, serve, wait_until};
+use crate::host::{HOST, Host, OTHER, ask, inside, ip, is_silent, nft, on_host, port, run, serve, wait_until, wanted};
 
 const BRIDGE: &str = r#"{"cniVersion": "0.4.0", "cniVersions": ["1.0.0", "1.1.0"], "name": "web", "plugins": [
     {"type": "bridge", "bridge": "cni0", "isGateway": true, "ipMasq": true, "ipam": {"type": "host-local", "dataDir": "DATA",
@@ -165,13 +165,13 @@ fn plugins_are_told_what_they_ask_for_and_undone_by_the_old_text() {
             .iter()
             .map(|call| call.split(' ').take(4).collect::<Vec<_>>().join(" "))
             .collect();
-        let wanted = [
+        let expected = [
             "ADD one eth0 netns=there",
             "ADD two eth0 netns=there",
             "DEL two eth0 netns=there",
             "DEL one eth0 netns=there",
         ];
-        assert_eq!(starts, wanted);
+        assert_eq!(starts, expected);
         let has_ports =
             |call: &String| call.contains(r#""portMappings":[{"containerPort":53,"hostPort":31000,"protocol":"udp"}]"#);
         assert_eq!(
@@ -297,5 +297,96 @@ fn what_a_plugin_cannot_undo_is_tried_again() {
         std::fs::write(flag, "").unwrap();
         networks.look_after();
         wait_for_records(host, 0);
+    });
+}
+
+#[test]
+fn the_host_forwards_for_a_network_that_is_added_after_the_default_one() {
+    if !Path::new("/usr/lib/cni/bridge").exists() {
+        proffer_skip::skip!("no CNI plugins here (Debian: containernetworking-plugins, iptables)");
+        return;
+    }
+    on_host(|host| {
+        let networks = host.networks();
+        let _servers = (serve(&host.guest(&networks), 80, "guest"), host.serve_on_other(80));
+        networks.connect("first", &wanted(&[])).unwrap();
+        configure(host, "web", BRIDGE);
+        let joined = networks.connect("a", &request(vec![network("web")])).unwrap();
+        let reaches_out = || assert_eq!(inside(&joined.namespace, || ask(&format!("{OTHER}:80"))), "other");
+        reaches_out();
+        nft("delete table ip proffer-test");
+        let next = host.networks();
+        next.recover(|_| true).unwrap();
+        reaches_out();
+        assert!(host.on_other(|| is_silent("198.51.100.2:80")), "and for nobody else");
+        next.disconnect("a");
+        wait_for_records(host, 2);
+        assert!(!run("nft", &["list set ip proffer-test cni"]).contains("10.88."));
+    });
+}
+
+#[test]
+fn what_no_plugin_implements_is_refused() {
+    on_host(|host| {
+        plugin(
+            host,
+            "one",
+            r#"echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.1.0.5/16"}]}'"#,
+        );
+        configure(host, "web", r#"{"cniVersion": "1.0.0", "name": "web", "type": "one"}"#);
+        let networks = host.networks();
+        let connect = |container, ports, address: &str| {
+            let addresses = vec![address.parse().unwrap()];
+            networks.connect(
+                container,
+                &request(vec![Wanted {
+                    ports,
+                    addresses,
+                    ..network("web")
+                }]),
+            )
+        };
+        let error = connect("a", vec![port(Protocol::Tcp, 31000, 80)], "10.1.0.5").unwrap_err();
+        assert!(
+            error.is_of_request() && error.to_string().contains("`portMappings`"),
+            "{error}"
+        );
+        assert!(calls(host).is_empty());
+        let error = connect("b", Vec::new(), "10.1.0.6").unwrap_err();
+        assert!(
+            error.to_string().contains("did not assign the address 10.1.0.6"),
+            "{error}"
+        );
+        wait_for_records(host, 0);
+        assert!(calls(host)[1].starts_with("DEL"));
+        connect("c", Vec::new(), "10.1.0.5").unwrap();
+    });
+}
+
+#[test]
+fn plugins_in_the_directory_of_a_network_follow_those_of_its_list() {
+    on_host(|host| {
+        plugin(host, "one", "echo '{}'");
+        plugin(host, "two", "");
+        let list = r#"{"cniVersion": "1.0.0", "name": "web", "plugins": [{"type": "one"}]}"#;
+        configure(host, "web", list);
+        let directory = host.settings().cni_configurations.join("web");
+        std::fs::create_dir(&directory).unwrap();
+        std::fs::write(directory.join("20-two.conf"), r#"{"type": "two"}"#).unwrap();
+        let networks = host.networks();
+        networks.connect("a", &request(vec![network("web")])).unwrap();
+        std::fs::write(directory.join("20-two.conf"), "{").unwrap();
+        networks.disconnect("a");
+        wait_for_records(host, 0);
+        networks.connect("b", &request(vec![network("web")])).unwrap_err();
+        configure(
+            host,
+            "web",
+            &list.replacen('{', r#"{"loadOnlyInlinedPlugins": true, "#, 1),
+        );
+        networks.connect("c", &request(vec![network("web")])).unwrap();
+        let calls = calls(host);
+        let calls: Vec<&str> = calls.iter().map(|call| &call[..7]).collect();
+        assert_eq!(calls, ["ADD one", "ADD two", "DEL two", "DEL one", "ADD one"]);
     });
 }

@@ -1,10 +1,14 @@
 //! What outlives the agent's process, the host's rules and the host.
 
 use std::collections::HashSet;
+use std::net::UdpSocket;
 
-use proffer_network::{Origin, Protocol};
+use proffer_network::{Origin, Protocol, Request};
 
-use crate::host::{HOST, address, ask, ip, nft, on_host, port, run, serve, wait_until, wanted};
+use crate::host::{
+    HOST, OTHER, address, ask, ask_udp, inside, ip, is_silent, nft, on_host, port, run, serve, wait_until, wanted,
+};
+use crate::log;
 
 #[test]
 fn the_next_process_takes_containers_over() {
@@ -71,14 +75,18 @@ fn what_somebody_flushed_comes_back() {
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
         networks.look_after();
         assert_eq!(host.on_other(|| ask(&format!("{HOST}:31699"))), "web");
-        // A removed link is only told of, and does not keep the container's end from being cleaned up.
+        // A removed link is reported once, and does not keep the container's end from being cleaned up.
+        log::capture();
         let links = run("ip", &["-o", "link"]);
         let link = links
             .split_whitespace()
             .find(|word| word.starts_with("proffer"))
             .unwrap();
         ip(&format!("link delete {}", link.split('@').next().unwrap()));
-        networks.look_after();
+        for warnings in [0, 1, 1] {
+            networks.look_after();
+            assert_eq!(log::count("removed the link"), warnings);
+        }
         networks.disconnect("web");
         assert!(!run("nft", &["list", "ruleset"]).contains("31000"));
     });
@@ -106,5 +114,90 @@ fn after_a_boot_nothing_is_left_of_former_containers() {
             left => Err(format!("{left} records are left")),
         });
         next.connect("web", &wanted(&[port(Protocol::Tcp, 31000, 80)])).unwrap();
+    });
+}
+
+#[test]
+fn a_container_that_has_just_exited_is_no_lost_link() {
+    on_host(|host| {
+        log::capture();
+        let networks = host.networks();
+        let request = Request {
+            is_kept: false,
+            ..wanted(&[])
+        };
+        networks.connect("short", &request).unwrap();
+        // No process is in its network, so the link goes.
+        networks.started("short");
+        host.traces_at_rest();
+        networks.look_after();
+        networks.disconnect("short");
+        networks.look_after();
+        assert_eq!(log::count("removed the link"), 0);
+    });
+}
+
+#[test]
+fn a_launch_repairs_the_table() {
+    on_host(|host| {
+        let networks = host.networks();
+        let _other = host.serve_on_other(80);
+        let web = networks
+            .connect("web", &wanted(&[port(Protocol::Tcp, 31000, 80)]))
+            .unwrap();
+        let _server = serve(&web.namespace, 80, "web");
+        nft("flush ruleset");
+        let client = networks.connect("client", &wanted(&[])).unwrap();
+        assert_eq!(inside(&client.namespace, || ask(&format!("{OTHER}:80"))), "other");
+        nft("flush ruleset");
+        networks.lead("web", &[port(Protocol::Tcp, 31001, 80)]).unwrap();
+        for port in [31000, 31001] {
+            assert_eq!(host.on_other(|| ask(&format!("{HOST}:{port}"))), "web");
+        }
+    });
+}
+
+#[test]
+fn udp_that_began_while_the_table_was_missing_works_after_the_repair() {
+    on_host(|host| {
+        let networks = host.networks();
+        let web = networks
+            .connect("web", &wanted(&[port(Protocol::Udp, 31000, 80)]))
+            .unwrap();
+        let _servers = (serve(&web.namespace, 80, "web"), host.serve_on_other(80));
+        // The new firewall tracks connections, and has NAT of its own.
+        nft(
+            "flush ruleset; table ip own { chain c { type nat hook postrouting priority 0; oifname none masquerade; }; }",
+        );
+        let bind = || UdpSocket::bind("0.0.0.0:4000").unwrap();
+        let flows = [
+            (host.on_other(bind), format!("{HOST}:31000"), "web"),
+            (inside(&web.namespace, bind), format!("{OTHER}:80"), "other"),
+        ];
+        for (socket, to, _) in &flows {
+            socket.send_to(b"lost", to).unwrap();
+        }
+        let tracked = || std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count").unwrap();
+        wait_until(|| (tracked().trim() == "2").then_some(()).ok_or_else(tracked));
+        networks.look_after();
+        for (socket, to, name) in &flows {
+            assert_eq!(ask_udp(socket, to), *name);
+        }
+    });
+}
+
+#[test]
+fn a_table_that_was_flushed_while_the_agent_was_down_is_restored_whole() {
+    on_host(|host| {
+        let networks = host.networks();
+        let _servers = (serve(&host.guest(&networks), 80, "guest"), host.serve_on_other(80));
+        let client = networks.connect("client", &wanted(&[])).unwrap();
+        nft("flush ruleset");
+        host.networks().recover(|_| true).unwrap();
+        assert_eq!(inside(&client.namespace, || ask(&format!("{OTHER}:80"))), "other");
+        assert!(
+            host.on_other(|| is_silent("198.51.100.2:80")),
+            "the host is still no router"
+        );
     });
 }

@@ -1,0 +1,40 @@
+//! Detection of host firewalls that cut containers off.
+//!
+//! A packet must pass every base chain of its hook, so a rule in the agent's own table cannot overrule another table's drop. The agent
+//! therefore traces typical packets through the other tables, without sending any, and reports a chain that is certain to drop one.
+
+mod legacy;
+mod nftables;
+mod packet;
+mod remedy;
+mod trace;
+mod xtables;
+
+use std::io;
+
+pub(crate) use self::packet::Traffic;
+use self::remedy::Block;
+use self::trace::Table;
+use crate::netlink::Socket;
+
+/// Which firewalls drop the traffic, with the command that allows it; none if it may pass.
+pub(crate) fn check(socket: &Socket, traffic: &Traffic<'_>) -> io::Result<Option<String>> {
+    let mut blocks = Vec::new();
+    for table in nftables::tables(socket)? {
+        blocks.extend(blocks_of(&table, traffic));
+    }
+    if let Some(table) = legacy::table()? {
+        blocks.extend(blocks_of(&table, traffic));
+    }
+    Ok(remedy::describe(&blocks))
+}
+
+fn blocks_of(table: &Table<'_>, traffic: &Traffic<'_>) -> Vec<Block> {
+    let chains = table.base_chains.iter().filter(|chain| {
+        let flows = traffic.flows(chain.hook);
+        flows
+            .iter()
+            .any(|flow| flow.iter().all(|packet| table.drops(chain, packet)))
+    });
+    chains.map(|chain| Block::new(table, chain)).collect()
+}

@@ -1,0 +1,128 @@
+//! The packets that containers depend on, as a firewall sees them.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use crate::links::{self, Interface};
+use crate::ports::Protocol;
+use crate::subnet::Subnet;
+
+/// The source port of a request.
+const EPHEMERAL_PORT: u16 = 49152;
+
+/// The netfilter hooks at which firewalls filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hook {
+    Forward,
+    Input,
+    Output,
+}
+
+/// A packet after destination NAT. A field that is none may have any value.
+#[derive(Clone, Debug)]
+pub(super) struct Packet {
+    pub(super) protocol: Protocol,
+    pub(super) from: Endpoint,
+    pub(super) to: Endpoint,
+    /// It belongs to an established connection. Otherwise it opens one.
+    pub(super) is_reply: bool,
+    pub(super) is_dnat: bool,
+}
+
+/// One side of a packet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Endpoint {
+    pub(super) interface: Option<Interface>,
+    pub(super) address: Option<Ipv4Addr>,
+    pub(super) port: Option<u16>,
+}
+
+/// What the default network must carry.
+#[derive(Debug)]
+pub(crate) struct Traffic<'a> {
+    pub(crate) subnet: Subnet,
+    pub(crate) uplinks: &'a [Interface],
+    /// The host's servers that containers use, each with whether they reach it by destination NAT.
+    pub(crate) servers: Vec<(Protocol, SocketAddrV4, bool)>,
+}
+
+impl Traffic<'_> {
+    /// The flows of a hook. Each has a packet for every path that it can take, and works if one of them passes.
+    pub(super) fn flows(&self, hook: Hook) -> Vec<Vec<Packet>> {
+        let address = Ipv4Addr::from_bits(self.subnet.address().to_bits() + 1);
+        let container = Endpoint {
+            interface: Some(Interface {
+                name: links::name_of(address),
+                index: u32::MAX,
+                ..Interface::default()
+            }),
+            address: Some(address),
+            port: None,
+        };
+        let anywhere = Endpoint::default();
+        match hook {
+            Hook::Forward => {
+                let outside = self.uplinks.iter().map(|uplink| Endpoint {
+                    interface: Some(uplink.clone()),
+                    ..Endpoint::default()
+                });
+                let outside: Vec<Endpoint> = outside.chain(self.uplinks.is_empty().then_some(anywhere)).collect();
+                let outgoing = outside.iter().map(|other| Packet::request(&container, other, false));
+                let published = outside.iter().map(|other| Packet::request(other, &container, true));
+                let hairpin = Packet::request(&container, &container, true);
+                let requests: [Vec<Packet>; 3] = [outgoing.collect(), published.collect(), vec![hairpin]];
+                let replies = requests.iter().map(|flow| flow.iter().map(Packet::reply).collect());
+                replies.chain(requests.iter().cloned()).collect()
+            }
+            Hook::Input => {
+                let requests = self.servers.iter().map(|(protocol, server, is_dnat)| {
+                    let server = Endpoint {
+                        interface: None,
+                        address: Some(*server.ip()),
+                        port: Some(server.port()),
+                    };
+                    Packet {
+                        protocol: *protocol,
+                        ..Packet::request(&container, &server, *is_dnat)
+                    }
+                });
+                let health_check = Packet::request(&anywhere, &container, false);
+                requests
+                    .chain([health_check.reply()])
+                    .map(|packet| vec![packet])
+                    .collect()
+            }
+            Hook::Output => vec![vec![Packet::request(&anywhere, &container, false)]],
+        }
+    }
+}
+
+impl Packet {
+    pub(super) fn request(from: &Endpoint, to: &Endpoint, is_dnat: bool) -> Self {
+        Packet {
+            protocol: Protocol::Tcp,
+            from: Endpoint {
+                port: Some(EPHEMERAL_PORT),
+                ..from.clone()
+            },
+            to: to.clone(),
+            is_reply: false,
+            is_dnat,
+        }
+    }
+
+    fn reply(&self) -> Self {
+        Packet {
+            from: self.to.clone(),
+            to: self.from.clone(),
+            is_reply: true,
+            ..*self
+        }
+    }
+
+    /// The bit of the connection's state, which nftables and xtables share.
+    pub(super) fn state(&self) -> u16 {
+        const ESTABLISHED: u16 = 2;
+        const NEW: u16 = 8;
+        if self.is_reply { ESTABLISHED } else { NEW }
+    }
+}

@@ -1,0 +1,110 @@
+//! The message for the operator: which firewall drops what, and the command that allows it.
+
+use super::packet::Hook;
+use super::trace::{BaseChain, Table};
+use crate::links::NAME_PREFIX;
+
+/// The chain that Docker keeps for the operator's rules.
+const DOCKER_USER: &str = "DOCKER-USER";
+const SAVE_IPTABLES: &str =
+    "to keep the new rules after a reboot, also add them to /etc/iptables/rules.v4 or /etc/sysconfig/iptables";
+const SAVE_NFTABLES: &str =
+    "to keep the new rules after a reload or a reboot, also add them to the table's file, such as /etc/nftables.conf";
+
+/// A chain that drops packets of containers.
+#[derive(Debug)]
+pub(super) struct Block {
+    firewall: String,
+    hook: Hook,
+    commands: Vec<String>,
+    /// What to do if the commands do not outlast a reboot.
+    persistence: Option<&'static str>,
+}
+
+impl Block {
+    pub(super) fn new(table: &Table<'_>, chain: &BaseChain) -> Self {
+        let has = |name: &str| table.chains.contains_key(name);
+        let (name, hook) = (&table.name, chain.hook);
+        let ways: &[&str] = match hook {
+            Hook::Forward => &["in", "out"],
+            Hook::Input => &["in"],
+            Hook::Output => &["out"],
+        };
+        let each_way = |command: &dyn Fn(&str) -> String| ways.iter().map(|way| command(way)).collect();
+        let is_iptables = table.family != Some("inet")
+            && ["filter", "mangle", "raw", "security"].contains(&name.as_str())
+            && ["FORWARD", "INPUT", "OUTPUT"].contains(&chain.name.as_str());
+        let (firewall, commands, persistence) = if name == "firewalld" || is_iptables && has("FORWARD_ZONES") {
+            let trust = |when| format!("firewall-cmd {when}--zone=trusted --change-interface={NAME_PREFIX}+");
+            ("firewalld".to_owned(), vec![trust("--permanent "), trust("")], None)
+        } else if is_iptables && has("ufw-user-input") {
+            let route = if hook == Hook::Forward { "route " } else { "" };
+            let allow = |way: &str| format!("ufw {route}prepend allow {way} on {NAME_PREFIX}+");
+            ("ufw".to_owned(), each_way(&allow), None)
+        } else if is_iptables {
+            let program = table.family.map_or("iptables-legacy", |_| "iptables");
+            let (firewall, chain) = match hook == Hook::Forward && has(DOCKER_USER) {
+                true => ("Docker", DOCKER_USER),
+                false => (program, chain.name.as_str()),
+            };
+            let table = if name == "filter" {
+                String::new()
+            } else {
+                format!("-t {name} ")
+            };
+            let insert = |way: &str| format!("{program} {table}-I {chain} -{} {NAME_PREFIX}+ -j ACCEPT", &way[..1]);
+            (firewall.to_owned(), each_way(&insert), Some(SAVE_IPTABLES))
+        } else {
+            let table = format!("{} {name}", table.family.unwrap_or_default());
+            let insert = |way: &str| {
+                let rule = format!("{table} {} {}ifname \"{NAME_PREFIX}*\" accept", chain.name, &way[..1]);
+                format!("nft 'insert rule {}'", rule.replace('\'', r"'\''"))
+            };
+            (
+                format!("nftables, table {table}"),
+                each_way(&insert),
+                Some(SAVE_NFTABLES),
+            )
+        };
+        Block {
+            firewall,
+            hook,
+            commands,
+            persistence,
+        }
+    }
+}
+
+/// One line that ends with one shell command for all blocks.
+pub(super) fn describe(blocks: &[Block]) -> Option<String> {
+    let causes = distinct(blocks.iter().map(|block| &block.firewall))
+        .into_iter()
+        .map(|firewall| {
+            let own = blocks.iter().filter(|block| block.firewall == *firewall);
+            let mut hooks = distinct(own.map(|block| block.hook));
+            hooks.sort_unstable();
+            let packets = hooks.into_iter().map(|hook| match hook {
+                Hook::Forward => "forwarded packets of containers",
+                Hook::Input => "packets from containers to the host",
+                Hook::Output => "packets from the host to containers",
+            });
+            format!(
+                "the firewall ({firewall}) drops {}",
+                Vec::from_iter(packets).join(" and ")
+            )
+        });
+    let persistence = distinct(blocks.iter().filter_map(|block| block.persistence));
+    let sentences: Vec<String> = causes.chain(persistence.into_iter().map(str::to_owned)).collect();
+    let commands = distinct(blocks.iter().flat_map(|block| &block.commands).map(String::as_str));
+    (!blocks.is_empty()).then(|| format!("{}; run: {}", sentences.join("; "), commands.join(" && ")))
+}
+
+/// The first of each, in order.
+fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
+    all.fold(Vec::new(), |mut seen, one| {
+        if !seen.contains(&one) {
+            seen.push(one);
+        }
+        seen
+    })
+}

@@ -1,0 +1,87 @@
+//! Matches and targets of iptables: `include/uapi/linux/netfilter/xt_*.h` of Linux. iptables-nft embeds them in nftables rules.
+
+use super::packet::Packet;
+use super::trace::{Match, Verdict};
+
+/// `XT_CONNTRACK_STATE_DNAT`
+const STATE_DNAT: u16 = 1 << 7;
+
+/// The verdict of a target that is no chain.
+pub(super) fn target(name: &str) -> Verdict {
+    match name {
+        "DROP" | "REJECT" => Verdict::Drop,
+        "RETURN" => Verdict::Return,
+        // Whoever gets the packet may accept it.
+        "ACCEPT" | "NFQUEUE" | "QUEUE" | "SYNPROXY" => Verdict::Accept,
+        _ => Verdict::Continue,
+    }
+}
+
+/// Whether the connection has one of these states.
+fn has_state(packet: &Packet, states: u16) -> Match {
+    let own = packet.state() | if packet.is_dnat { STATE_DNAT } else { 0 };
+    Match::of(Some(own & states != 0))
+}
+
+/// Evaluates a match from its binary form.
+pub(super) fn matches(name: &str, revision: u32, info: &[u8], packet: &Packet) -> Match {
+    let matches = match (name, revision) {
+        ("comment", _) => Some(Match::Yes),
+        ("conntrack", 2 | 3) => conntrack(info, packet),
+        ("state", 0) => info
+            .first_chunk()
+            .map(|states| has_state(packet, u32::from_ne_bytes(*states) as u16)),
+        ("tcp", 0) => tcp(info, packet),
+        ("udp", 0) => info.get(8).and_then(|inverted| ports(info, *inverted, packet)),
+        ("multiport", 1) => multiport(info, packet),
+        _ => None,
+    };
+    matches.unwrap_or(Match::Maybe)
+}
+
+fn half(info: &[u8], offset: usize) -> Option<u16> {
+    info.get(offset..)?.first_chunk().copied().map(u16::from_ne_bytes)
+}
+
+/// `struct xt_conntrack_mtinfo2`, with which revision 3 begins.
+fn conntrack(info: &[u8], packet: &Packet) -> Option<Match> {
+    const BY_STATE: u16 = 1;
+    /// Records that the rule was written as `-m state`.
+    const ALIAS: u16 = 1 << 13;
+    let (flags, inverted, states) = (half(info, 146)?, half(info, 148)?, half(info, 150)?);
+    let state = has_state(packet, states).inverted_if(inverted & BY_STATE != 0);
+    let others = Match::of((flags & !(BY_STATE | ALIAS) == 0).then_some(true));
+    (flags & BY_STATE != 0).then_some(state.min(others))
+}
+
+/// `struct xt_tcp`
+fn tcp(info: &[u8], packet: &Packet) -> Option<Match> {
+    let [option, flags, _, inverted] = *info.get(8..)?.first_chunk()?;
+    let others = Match::of((option == 0 && flags == 0).then_some(true));
+    Some(ports(info, inverted, packet)?.min(others))
+}
+
+/// The two ranges with which `struct xt_tcp` and `struct xt_udp` begin.
+fn ports(info: &[u8], inverted: u8, packet: &Packet) -> Option<Match> {
+    let side = |offset, bit: u8, port: Option<u16>| {
+        let range = half(info, offset)?..=half(info, offset + 2)?;
+        let is_any = (range == (0..=u16::MAX)).then_some(true);
+        Some(Match::of(is_any.or(port.map(|port| range.contains(&port)))).inverted_if(inverted & bit != 0))
+    };
+    Some(side(0, 1, packet.from.port)?.min(side(4, 2, packet.to.port)?))
+}
+
+/// `struct xt_multiport_v1`
+fn multiport(info: &[u8], packet: &Packet) -> Option<Match> {
+    let info: &[u8; 48] = info.first_chunk()?;
+    let port = match info[0] {
+        0 => packet.from.port?,
+        1 => packet.to.port?,
+        _ => return None,
+    };
+    let is_listed = (0..usize::from(info[1]).min(15)).any(|index| {
+        let last = index + usize::from(info[32 + index] != 0);
+        (half(info, 2 + 2 * index)..=half(info, 2 + 2 * last)).contains(&Some(port))
+    });
+    Some(Match::of(Some(is_listed)).inverted_if(info[47] != 0))
+}

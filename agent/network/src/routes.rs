@@ -1,0 +1,119 @@
+//! The host's IPv4 routes, and the interfaces that they use: rtnetlink(7).
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+
+use rustix::io::Errno;
+
+use crate::links::{self, Interface, NAME_PREFIX};
+use crate::netlink::{Attributes, Message, Socket, attribute, native_number};
+use crate::subnet::Subnet;
+
+const GET_ROUTE: u16 = 26;
+/// `struct rtmsg` for IPv4.
+const HEADER: [u8; 12] = [2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+/// `RTA_*`
+const DESTINATION: u16 = 1;
+const INTERFACE: u16 = 4;
+const METRICS: u16 = 8;
+const MULTIPATH: u16 = 9;
+/// `RTAX_MTU`
+const METRIC_MTU: u16 = 2;
+/// `RTN_*`
+const UNICAST: u8 = 1;
+const LOCAL: u8 = 2;
+
+/// A snapshot of all routing tables.
+#[derive(Debug)]
+pub(crate) struct Routes {
+    routes: Vec<Route>,
+    /// The interfaces that lead to other hosts: those of default routes, and all other routed ones but local bridges.
+    pub(crate) uplinks: Vec<Interface>,
+}
+
+#[derive(Debug)]
+struct Route {
+    kind: u8,
+    destination: Subnet,
+    /// Empty for a blackhole.
+    interfaces: Vec<u32>,
+    mtu: Option<u32>,
+}
+
+impl Routes {
+    pub(crate) fn read(socket: &Socket) -> io::Result<Self> {
+        let routes = socket.list(&Message::new(GET_ROUTE, 0, &HEADER))?;
+        let routes: Vec<Route> = routes.iter().filter_map(|route| Route::read(route)).collect();
+        let interfaces = |is_meant: fn(&Route) -> bool| -> BTreeSet<u32> {
+            let routes = routes.iter().filter(|route| is_meant(route));
+            routes.flat_map(|route| route.interfaces.iter().copied()).collect()
+        };
+        let of_default = interfaces(Route::is_default);
+        let mut uplinks = Vec::new();
+        for index in interfaces(|route| route.kind == UNICAST && route.destination.bits() < 32) {
+            let interface = links::interface(socket, index)?;
+            uplinks.extend(interface.filter(|interface| !interface.is_bridge || of_default.contains(&index)));
+        }
+        Ok(Routes { routes, uplinks })
+    }
+
+    /// A route within the subnet that is no container's: its destination, and the name of its interface.
+    pub(crate) fn within(&self, socket: &Socket, subnet: Subnet) -> io::Result<Option<(Subnet, String)>> {
+        for route in self.routes.iter().filter(|route| subnet.holds(route.destination)) {
+            let Some(index) = route.interfaces.first() else {
+                return Ok(Some((route.destination, "no interface".to_owned())));
+            };
+            match rustix::net::netdevice::index_to_name(socket.as_fd(), *index) {
+                Ok(name) if !name.starts_with(NAME_PREFIX) => return Ok(Some((route.destination, name))),
+                // The link of a container may have gone since the snapshot.
+                Ok(_) | Err(Errno::NODEV) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the address is one of the host's.
+    pub(crate) fn is_local(&self, address: Ipv4Addr) -> bool {
+        let mut local = self.routes.iter().filter(|route| route.kind == LOCAL);
+        local.any(|route| route.destination.contains(address))
+    }
+
+    /// The smallest MTU of the default routes, or else of the uplinks.
+    pub(crate) fn mtu(&self) -> Option<u32> {
+        let of_route = |route: &Route| {
+            let used = self
+                .uplinks
+                .iter()
+                .filter(|link| route.interfaces.contains(&link.index));
+            used.map(|link| link.mtu).chain(route.mtu).min()
+        };
+        let default = self.routes.iter().filter(|route| route.is_default());
+        let of_uplinks = || self.uplinks.iter().map(|link| link.mtu).min();
+        default.filter_map(of_route).min().or_else(of_uplinks)
+    }
+}
+
+impl Route {
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let (header, attributes) = bytes.split_at_checked(HEADER.len())?;
+        let destination = attribute(attributes, &[DESTINATION]).and_then(<[u8]>::first_chunk::<4>);
+        // A `struct rtnexthop` is laid out like an attribute whose value begins with the interface.
+        let hops = Attributes(attribute(attributes, &[MULTIPATH]).unwrap_or_default());
+        let interfaces = hops
+            .map(|(_, hop)| Some(hop))
+            .chain([attribute(attributes, &[INTERFACE])]);
+        Some(Route {
+            kind: header[7],
+            destination: Subnet::new(destination.copied().unwrap_or_default().into(), header[1])?,
+            interfaces: interfaces.filter_map(native_number).collect(),
+            mtu: native_number(attribute(attributes, &[METRICS, METRIC_MTU])),
+        })
+    }
+
+    fn is_default(&self) -> bool {
+        // VPNs override the default route with its two halves.
+        self.kind == UNICAST && self.destination.bits() <= 1
+    }
+}
