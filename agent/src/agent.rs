@@ -1,5 +1,7 @@
 //! Puts the parts together: starts, recovers, serves, and stops in one of two ways.
 
+mod network_monitor;
+
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -249,7 +251,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     tracing::info!(%address, "listening");
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
     let watch = tokio::spawn(upkeep::watch_disks(Arc::clone(&launcher), events.clone()));
-    let look_after = tokio::spawn(upkeep::look_after_networks(launcher.networks.clone()));
+    let look_after = tokio::spawn(network_monitor::run(Arc::clone(&launcher), events.clone()));
     let upkeep = tokio::spawn(upkeep::collect_garbage(launcher, events.clone()));
     let stopper = tokio::spawn(async move {
         while let Some(how) = stop.recv().await {
