@@ -4,6 +4,7 @@ mod access;
 mod schedulers;
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -70,6 +71,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
             let text = format!("cannot make {} writable for all: {error}", streams.display());
             Failure::new(FailureKind::Failed, text)
         })?;
+    let _locks = [args.dir.as_path(), streams].map(lock_against_cleanup);
     let program = program_for_all(&args.dir)?;
     let options = ClusterOptions {
         program: program.clone(),
@@ -123,6 +125,11 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     }
     cluster.stop().await;
     Ok(())
+}
+
+/// `systemd-tmpfiles` deletes old files below `/var/tmp`, but skips a directory with a BSD lock: tmpfiles.d(5).
+fn lock_against_cleanup(directory: &Path) -> Option<File> {
+    File::open(directory).ok().filter(|file| file.try_lock_shared().is_ok())
 }
 
 /// Returns when the user interrupts; fails when an agent or most masters ended by themselves.

@@ -11,6 +11,8 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use super::Error;
 use crate::container::ContainerId;
 
+/// The systemd unit that delegates a cgroup for containers. Its only process keeps it active.
+pub(super) const TASKS_UNIT: &str = "proffer-tasks.service";
 /// What the names of programs begin with that entered a container: they end with it.
 const ENTERED_PREFIX: &str = "enter-";
 /// How long a directory may stay busy after its last process has ended.
@@ -218,8 +220,8 @@ fn file_error(verb: String, path: &Path) -> impl FnOnce(io::Error) -> Error + us
     move |source| Error::File { verb, path, source }
 }
 
-/// Hands controllers down to the children of a version 2 cgroup. Only a cgroup without processes of its own may do so: where we are
-/// the only process in it, we move to a leaf.
+/// Hands controllers down to the children of a version 2 cgroup. Only a cgroup without processes of its own may do so, so the agent
+/// or the process of [`TASKS_UNIT`] moves to a leaf first.
 fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     let file = cgroup.join("cgroup.subtree_control");
     let enabled = std::fs::read_to_string(&file).map_err(file_error("read".into(), &file))?;
@@ -255,15 +257,21 @@ fn delegate(cgroup: &Path, controllers: &[&str]) -> Result<(), Error> {
     result.map_err(file_error(format!("write {request} to"), &file))
 }
 
+/// Returns false if the cgroup has processes that are not ours to move.
 fn move_to_leaf(cgroup: &Path) -> io::Result<bool> {
     let own = std::process::id().to_string();
     let processes = std::fs::read_to_string(cgroup.join("cgroup.procs"))?;
-    if processes.lines().any(|pid| pid != own) {
+    let leaf = if cgroup.ends_with(TASKS_UNIT) {
+        cgroup.join("idle")
+    } else if processes.lines().all(|pid| pid == own) {
+        cgroup.join("proffer-agent")
+    } else {
         return Ok(false);
-    }
-    let leaf = cgroup.join("proffer-agent");
+    };
     std::fs::create_dir_all(&leaf)?;
-    std::fs::write(leaf.join("cgroup.procs"), &own)?;
+    for pid in processes.lines() {
+        std::fs::write(leaf.join("cgroup.procs"), pid)?;
+    }
     Ok(true)
 }
 

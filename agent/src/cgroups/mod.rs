@@ -14,6 +14,7 @@ mod mount_unified;
 mod mounts;
 mod moves;
 mod pids;
+mod root;
 mod unified;
 
 use std::fmt;
@@ -27,6 +28,7 @@ pub use memory::Memory;
 pub(crate) use mount_unified::mount_unified;
 pub use mounts::{Cgroups, Mounted, parse_mounts};
 pub use pids::Pids;
+pub(crate) use root::default_root;
 pub use unified::Unified;
 pub(crate) use unified::pressure;
 

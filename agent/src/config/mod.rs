@@ -130,7 +130,7 @@ pub struct Args {
         value_parser = disk_isolation()
     )]
     pub disk_isolation: Choice,
-    /// Control group of the agent below each hierarchy; below `proffer` by default
+    /// Control group of the agent below each hierarchy; by default below `proffer-tasks.service` under systemd, else below `proffer`
     ///
     /// The agent removes control groups below it that it does not know.
     #[arg(long, env = "PROFFER_AGENT_CGROUP_ROOT", value_name = "PATH", value_parser = cgroup_root)]
@@ -154,7 +154,7 @@ pub struct Args {
     pub allow_unconfined_tasks: bool,
     /// Directories of the host where tasks may write, if file permissions allow it
     ///
-    /// Tasks can always write to their sandbox, their volumes, and a `/tmp` and `/dev` of their own.
+    /// Tasks can always write to their sandbox, their volumes, and a `/tmp` and `/dev/shm` of their own.
     #[arg(long, env = "PROFFER_AGENT_WRITABLE", value_delimiter = ',', value_name = "DIR,...")]
     pub writable: Vec<PathBuf>,
     /// Directories of the host that tasks may mount as volumes, with all below them; `/` for all
@@ -506,7 +506,9 @@ impl Config {
             advertise_port: advertise.map(|(_, port)| port),
             runtime_dir: std::path::absolute(&runtime_dir)
                 .map_err(|error| Error::new("runtime-dir", error.to_string()))?,
-            cgroup_root: args.cgroup_root.unwrap_or_else(|| format!("proffer/{instance}")),
+            cgroup_root: args
+                .cgroup_root
+                .unwrap_or_else(|| crate::cgroups::default_root(&instance)),
             resources,
             disk_is_detected,
             attributes: text::attributes(&args.attributes)?,

@@ -1,0 +1,94 @@
+//! The default cgroup root of an agent's containers.
+//!
+//! Under systemd it is in the cgroup that `proffer-tasks.service` delegates. The agent's own unit cannot hold containers: systemd
+//! starts a service in the top cgroup of its unit, and cgroup v2 refuses a process there while child cgroups have controllers. The
+//! unit would fail to restart, with status 219/CGROUP, for as long as a task runs.
+
+use std::path::{Path, PathBuf};
+
+use super::hierarchy::TASKS_UNIT;
+use super::parse_mounts;
+
+/// The parent of the root on a host without the unit.
+const TOP_LEVEL: &str = "proffer";
+
+/// The cgroup root, relative to each hierarchy, of the agent with this instance name.
+pub(crate) fn default_root(instance: &str) -> String {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let mounted = parse_mounts(&read("/proc/self/mountinfo"));
+    let v1 = mounted.v1.into_iter().map(|(_, mount)| mount);
+    let mounts: Vec<PathBuf> = v1.chain(mounted.v2).collect();
+    choose(&mounts, &read("/proc/self/cgroup"), instance)
+}
+
+/// Running containers cannot move: their supervisors and BPF programs refer to their cgroups. So a root that has any stays in use.
+fn choose(mounts: &[PathBuf], own_cgroups: &str, instance: &str) -> String {
+    let exists = |cgroup: &String| mounts.iter().any(|mount| mount.join(cgroup).is_dir());
+    let unit = tasks_unit(own_cgroups).filter(exists);
+    let preferred = format!("{}/{instance}", unit.as_deref().unwrap_or(TOP_LEVEL));
+    let others = [
+        format!("{TOP_LEVEL}/{instance}"),
+        format!("system.slice/{TASKS_UNIT}/{instance}"),
+    ];
+    let in_use = |root: &String| mounts.iter().any(|mount| has_children(&mount.join(root)));
+    if in_use(&preferred) {
+        return preferred;
+    }
+    let Some(root) = others.into_iter().find(in_use) else {
+        return preferred;
+    };
+    tracing::warn!(
+        root,
+        preferred,
+        "keeping the cgroup root of existing containers; to change it, drain the agent and restart it"
+    );
+    root
+}
+
+/// The cgroup that the tasks' unit has if it is in the slice of the agent's service. The text is `/proc/self/cgroup`: cgroups(7).
+fn tasks_unit(own_cgroups: &str) -> Option<String> {
+    let in_hierarchy = |name| own_cgroups.lines().find_map(|line| Some(line.split_once(name)?.1));
+    let own = in_hierarchy(":name=systemd:/").or_else(|| in_hierarchy("0::/"))?;
+    let (slice, unit) = own.rsplit_once('/')?;
+    unit.ends_with(".service").then(|| format!("{slice}/{TASKS_UNIT}"))
+}
+
+fn has_children(cgroup: &Path) -> bool {
+    let mut entries = std::fs::read_dir(cgroup).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V2: &str = "0::/system.slice/proffer-agent.service\n";
+    const V1: &str = "4:memory:/\n1:name=systemd:/system.slice/proffer-agent.service\n0::/\n";
+    const SHELL: &str = "0::/user.slice/user-0.slice/session-1.scope\n";
+    const UNIT: &str = "system.slice/proffer-tasks.service";
+    const IN_UNIT: &str = "system.slice/proffer-tasks.service/a";
+
+    fn root(cgroups: &[&str], own_cgroups: &str) -> String {
+        let mount = tempfile::tempdir().unwrap();
+        for cgroup in cgroups {
+            std::fs::create_dir_all(mount.path().join(cgroup)).unwrap();
+        }
+        choose(&[mount.path().to_owned()], own_cgroups, "a")
+    }
+
+    #[test]
+    fn a_service_uses_the_unit_of_tasks_if_it_runs() {
+        assert_eq!(root(&[UNIT], V2), IN_UNIT);
+        assert_eq!(root(&[UNIT], V1), IN_UNIT);
+        assert_eq!(root(&[], V2), "proffer/a");
+        assert_eq!(root(&[UNIT], SHELL), "proffer/a");
+        assert_eq!(root(&[UNIT], ""), "proffer/a");
+    }
+
+    #[test]
+    fn a_root_stays_in_use_while_it_has_containers() {
+        assert_eq!(root(&[UNIT, "proffer/a/container"], V2), "proffer/a");
+        assert_eq!(root(&[UNIT, "proffer/a", "proffer/b/container"], V2), IN_UNIT);
+        assert_eq!(root(&[&format!("{IN_UNIT}/container")], SHELL), IN_UNIT);
+    }
+}
