@@ -18,8 +18,9 @@ mod identity;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use proffer_identity::Pin;
@@ -105,12 +106,12 @@ pub struct Home {
 }
 
 impl WorkDirectory {
-    /// Locks a work directory; makes it where it is missing.
+    /// Locks a work directory; creates it with mode 700 if it is missing.
     ///
     /// # Errors
     /// Another master has it, its identity cannot be read, or the file system failed.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        fs::create_dir_all(path).map_err(io_error("create", path))?;
+        create(path).map_err(io_error("create", path))?;
         let lock = lock(path)?;
         Ok(Self {
             path: path.to_path_buf(),
@@ -319,6 +320,14 @@ impl Home {
 /// An id that no other cluster has.
 pub fn new_cluster_id() -> String {
     uuid::Uuid::new_v4().to_string()
+}
+
+/// The parents get the default mode: an agent's directory may share them, and its tasks must pass through.
+fn create(path: &Path) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn lock(path: &Path) -> Result<File, Error> {

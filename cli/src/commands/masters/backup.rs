@@ -1,8 +1,9 @@
 //! `proffer masters backup` and `proffer masters restore`.
 
+use std::fs::{self, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::path::{Path, PathBuf};
 
 use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
@@ -16,6 +17,8 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Where systemd has the state directories of units.
+const STATE: &str = "/var/lib";
 
 #[derive(Debug, Serialize)]
 struct BackupRow {
@@ -82,12 +85,23 @@ pub(super) async fn take(
 pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Result<(), Failure> {
     let backup = Backup::read(path).map_err(failed)?;
     let row = row(path, &backup);
-    backup.restore(work_dir, "", VERSION).map_err(failed)?;
-    give_to_owner(work_dir).map_err(|error| {
-        let text = format!("cannot give the files in {} to its owner: {error}", work_dir.display());
+    let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(STATE));
+    // A master often runs as another user than the person who restores it. A new directory gets the owner of its parent.
+    let owner = directory.ancestors().find_map(|path| path.metadata().ok());
+    let is_new = !directory.exists();
+    backup.restore(&directory, "", VERSION).map_err(failed)?;
+    let owner = owner.filter(|_| rustix::process::geteuid().is_root());
+    protect_work_directory(&directory, owner.as_ref()).map_err(|error| {
+        let text = format!("cannot set the owner and mode of {}: {error}", directory.display());
         Failure::new(FailureKind::Failed, text)
     })?;
-    let key = work_dir.join(keys::FILE);
+    if is_new && owner.is_some_and(|owner| owner.uid() == 0) {
+        eprintln!(
+            "{0} belongs to root; for a master of another user, run `chown -R USER: {0}` (the packaged unit does this itself)",
+            directory.display()
+        );
+    }
+    let key = directory.join(keys::FILE);
     if !key.exists() {
         eprintln!(
             "copy the cluster's key to {}, if it had one: agents with certificates speak to no master without it",
@@ -98,7 +112,28 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
         "start the master with --work-dir {}; the other masters need empty work directories and --join, then `proffer masters add`",
         work_dir.display()
     );
+    eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
     Ok(output::print(output.output, &[row])?)
+}
+
+/// The directory that a master will find at an absolute path, which need not exist.
+///
+/// With `DynamicUser=yes`, systemd keeps `STATE/NAME` in `STATE/private/NAME` and links to it. If the directory was moved away, the
+/// link dangles. If only the link was, systemd still uses the directory.
+fn real_directory(path: &Path, state: &Path) -> PathBuf {
+    if let Ok(real) = path.canonicalize() {
+        return real;
+    }
+    // Without a trailing slash, which would make the kernel follow the link.
+    let path = path.components().as_path();
+    if let Ok(target) = path.read_link() {
+        return path.with_file_name(target);
+    }
+    let private = path.strip_prefix(state).map(|name| state.join("private").join(name));
+    private
+        .ok()
+        .filter(|private| private.is_dir())
+        .unwrap_or_else(|| path.to_owned())
 }
 
 fn failed(error: backup::Error) -> Failure {
@@ -109,21 +144,47 @@ fn failed(error: backup::Error) -> Failure {
     Failure::new(kind, with_causes(&error))
 }
 
-/// A master often runs as another user than the person who restores it.
-fn give_to_owner(directory: &Path) -> io::Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        return Ok(());
-    }
-    let owner = directory.metadata()?;
-    let mut left = vec![directory.to_path_buf()];
-    while let Some(directory) = left.pop() {
-        for entry in std::fs::read_dir(directory)? {
-            let entry = entry?;
-            chown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
-            if entry.file_type()?.is_dir() {
-                left.push(entry.path());
+/// Protects the directory and the master's files in it. Anything else in it stays as it is.
+fn protect_work_directory(directory: &Path, owner: Option<&Metadata>) -> io::Result<()> {
+    let names = ["lock", "identity", "log", "snapshots", keys::FILE];
+    let mut left: Vec<PathBuf> = names.iter().map(|name| directory.join(name)).collect();
+    left.retain(|path| path.exists());
+    while let Some(path) = left.pop() {
+        protect(&path, owner)?;
+        if path.symlink_metadata()?.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                left.push(entry?.path());
             }
         }
     }
-    Ok(())
+    protect(directory, owner)
+}
+
+/// Makes a file or directory accessible to its owner alone, and changes the owner if one is given. A link is not followed.
+fn protect(path: &Path, owner: Option<&Metadata>) -> io::Result<()> {
+    let kind = path.symlink_metadata()?.file_type();
+    if !kind.is_symlink() {
+        fs::set_permissions(path, Permissions::from_mode(if kind.is_dir() { 0o700 } else { 0o600 }))?;
+    }
+    owner.map_or(Ok(()), |owner| lchown(path, Some(owner.uid()), Some(owner.gid())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_private_directory_of_systemd_is_found_without_its_link_or_its_contents() {
+        let state = tempfile::tempdir().unwrap();
+        let state = state.path().canonicalize().unwrap();
+        let (link, private) = (state.join("master"), state.join("private/master"));
+        assert_eq!(real_directory(&link, &state), link);
+        fs::create_dir_all(&private).unwrap();
+        assert_eq!(real_directory(&link, &state), private);
+        std::os::unix::fs::symlink("private/master", &link).unwrap();
+        assert_eq!(real_directory(&link, &state), private);
+        fs::remove_dir(&private).unwrap();
+        assert_eq!(real_directory(&link, &state), private);
+        assert_eq!(real_directory(&state.join("master/"), &state), private);
+    }
 }
