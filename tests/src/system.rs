@@ -1,128 +1,240 @@
-//! A system that boots in namespaces of its own, to install packages in and to start units.
+//! Hosts whose process 1 is systemd, to install packages on and to start units.
 //!
-//! `system/boot` says what it shares with this machine. Dropping [`System`] ends all that runs there, and nothing is left of it.
+//! `system/boot` says what they share with this machine. Dropping [`Systems`] kills all their processes and removes what they made.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use proffer::local::cgroups_left;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::DEADLINE;
+use crate::cluster::built;
+use crate::hosts::Hosts;
 
-/// What a command may take, for `timeout`.
-const COMMAND_SECONDS: &str = "120";
+/// The timeout of a script.
+const SCRIPT_SECONDS: &str = "180";
+/// Dropbear is the server because its package has no service that would start on this machine.
+const START_SSH: &str = "
+    install -D -m 600 -t /root/.ssh /mnt/id_ed25519
+    install -m 600 /mnt/id_ed25519.pub /root/.ssh/authorized_keys
+    printf 'StrictHostKeyChecking no\\nLogLevel ERROR\\n' > /root/.ssh/config
+    dropbearkey -t ed25519 -f /run/host-key
+    systemd-run --unit dropbear dropbear -F -r /run/host-key";
 
-/// A running system.
+/// Running hosts on a network of their own.
 #[derive(Debug)]
-pub struct System {
+pub struct Systems {
+    /// The name of the directory, and the prefix of the cgroups.
+    prefix: String,
     directory: PathBuf,
-    cgroup: String,
-    process: Child,
-    init: Option<Pid>,
+    systems: Vec<System>,
+    network: Hosts,
 }
 
-/// What this machine lacks to boot one.
+#[derive(Debug)]
+struct System {
+    host: String,
+    process: Child,
+}
+
+/// What this machine lacks to boot them.
 pub fn missing() -> Option<String> {
     let programs = [
-        "/lib/systemd/systemd",
-        "/usr/bin/dpkg-deb",
-        "/usr/bin/nsenter",
-        "/sbin/ip",
+        ("/lib/systemd/systemd", "systemd"),
+        ("/usr/bin/dpkg-deb", "dpkg"),
+        ("/usr/bin/nsenter", "util-linux"),
+        ("/sbin/ip", "iproute2"),
+        ("/usr/sbin/dropbear", "dropbear-bin"),
+        ("/usr/lib/sftp-server", "openssh-sftp-server"),
+        ("/usr/sbin/nginx", "nginx-light"),
+        ("/usr/bin/curl", "curl"),
     ];
-    let absent = programs.iter().find(|program| !Path::new(program).exists())?;
-    Some(format!(
-        "{absent} is not here (on Debian: apt-get install systemd util-linux iproute2)"
-    ))
+    let (program, package) = programs.iter().find(|(program, _)| !Path::new(program).exists())?;
+    Some(format!("{program} is not here (on Debian: apt-get install {package})"))
 }
 
-impl System {
-    /// Boots one, in which no service runs yet.
+/// The text of a script in `tests/system`.
+///
+/// # Errors
+/// It cannot be read.
+pub fn script(name: &str) -> std::io::Result<String> {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("system").join(name))
+}
+
+impl Systems {
+    /// Boots hosts that resolve each other's names. Only the journal runs on them.
     ///
     /// # Errors
-    /// It does not boot.
-    pub fn boot(name: &str) -> anyhow::Result<Self> {
-        let cgroup = format!("proffer-{name}-{}", std::process::id());
-        let directory = Path::new("/var/tmp").join(&cgroup);
-        std::fs::create_dir(&directory)?;
-        let log = std::fs::File::create(directory.join("boot.log"))?;
-        let process = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("system/boot"))
-            .arg(&directory)
-            .arg(&cgroup)
+    /// A host does not boot.
+    pub fn boot(name: &str, hosts: &[&str]) -> anyhow::Result<Self> {
+        let prefix = format!("proffer-{name}-{}-", std::process::id());
+        let directory = PathBuf::from(format!("/var/tmp/{prefix}systems"));
+        let mut systems = Systems {
+            network: Hosts::new(&directory, hosts)?,
+            prefix,
+            directory,
+            systems: Vec::new(),
+        };
+        std::fs::create_dir(&systems.directory)?;
+        let mut names = String::from("127.0.0.1 localhost\n");
+        for host in hosts {
+            names += &format!("{} {host}\n", systems.network.address(host));
+        }
+        std::fs::write(systems.directory.join("hosts"), names)?;
+        for host in hosts {
+            systems.start(host)?;
+        }
+        for host in hosts {
+            let booted = systems.until(host, "systemctl is-active test.target");
+            let log = systems.directory.join(format!("{host}.log"));
+            booted.with_context(|| std::fs::read_to_string(log).unwrap_or_default())?;
+        }
+        Ok(systems)
+    }
+
+    fn start(&mut self, host: &str) -> anyhow::Result<()> {
+        let log = std::fs::File::create(self.directory.join(format!("{host}.log")))?;
+        let process = Command::new("nsenter")
+            .arg(format!("--net={}", self.network.namespace_file(host).display()))
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("system/boot"))
+            .arg(&self.directory)
+            .args([host, &format!("{}{host}", self.prefix)])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
-        let mut system = System {
-            directory,
-            cgroup,
-            process,
-            init: None,
-        };
-        system.wait_for_init()?;
-        Ok(system)
+        let host = host.to_owned();
+        self.systems.push(System { host, process });
+        Ok(())
     }
 
-    /// What the system has as `/mnt`.
+    /// The directory that each host has as `/mnt`.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Runs a script there, as root, and returns what it prints.
+    /// Packs the program that was built with the tests. Returns the path of the Debian package on the hosts.
     ///
     /// # Errors
-    /// It fails, or takes too long.
-    pub fn run(&self, script: &str) -> anyhow::Result<String> {
-        let init = self.init.context("it has booted")?.as_raw_nonzero().to_string();
-        let output = Command::new("timeout")
-            .args([COMMAND_SECONDS, "nsenter", "--all", "--root", "--wd", "--target", &init])
-            .args(["bash", "-euo", "pipefail", "-c", script])
-            .env_clear()
-            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
-            .stdin(Stdio::null())
-            .output()?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (out, beside) = (text(&output.stdout), text(&output.stderr));
-        ensure!(output.status.success(), "{script}\n{}\n{out}{beside}", output.status);
-        Ok(out)
+    /// The package cannot be built.
+    pub fn build_package(&self) -> anyhow::Result<String> {
+        let program = self.directory.join("proffer");
+        // Stripped and uncompressed, it packs and installs much faster.
+        let built = built("proffer-under-test")?;
+        output(Command::new("strip").arg("-o").arg(&program).arg(built))?;
+        let package = output(
+            Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/build"))
+                .args(["deb", "--binary"])
+                .arg(&program)
+                .arg("--out")
+                .arg(&self.directory)
+                .env("DPKG_DEB_COMPRESSOR_TYPE", "none"),
+        )?;
+        let (_, name) = package.trim().rsplit_once('/').context("no package was built")?;
+        Ok(format!("/mnt/{name}"))
     }
 
-    fn wait_for_init(&mut self) -> anyhow::Result<()> {
+    /// Lets root of each host log in to all of them.
+    ///
+    /// # Errors
+    /// A server does not start.
+    pub fn start_ssh(&self) -> anyhow::Result<()> {
+        let key = self.directory.join("id_ed25519");
+        output(
+            Command::new("ssh-keygen")
+                .args(["-t", "ed25519", "-N", "", "-f"])
+                .arg(key),
+        )?;
+        for System { host, .. } in &self.systems {
+            self.run(host, START_SSH)?;
+            self.until(host, &format!("ssh {host} true"))?;
+        }
+        Ok(())
+    }
+
+    /// Runs a script on a host, as root in `/root`, and returns its standard output.
+    ///
+    /// # Errors
+    /// A command of the script fails, or the script times out.
+    pub fn run(&self, host: &str, script: &str) -> anyhow::Result<String> {
+        let init = self.init(host).context("the host has not booted")?;
+        let mut command = Command::new("timeout");
+        command
+            .args([
+                SCRIPT_SECONDS,
+                "nsenter",
+                "--all",
+                "--target",
+                &init.as_raw_nonzero().to_string(),
+            ])
+            .args(["bash", "-euo", "pipefail", "-c", &format!("umask 022; cd\n{script}")])
+            .env_clear()
+            .envs([("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("HOME", "/root")]);
+        output(&mut command).with_context(|| format!("on {host}: {script}"))
+    }
+
+    /// Repeats a script until it succeeds, and returns its standard output.
+    ///
+    /// # Errors
+    /// Its last failure, after [`DEADLINE`].
+    pub fn until(&self, host: &str, script: &str) -> anyhow::Result<String> {
         let end = Instant::now() + DEADLINE;
         loop {
-            if let Ok(text) = std::fs::read_to_string(self.directory.join("pid")) {
-                self.init = text.trim().parse().ok().and_then(Pid::from_raw);
-                // Systemd answers once it runs.
-                if self.run("systemctl show --property Version").is_ok() {
-                    return Ok(());
-                }
+            match self.run(host, script) {
+                Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(100)),
+                result => return result,
             }
-            let ended = self.process.try_wait()?;
-            if ended.is_some() || Instant::now() > end {
-                let log = std::fs::read_to_string(self.directory.join("boot.log"))?;
-                bail!("the system does not boot ({ended:?}): {log}");
-            }
-            std::thread::sleep(Duration::from_millis(50));
         }
+    }
+
+    /// Runs a test, and prints the end of each host's journal if it fails.
+    ///
+    /// # Errors
+    /// That of the test.
+    pub fn with_journals(&self, test: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        test(self).inspect_err(|_| {
+            for System { host, .. } in &self.systems {
+                let journal = self.run(
+                    host,
+                    "journalctl --no-pager | grep -v ' setting \\| audit: \\|dropbear' | tail -n 80",
+                );
+                println!("---- journal of {host}\n{}", journal.unwrap_or_default());
+            }
+        })
+    }
+
+    fn init(&self, host: &str) -> Option<Pid> {
+        let text = std::fs::read_to_string(self.directory.join(format!("{host}.pid"))).ok()?;
+        Pid::from_raw(text.strip_suffix('\n')?.parse().ok()?)
     }
 }
 
-impl Drop for System {
+impl Drop for Systems {
     fn drop(&mut self) {
-        // With process 1 go all others, and the mounts with them.
-        if let Some(init) = self.init {
-            let _ = kill_process(init, Signal::KILL);
-        } else {
-            let _ = self.process.kill();
+        for mut system in std::mem::take(&mut self.systems) {
+            // The exit of process 1 completes when all other processes of its namespace are gone.
+            let _ = match (system.process.try_wait(), self.init(&system.host)) {
+                (Ok(None), Some(init)) => kill_process(init, Signal::KILL).map_err(std::io::Error::from),
+                _ => system.process.kill(),
+            };
+            let _ = system.process.wait();
         }
-        let _ = self.process.wait();
-        for cgroup in cgroups_left(&self.cgroup) {
+        for cgroup in cgroups_left(&self.prefix) {
             remove_cgroup(&cgroup);
         }
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+fn output(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    ensure!(output.status.success(), "{}\n{out}{errors}", output.status);
+    Ok(out)
 }
 
 fn remove_cgroup(path: &Path) {

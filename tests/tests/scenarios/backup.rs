@@ -1,5 +1,6 @@
 //! The written procedures of `docs/backup.md`: a cluster goes on from a backup, and from one master that is left.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::ensure;
@@ -19,6 +20,10 @@ async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
         &["masters", "restore", backup, "--work-dir", &work.display().to_string()],
     )
     .await?;
+    for (name, mode) in [(".", 0o700), ("log", 0o700), ("identity", 0o600)] {
+        let found = work.join(name).metadata()?.permissions().mode() & 0o777;
+        ensure!(found == mode, "{name} has mode {found:o}");
+    }
     // No backup has it.
     std::fs::copy(old.join("cluster.key"), work.join("cluster.key"))?;
     Ok(())

@@ -1,14 +1,13 @@
-//! The Debian package is installed in a system of its own, makes a cluster there, is upgraded and removed.
+//! The Debian package is installed on a host under systemd, makes a cluster there, is upgraded and removed.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
-use anyhow::{Context as _, ensure};
-use proffer_tests::cluster::built;
+use anyhow::ensure;
+use proffer_tests::cluster::released;
 use proffer_tests::require_isolation;
-use proffer_tests::system::{self, System};
+use proffer_tests::system::{self, Systems};
 
+const HOST: &str = "host";
 const SERVICE: &str = "{id: web, command: exec sleep 1000, instances: 1, cpus: 0.1, mem: 32, user: nobody}";
+const TASK: &str = "pgrep --full '^sleep 1000'";
 /// Root on the master's machine is the administrator.
 const GIVE_TOKENS: &str = r#"umask 077
 proffer access join --token > /etc/proffer/join-token
@@ -16,8 +15,18 @@ echo 'join_token = "@/etc/proffer/join-token"' >> /etc/proffer/agent.toml
 for scheduler in services streaming; do
     echo "PROFFER_CREDENTIAL=$(proffer access add $scheduler --role all --user nobody)" > /etc/proffer/$scheduler.env
 done"#;
+/// The last release has no unit for tasks. Without `blkio`, systemd would delete the agent's empty cgroup on a hybrid host.
+const AS_RELEASED: &str =
+    "sed -i '/^Requires=/d; /^Delegate=/a Delegate=blkio' /lib/systemd/system/proffer-agent.service
+systemctl daemon-reload";
+/// Cleans `/var/tmp` as systemd's own configuration does, but without waiting 30 days.
+const CLEAN_UP: &str = "mkdir /var/tmp/{proffer-streams,other}; touch /var/tmp/{proffer-streams,other}/file
+echo 'q /var/tmp 1777 root root 0' > /etc/tmpfiles.d/tmp.conf
+systemd-tmpfiles --clean --prefix /var/tmp
+test -e /var/tmp/proffer-streams/file -a ! -e /var/tmp/other/file";
 /// Everything of ours that lies where packages and services write.
-const FILES: &str = "find /etc /lib /run /usr /var/lib -xdev -name '*proffer*' -not -path '/usr/src/*' | sort";
+const FILES: &str = "find /etc /lib /run /usr /var/lib -xdev -name '*proffer*' -not -path '/usr/src/*' \
+                     -not -path '/run/systemd/*' | sort";
 
 #[test]
 fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Result<()> {
@@ -26,81 +35,76 @@ fn the_package_makes_a_cluster_and_leaves_nothing_when_purged() -> anyhow::Resul
         proffer_skip::skip!("{missing}");
         return Ok(());
     }
-    let system = System::boot("package")?;
-    let package = build(system.directory())?;
-    let name = package.file_name().context("it is a file")?.to_string_lossy();
-    let install = format!("dpkg --install /mnt/{name} 2>&1");
-    let before = system.run(FILES)?;
+    Systems::boot("package", &[HOST])?.with_journals(|systems| {
+        let run = |script: &str| systems.run(HOST, script);
+        let install = format!("dpkg --install {}", systems.build_package()?);
+        let before = run(FILES)?;
+        run(&install)?;
+        run(CLEAN_UP)?;
+        start_as_released(systems)?;
+        upgrade(systems, &install)?;
+        run(&system::script("check-tasks-unit")?)?;
 
-    system.run(&install)?;
-    let enabled = system.run("systemctl is-active proffer-master proffer-agent || true")?;
+        run("proffer service scale web 1")?;
+        systems.until(HOST, TASK)?;
+        run("dpkg --remove proffer")?;
+        assert_eq!(run("pgrep --exact 'sleep|proffer' || true")?, "", "still running");
+        run("grep '# mine' /etc/proffer/agent.toml; test -e /var/lib/proffer/agent/journal")?;
+        run("test -d /var/lib/proffer/master/log")?;
+
+        run("dpkg --purge proffer")?;
+        assert_eq!(run(FILES)?, before);
+        Ok(())
+    })
+}
+
+/// Starts all units and a service. The program is that of the last release if `PROFFER_RELEASED` names one.
+fn start_as_released(systems: &Systems) -> anyhow::Result<()> {
+    let run = |script: &str| systems.run(HOST, script);
+    let states = run("systemctl is-active proffer-{master,agent,tasks} || true")?;
     ensure!(
-        !enabled.contains("\nactive"),
-        "it starts before it is set up: {enabled}"
+        states == "inactive\n".repeat(3),
+        "it starts before it is set up: {states}"
     );
-    system.run("systemctl enable --now proffer-master 2>&1")?;
-    system.run("until proffer masters ls; do sleep 0.1; done 2>&1")?;
-    system.run(GIVE_TOKENS)?;
-    system.run("systemctl enable --now proffer-agent proffer-services proffer-streaming 2>&1")?;
-    let users = system.run("ps -C proffer -o user:32=,args= | sort")?;
+    run(AS_RELEASED)?;
+    if let Some(program) = released() {
+        std::fs::copy(program, systems.directory().join("released"))?;
+        run("cp /mnt/released /usr/bin/proffer")?;
+    }
+    run("systemctl enable --now proffer-master")?;
+    systems.until(HOST, "proffer masters ls")?;
+    run(GIVE_TOKENS)?;
+    run("systemctl enable --now proffer-agent proffer-services proffer-streaming")?;
+    let users = run("ps -C proffer -o user:32=,args= | sort")?;
     assert_eq!(
         users.split_whitespace().collect::<Vec<_>>().join(" "),
         "proffer-master /usr/bin/proffer master proffer-services /usr/bin/proffer services \
          proffer-streaming /usr/bin/proffer streaming root /usr/bin/proffer agent"
     );
-    std::fs::write(system.directory().join("web.yaml"), SERVICE)?;
-    system.run("until proffer service ls; do sleep 0.1; done 2>&1")?;
-    system.run("proffer service run /mnt/web.yaml --wait 60 2>&1")?;
-    let task = system.run("pgrep --exact sleep")?;
-
-    // The same version again is an upgrade, too. What was changed in the settings stays.
-    system.run("echo '# mine' >> /etc/proffer/agent.toml")?;
-    let agent = "systemctl show --property MainPID proffer-agent";
-    let old = system.run(agent)?;
-    system.run(&install)?;
-    assert_ne!(system.run(agent)?, old, "the agent is the old one");
-    assert_eq!(
-        system.run("pgrep --exact sleep")?,
-        task,
-        "the task outlives the upgrade"
-    );
-    system.run("until proffer tasks | grep -q 'web.*RUNNING'; do sleep 0.1; done")?;
-
-    system.run("dpkg --remove proffer 2>&1")?;
-    assert_eq!(
-        system.run("pgrep --exact 'sleep|proffer' || true")?,
-        "",
-        "still running"
-    );
-    system.run("grep '# mine' /etc/proffer/agent.toml && test -s /var/lib/proffer/agent/journal -o -d /var/lib/proffer/agent/journal")?;
-    system.run("test -d /var/lib/proffer/master/log")?;
-
-    system.run("dpkg --purge proffer 2>&1")?;
-    assert_eq!(system.run(FILES)?, before);
-    Ok(())
+    systems.until(HOST, "proffer service ls")?;
+    run(&format!(
+        "echo '{SERVICE}' > web.yaml; proffer service run web.yaml --wait 60"
+    ))?;
+    run(&format!("grep '^0::/proffer/' /proc/$({TASK})/cgroup")).map(drop)
 }
 
-/// Packs the program that was built with this test.
-fn build(into: &Path) -> anyhow::Result<PathBuf> {
-    let program = into.join("proffer");
-    // Without what only a debugger needs, and uncompressed, all goes faster.
-    let stripped = Command::new("strip")
-        .arg("-o")
-        .arg(&program)
-        .arg(built("proffer-under-test")?)
-        .status();
-    ensure!(
-        stripped.context("strip is a part of binutils")?.success(),
-        "it cannot be stripped"
-    );
-    let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/build"))
-        .args(["deb", "--binary"])
-        .arg(&program)
-        .arg("--out")
-        .arg(into)
-        .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
-        .output()?;
-    let problem = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{problem}");
-    Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
+/// The same version again is an upgrade, too.
+fn upgrade(systems: &Systems, install: &str) -> anyhow::Result<()> {
+    let run = |script: &str| systems.run(HOST, script);
+    let agent = "systemctl show --property MainPID proffer-agent";
+    let (old_agent, task) = (run(agent)?, run(TASK)?);
+    run("echo '# mine' >> /etc/proffer/agent.toml")?;
+    run(install)?;
+    assert_ne!(run(agent)?, old_agent, "the agent is the old one");
+    // The new agent finds the task's cgroups: it enters them, and later removes them.
+    let id = "$(proffer tasks | awk '/web.*RUNNING/ { print $1 }')";
+    systems.until(HOST, &format!("proffer exec {id} -- true"))?;
+    assert_eq!(run(TASK)?, task, "the task outlives the upgrade");
+    systems.until(HOST, "proffer service scale web 0")?;
+    systems.until(
+        HOST,
+        "test -z \"$(find /sys/fs/cgroup -path '*/proffer/agent-*/*' -type d)\"",
+    )?;
+    // Its first start without tasks changes to the unit of tasks.
+    run("systemctl restart proffer-agent").map(drop)
 }

@@ -1,6 +1,10 @@
 //! The units of `docs/systemd`: systemd reads them without a complaint, and the programs know what they say.
 
-use std::path::{Path, PathBuf};
+mod page;
+mod procedures;
+mod tasks_unit;
+
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
@@ -8,17 +12,17 @@ use proffer_tests::cluster::built;
 
 const BINARY: &str = "/usr/local/bin/proffer";
 
-fn units() -> anyhow::Result<Vec<(String, String)>> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/systemd");
-    [
-        "proffer-agent.service",
-        "proffer-master.service",
-        "proffer-services.service",
-        "proffer-streaming.service",
-    ]
-    .into_iter()
-    .map(|name| Ok((name.to_owned(), std::fs::read_to_string(directory.join(name))?)))
-    .collect()
+/// The programs that have a unit and a file of settings.
+const PROGRAMS: [&str; 4] = ["agent", "master", "services", "streaming"];
+
+/// A file below `docs`.
+fn doc(path: &str) -> anyhow::Result<String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path);
+    std::fs::read_to_string(&path).with_context(|| path.display().to_string())
+}
+
+fn unit(name: &str) -> anyhow::Result<String> {
+    doc(&format!("systemd/proffer-{name}.service"))
 }
 
 /// The values of a setting.
@@ -33,28 +37,28 @@ fn systemd_reads_the_units_without_a_complaint() -> anyhow::Result<()> {
         proffer_skip::skip!("systemd-analyze is not installed (apt-get install systemd)");
         return Ok(());
     }
-    let directory = PathBuf::from(format!("/var/tmp/proffer-units-{}", std::process::id()));
-    std::fs::create_dir_all(&directory)?;
+    let directory = tempfile::tempdir()?;
     let binary = built("proffer-under-test")?;
     let binary = binary.to_str().context("the path of the binary is text")?;
-    for (name, unit) in units()? {
-        ensure!(unit.contains(BINARY), "{name} starts another binary");
-        let path = directory.join(&name);
-        std::fs::write(&path, unit.replace(BINARY, binary))?;
-        // What it does not know it warns of, and passes over.
-        let output = Command::new("systemd-analyze").arg("verify").arg(&path).output()?;
-        let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success() && text.trim().is_empty(), "{name}: {text}");
+    let mut verify = Command::new("systemd-analyze");
+    verify.arg("verify");
+    for name in PROGRAMS.into_iter().chain(["tasks", "nginx"]) {
+        let path = directory.path().join(format!("proffer-{name}.service"));
+        std::fs::write(&path, unit(name)?.replace(BINARY, binary))?;
+        verify.arg(path);
     }
-    std::fs::remove_dir_all(&directory)?;
+    // An unknown setting is only a warning.
+    let output = verify.output()?;
+    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && text.trim().is_empty(), "{text}");
     Ok(())
 }
 
 #[test]
 fn the_programs_know_the_commands_and_settings_of_the_units() -> anyhow::Result<()> {
     let proffer = built("proffer-under-test")?;
-    for (name, unit) in units()? {
-        let program = name.trim_start_matches("proffer-").trim_end_matches(".service");
+    for program in PROGRAMS {
+        let unit = unit(program)?;
         assert_eq!(values(&unit, "ExecStart"), [format!("{BINARY} {program}")]);
         let variable = format!("PROFFER_{}_CONFIG", program.to_uppercase());
         assert_eq!(
@@ -66,8 +70,7 @@ fn the_programs_know_the_commands_and_settings_of_the_units() -> anyhow::Result<
             [format!("-/etc/proffer/{program}.env")]
         );
         // The examples in its comments are to be right, too.
-        let settings = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/systemd/{program}.toml"));
-        let text = std::fs::read_to_string(settings)?;
+        let text = doc(&format!("systemd/{program}.toml"))?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("settings.toml");
         let lines = text.lines().map(|line| match line.strip_prefix("# ") {
@@ -90,8 +93,7 @@ fn the_programs_know_the_commands_and_settings_of_the_units() -> anyhow::Result<
 
 #[test]
 fn a_stop_of_the_agents_unit_spares_its_tasks() -> anyhow::Result<()> {
-    let units = units()?;
-    let agent = &units[0].1;
+    let agent = &unit("agent")?;
     for (key, value) in [
         ("KillMode", "process"),
         ("Delegate", "yes"),
