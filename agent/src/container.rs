@@ -1,5 +1,7 @@
 //! What a container is made from, and what is heard of it: plain values, checkpointed with serde.
 
+pub mod output_labels;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -173,6 +175,9 @@ pub struct ContainerSpec {
     pub confinement: Confinement,
     /// Its standard input.
     pub input: ContainerInput,
+    /// Whether its output waits for a reader's acknowledgements.
+    #[serde(default)]
+    pub attached: bool,
     /// The directory that it shares with the other tasks of its pod; none outside a pod.
     #[serde(default)]
     pub shared: Option<PathBuf>,
@@ -486,6 +491,10 @@ pub struct Exit {
     pub memory_peak_bytes: Option<u64>,
     /// CPU time used, in microseconds, where the kernel says.
     pub cpu_usec: Option<u64>,
+    /// Output that was stored; only of an attached container.
+    pub output_bytes: Option<u64>,
+    /// Output that could not be stored, if any.
+    pub output_lost_bytes: Option<u64>,
     /// The supervising shim died before it could say how the container ended; the kernel killed the container with it. Neither
     /// `code` nor `signal` is set then.
     pub lost: bool,

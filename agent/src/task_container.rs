@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use proffer_proto::v1;
 
-use crate::container::{ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize};
+use crate::container::{
+    ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize, output_labels,
+};
 use crate::core::Part;
 use crate::task_environment::Host;
 use crate::{shell, task_environment};
@@ -51,6 +53,7 @@ pub(crate) fn container(
         resources,
         confinement: host.confinement.clone(),
         input: task.container.as_deref().map_or(ContainerInput::Empty, input),
+        attached: output_labels::is_attached(task),
         volumes: host.volumes.to_vec(),
         hostname: None,
         network: None,

@@ -99,6 +99,8 @@ pub struct Settings<'a> {
     pub log_files: u32,
     /// The user and the group to whom they belong.
     pub log_owner: (u32, u32),
+    /// Whether the output waits for a reader's [acknowledgements](crate::record::Acknowledgement).
+    pub attached: bool,
 }
 
 /// A text with a NUL inside, which no system call takes.
@@ -129,6 +131,7 @@ pub fn encode(
         &mut bytes,
         &[settings.log_files, settings.log_owner.0, settings.log_owner.1],
     );
+    put_u32(&mut bytes, &[u32::from(settings.attached)]);
     for text in settings.texts() {
         put_text(&mut bytes, text)?;
     }
@@ -210,6 +213,8 @@ pub struct Plan<'a> {
     pub log_files: u32,
     /// [`Settings::log_owner`].
     pub log_owner: (u32, u32),
+    /// [`Settings::attached`].
+    pub attached: bool,
     /// The other settings, in the order of [`Settings`].
     texts: [&'a CStr; TEXTS],
     /// The program and its arguments.
@@ -270,6 +275,7 @@ impl<'a> Plan<'a> {
         let log_bytes = reader.u64()?;
         let log_files = reader.u32()?;
         let log_owner = (reader.u32()?, reader.u32()?);
+        let attached = reader.u32()? != 0;
         let mut texts = [c""; TEXTS];
         for text in &mut texts {
             *text = reader.text()?;
@@ -284,6 +290,7 @@ impl<'a> Plan<'a> {
             log_bytes,
             log_files,
             log_owner,
+            attached,
             texts,
             argv,
             environment,

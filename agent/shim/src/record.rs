@@ -3,6 +3,8 @@
 //! `state` appears, by a rename that never replaces, before the program is executed. `exit` appears when every process of the
 //! container has ended. Both are a few lines of text that end with `end`, so that a torn file is known as one.
 
+use std::time::Duration;
+
 /// The file that says who runs.
 pub const STATE_FILE: &str = "state";
 /// The file that says how it ended.
@@ -122,6 +124,41 @@ impl Report {
     }
 }
 
+/// The agent's message to the supervisor of an attached container: the reader has a stream of output up to an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    /// Whether the stream is standard error.
+    pub is_stderr: bool,
+    /// The output before this offset may be removed.
+    pub offset: u64,
+    /// How long the later output is kept without another acknowledgement.
+    pub lease_millis: u32,
+}
+
+impl Acknowledgement {
+    /// The number of the supervisor's descriptor that an agent takes and writes the message to.
+    pub const DESCRIPTOR: i32 = 101;
+    /// The length of the message.
+    pub const BYTES: usize = 16;
+    /// The lease that a container starts with, and that agents grant.
+    pub const LEASE: Duration = Duration::from_secs(60);
+
+    /// The message.
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
+        (u128::from(self.offset) | u128::from(self.lease_millis) << 64 | u128::from(self.is_stderr) << 96).to_le_bytes()
+    }
+
+    /// Reads the message.
+    pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
+        let bits = u128::from_le_bytes(bytes);
+        Acknowledgement {
+            is_stderr: bits >> 96 != 0,
+            offset: bits as u64,
+            lease_millis: (bits >> 64) as u32,
+        }
+    }
+}
+
 /// The `state` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
@@ -189,6 +226,10 @@ pub struct Exit {
     pub peak: Option<u64>,
     /// CPU time, microseconds.
     pub cpu: Option<u64>,
+    /// Output that was stored, bytes; only of an attached container.
+    pub output: Option<u64>,
+    /// Output that could not be stored, bytes.
+    pub output_lost: Option<u64>,
 }
 
 impl Exit {
@@ -204,6 +245,8 @@ impl Exit {
             limit: lines.number("limit"),
             peak: lines.number("peak"),
             cpu: lines.number("cpu"),
+            output: lines.number("output"),
+            output_lost: lines.number("output-lost"),
         };
         (exit.code.is_some() || exit.signal.is_some() || exit.failed.is_some()).then_some(exit)
     }

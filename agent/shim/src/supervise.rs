@@ -10,7 +10,7 @@ use proffer_shim::record::{Oom, Process, Report, Stage, Text, keyed, number};
 
 use crate::child::{self, Task};
 use crate::console::{Console, Prepared, end_input};
-use crate::logs::Logs;
+use crate::logs::{Logs, lost_bytes};
 use crate::system::{self, Descriptor, Errno, check};
 
 /// How often it is looked whether somebody is left to whom SIGTERM was sent.
@@ -74,7 +74,7 @@ pub(crate) fn run(plan: &Plan<'static>, state_dir: Descriptor, signals: Descript
     if let Some(logs) = &mut logs {
         logs.finish();
     }
-    let text = exit_record(plan, status, oom_seen || is_out_of_memory(&watch));
+    let text = exit_record(plan, status, oom_seen || is_out_of_memory(&watch), logs.as_ref());
     // While the agent that started this container lives it hears of the exit at once and makes it durable itself, so the disk is
     // not waited for twice. The record is for those that come after it.
     let durable = system::write(crate::REPORT, text.as_bytes()).is_err();
@@ -190,7 +190,7 @@ pub(crate) fn supervise(
             }
         }
         let children_left = reap(main, &mut status);
-        let mut patience = -1;
+        let mut timeout = logs.as_ref().and_then(Logs::timeout).unwrap_or(-1);
         match status {
             Some(status) if !children_left => return (status, oom_seen),
             // What was announced before it ended is heard before the others are killed.
@@ -199,7 +199,7 @@ pub(crate) fn supervise(
                 continue;
             }
             // Not everybody's end is told to us.
-            Some(_) if is_ending && system::has_group(main) => patience = GROUP_PAUSE_MILLISECONDS,
+            Some(_) if is_ending && system::has_group(main) => timeout = GROUP_PAUSE_MILLISECONDS,
             Some(_) => kill_all(plan),
             None if !children_left => return (libc::SIGKILL, oom_seen),
             None => {}
@@ -208,8 +208,8 @@ pub(crate) fn supervise(
             watch,
             agent,
             console,
-            logs.as_ref().map_or([None; 2], Logs::pipes),
-            patience,
+            logs.as_ref().map_or([None; 3], Logs::pipes),
+            timeout,
         );
         if let Some(logs) = logs {
             logs.take();
@@ -238,7 +238,7 @@ fn wait(
     watch: &Watch,
     agent: Option<Descriptor>,
     console: Option<Console>,
-    [output, errors]: [Option<Descriptor>; 2],
+    [output, errors, acknowledgements]: [Option<Descriptor>; 3],
     milliseconds: libc::c_int,
 ) {
     let watched = |descriptor: Option<Descriptor>, events| libc::pollfd {
@@ -255,6 +255,7 @@ fn wait(
         watched(console.map(|console| console.terminal), libc::POLLIN),
         watched(output, libc::POLLIN),
         watched(errors, libc::POLLIN),
+        watched(acknowledgements, libc::POLLIN),
     ];
     // SAFETY: the pointer and the count are an array's.
     unsafe { libc::poll(all.as_mut_ptr(), all.len() as libc::nfds_t, milliseconds) };
@@ -293,7 +294,7 @@ fn is_out_of_memory(watch: &Watch) -> bool {
     watch.oom.is_some_and(|event| system::read(event, &mut [0; 8]).is_ok())
 }
 
-fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool) -> Text<512> {
+fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool, logs: Option<&Logs>) -> Text<512> {
     let mut buffer = [0; 4096];
     let mut figure = |path: &CStr, key: &[u8]| -> Option<u64> {
         if path.is_empty() {
@@ -322,6 +323,8 @@ fn exit_record(plan: &Plan<'_>, status: i32, oom_seen: bool) -> Text<512> {
     }
     text.line(b"peak", figure(plan.memory_peak(), b""));
     text.line(b"cpu", figure(plan.cpu_stat(), b"usage_usec"));
+    text.line(b"output", logs.and_then(Logs::stored_bytes));
+    text.line(b"output-lost", lost_bytes());
     text.push(b"end\n");
     text
 }

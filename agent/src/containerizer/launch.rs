@@ -252,6 +252,7 @@ fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::
         log_bytes: inner.logs.bytes_max / u64::from(inner.logs.files.max(1)),
         log_files: inner.logs.files,
         log_owner: (spec.user.uid, spec.user.gid),
+        attached: spec.attached,
     };
     encode_plan(&settings, spec, &steps)
 }

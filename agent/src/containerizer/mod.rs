@@ -489,6 +489,8 @@ impl From<record::Exit> for Exit {
             is_oom_outside: exit.oom_outside,
             memory_peak_bytes: exit.peak,
             cpu_usec: exit.cpu,
+            output_bytes: exit.output,
+            output_lost_bytes: exit.output_lost,
             lost: exit.code.is_none() && exit.signal.is_none(),
         }
     }
