@@ -83,6 +83,7 @@ pub(crate) fn router(api: Api, executor_api: axum::Router) -> axum::Router {
         .route("/files/read", get(files::read))
         .route("/files/download", get(files::download))
         .route("/files/follow", get(files::follow))
+        .route("/files/acknowledge", post(files::acknowledge))
         .route("/files/debug", get(files::debug))
         .with_state(api.clone());
     grpc.into_axum_router()
@@ -135,7 +136,8 @@ async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     }
     let text = format!(
         "there is nothing at {path}; accepted: /api/v1, /health, /livez, /readyz, /version, /state, /flags, /containers, \
-         /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, /files/debug"
+         /monitor/statistics, /monitor/usage, /metrics, /metrics/snapshot, /files/browse, /files/read, /files/download, /files/follow, \
+         /files/acknowledge, /files/debug"
     );
     (StatusCode::NOT_FOUND, text).into_response()
 }

@@ -6,6 +6,7 @@
 use proffer_shim::plan::{CONSOLE, INPUT_PIPE, INPUT_TERMINAL, Plan};
 
 use crate::child::Given;
+use crate::logs;
 use crate::system::{self, Descriptor, Errno};
 
 /// All that a terminal holds at most, in reads.
@@ -73,15 +74,16 @@ impl Prepared {
 }
 
 impl Console {
-    /// Writes down what the terminal shows now; false when no program has it open any more. What the disk has no room for is lost:
-    /// the task does not wait for it.
+    /// Writes down what the terminal shows now; false when no program has it open any more. Output that does not fit on the
+    /// disk is counted as lost: the task does not wait.
     pub(crate) fn pump(&self) -> bool {
         let mut buffer = [0; 4096];
         // More is looked for after signals were.
         for _ in 0..READS_MAX {
             match system::read(self.terminal, &mut buffer) {
                 Ok(length @ 1..) => {
-                    let _ = system::write(self.log, &buffer[..length]);
+                    let written = system::write_some(self.log, &buffer[..length]).unwrap_or(0);
+                    logs::count_lost(length - written);
                 }
                 Err(libc::EAGAIN) => return true,
                 Err(libc::EINTR) => {}

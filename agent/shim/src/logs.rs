@@ -1,14 +1,20 @@
-//! The container's output: two pipes that the supervisor empties into files of bounded size.
+//! The container's output: two pipes that the supervisor drains into rotating files.
 //!
-//! The task writes into a pipe and waits when it writes faster than the disk does; nothing is lost because of its speed. A file
-//! that is full becomes `stdout.1`, the one before it `stdout.2`, and so on; the last is removed. That happens at the end of a line,
-//! so that no line is cut that is not longer than [`MARGIN_BYTES`]. The files belong to the task's user, who may do with them what
-//! he likes: none is opened that was not made here, and names are never followed.
+//! A full file becomes `stdout.1`, the one before it `stdout.2`, and so on; the last is removed. Rotation happens at the end of a line,
+//! so only lines longer than [`MARGIN_BYTES`] are cut. The files belong to the task's user, who may change them: the supervisor opens
+//! only files that it creates, and follows no links.
+//!
+//! The output of an *attached* container has backpressure. Its reader acknowledges offsets, and unacknowledged output is never removed:
+//! the supervisor stops reading the pipe instead, so the task blocks in `write`. Each acknowledgement renews a lease. Without a valid
+//! lease the files rotate like those of any other container.
 
 use std::ffi::CStr;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use proffer_shim::plan::{LOG_START_ATTRIBUTE, Plan};
-use proffer_shim::record::Text;
+use proffer_shim::record::{Acknowledgement, Text};
 
 use crate::system::{self, Descriptor, Errno};
 
@@ -19,19 +25,28 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// How often a pipe is read before the supervisor looks at other things.
 const READS_MAX: usize = 16;
 const NAMES: [&CStr; 2] = [c"stdout", c"stderr"];
+const TEMPORARY_NAME: &CStr = c".output.tmp";
+
+/// Bytes of all streams that could not be stored.
+static LOST_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Both streams of a container.
 pub(crate) struct Logs {
     streams: [Log; 2],
     /// The task's ends, until it has them.
     task: [Descriptor; 2],
-    buffer: &'static mut [u8],
+    /// [`BUFFER_BYTES`] for each stream.
+    buffers: &'static mut [u8],
+    /// The pipe from the agent; only of an attached container.
+    acknowledgements: Option<Descriptor>,
 }
 
 /// One stream.
 struct Log {
     /// None when nobody can write to it any more.
     pipe: Option<Descriptor>,
+    /// The part of the buffer that was read and not yet written.
+    pending: Range<usize>,
     directory: Descriptor,
     name: &'static CStr,
     /// None when none could be made.
@@ -39,9 +54,19 @@ struct Log {
     size: u64,
     /// Where in all the output the file begins.
     start: u64,
+    /// Whether the file is due for rotation.
+    is_full: bool,
     limits: Limits,
-    /// What could not be written for want of room.
-    lost: u64,
+    reader: Option<Reader>,
+    /// Lost bytes that no line in the file reports yet.
+    unreported_loss: u64,
+}
+
+/// The attached reader of a stream.
+#[derive(Clone, Copy)]
+struct Reader {
+    acknowledged: u64,
+    lease_end: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -74,13 +99,19 @@ impl Logs {
         let log = |pipe, name| -> Result<Log, Errno> {
             let mut log = Log {
                 pipe: Some(pipe),
+                pending: 0..0,
                 directory,
                 name,
                 file: None,
                 size: 0,
                 start: 0,
+                is_full: false,
                 limits,
-                lost: 0,
+                reader: plan.attached.then(|| Reader {
+                    acknowledged: 0,
+                    lease_end: Instant::now() + Acknowledgement::LEASE,
+                }),
+                unreported_loss: 0,
             };
             // What was fetched may have brought one along.
             log.rotate()?;
@@ -89,7 +120,8 @@ impl Logs {
         Ok(Some(Logs {
             streams: [log(output.0, NAMES[0])?, log(errors.0, NAMES[1])?],
             task: [output.1, errors.1],
-            buffer: system::buffer(BUFFER_BYTES)?,
+            buffers: system::buffer(2 * BUFFER_BYTES)?,
+            acknowledgements: plan.attached.then(acknowledgement_pipe).transpose()?,
         }))
     }
 
@@ -103,37 +135,112 @@ impl Logs {
         self.task.iter().for_each(|end| system::close(*end));
     }
 
-    /// What to wait on.
-    pub(crate) fn pipes(&self) -> [Option<Descriptor>; 2] {
-        [self.streams[0].pipe, self.streams[1].pipe]
+    /// The descriptors to poll. The pipe of a blocked stream is not among them.
+    pub(crate) fn pipes(&self) -> [Option<Descriptor>; 3] {
+        let [output, errors] = self
+            .streams
+            .each_ref()
+            .map(|log| log.pipe.filter(|_| !log.is_blocked()));
+        [output, errors, self.acknowledgements]
     }
 
-    /// Takes what is there, up to a bound.
+    /// Milliseconds until the lease of a blocked stream expires.
+    pub(crate) fn timeout(&self) -> Option<libc::c_int> {
+        let blocked = self.streams.iter().filter(|log| log.is_blocked());
+        let lease_end = blocked.filter_map(|log| Some(log.reader?.lease_end)).min()?;
+        let left = lease_end.saturating_duration_since(Instant::now());
+        Some(libc::c_int::try_from(left.as_millis() + 1).unwrap_or(libc::c_int::MAX))
+    }
+
+    /// Stores a bounded amount of the available output.
     pub(crate) fn take(&mut self) {
-        for stream in &mut self.streams {
-            let _ = stream.take(self.buffer);
+        self.read_acknowledgements();
+        for (log, buffer) in self.streams.iter_mut().zip(self.buffers.chunks_mut(BUFFER_BYTES)) {
+            log.take(buffer, true);
         }
     }
 
-    /// Takes all that is there. Nobody of the container lives any more.
+    /// Stores the rest, after all processes have ended. It does not wait for a reader, so a file may exceed its limit by the contents of
+    /// the buffer and the pipe.
     pub(crate) fn finish(&mut self) {
-        for stream in &mut self.streams {
-            while stream.take(self.buffer) {}
+        self.read_acknowledgements();
+        for (log, buffer) in self.streams.iter_mut().zip(self.buffers.chunks_mut(BUFFER_BYTES)) {
+            while log.take(buffer, false) {}
+        }
+    }
+
+    /// The bytes stored of both streams, if a reader is attached that can compare them with what it got.
+    pub(crate) fn stored_bytes(&self) -> Option<u64> {
+        self.acknowledgements.map(|_| self.streams.iter().map(Log::end).sum())
+    }
+
+    fn read_acknowledgements(&mut self) {
+        let Some(pipe) = self.acknowledgements else { return };
+        let mut message = [0; Acknowledgement::BYTES];
+        while system::read(pipe, &mut message) == Ok(Acknowledgement::BYTES) {
+            let acknowledgement = Acknowledgement::from_bytes(message);
+            if let Some(reader) = &mut self.streams[usize::from(acknowledgement.is_stderr)].reader {
+                reader.acknowledged = reader.acknowledged.max(acknowledgement.offset);
+                reader.lease_end = Instant::now() + Duration::from_millis(acknowledgement.lease_millis.into());
+            }
         }
     }
 }
 
+/// Counts output that could not be stored.
+pub(crate) fn count_lost(bytes: usize) {
+    LOST_BYTES.fetch_add(bytes as u64, Relaxed);
+}
+
+/// The bytes of output that could not be stored, if any.
+pub(crate) fn lost_bytes() -> Option<u64> {
+    Some(LOST_BYTES.load(Relaxed)).filter(|bytes| *bytes > 0)
+}
+
+/// Returns the read end, and keeps the write end under the number that agents know.
+fn acknowledgement_pipe() -> Result<Descriptor, Errno> {
+    let (ours, agents) = system::pipe()?;
+    system::set_nonblocking(ours)?;
+    system::set_nonblocking(agents)?;
+    system::renumber(agents, Descriptor(Acknowledgement::DESCRIPTOR))?;
+    Ok(ours)
+}
+
 impl Log {
+    fn end(&self) -> u64 {
+        self.start + self.size
+    }
+
+    fn is_blocked(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// The reader, while its lease is valid.
+    fn reader(&self) -> Option<Reader> {
+        self.reader.filter(|reader| Instant::now() < reader.lease_end)
+    }
+
+    /// Whether the output before an offset may be removed.
+    fn may_remove(&self, before: u64) -> bool {
+        self.reader().is_none_or(|reader| reader.acknowledged >= before)
+    }
+
     /// Whether there may be more.
-    fn take(&mut self, buffer: &mut [u8]) -> bool {
+    fn take(&mut self, buffer: &mut [u8], may_block: bool) -> bool {
+        self.flush(buffer, may_block);
         for _ in 0..READS_MAX {
-            let Some(pipe) = self.pipe else { return false };
+            let Some(pipe) = self.pipe.filter(|_| !self.is_blocked()) else {
+                return false;
+            };
             match system::read(pipe, buffer) {
                 Ok(0) => {
                     system::close(pipe);
                     self.pipe = None;
                 }
-                Ok(length) => self.append(&buffer[..length]),
+                Ok(length) => {
+                    self.pending = 0..length;
+                    self.flush(buffer, may_block);
+                }
                 Err(libc::EINTR) => {}
                 Err(_) => return false,
             }
@@ -141,14 +248,35 @@ impl Log {
         true
     }
 
-    fn append(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() {
-            let (now, full) = self.part(bytes);
-            self.write(&bytes[..now]);
-            bytes = &bytes[now..];
-            if full {
+    /// Writes the pending bytes, except those that must wait for the reader.
+    fn flush(&mut self, buffer: &[u8], may_block: bool) {
+        loop {
+            let oldest_kept = if self.limits.files == 1 { self.end() } else { self.start };
+            if self.is_full && self.may_remove(oldest_kept) {
                 let _ = self.rotate();
             }
+            let bytes = &buffer[self.pending.clone()];
+            if bytes.is_empty() || self.is_full && may_block {
+                return;
+            }
+            let (length, is_full) = if self.is_full {
+                (bytes.len(), true)
+            } else {
+                self.part(bytes)
+            };
+            self.report_loss();
+            let written = self.write(&bytes[..length]);
+            if written < length {
+                // The reader frees space as it catches up.
+                if may_block && !self.may_remove(self.end()) {
+                    self.pending.start += written;
+                    return;
+                }
+                self.unreported_loss += (length - written) as u64;
+                count_lost(length - written);
+            }
+            self.pending.start += length;
+            self.is_full |= is_full;
         }
     }
 
@@ -168,39 +296,49 @@ impl Log {
         }
     }
 
-    fn write(&mut self, bytes: &[u8]) {
-        if self.lost > 0 {
-            let mut text = Text::<128>::default();
-            text.push(b"\n[")
-                .number(self.lost)
-                .push(b" bytes of output were lost: no space was left]\n");
-            if self.write_all(text.as_bytes()) == text.as_bytes().len() {
-                self.lost = 0;
-            }
+    /// Marks a loss in a log. Attached output is data, so nothing is added to it.
+    fn report_loss(&mut self) {
+        if self.unreported_loss == 0 || self.reader.is_some() {
+            return;
         }
-        let written = self.write_all(bytes);
-        self.lost += (bytes.len() - written) as u64;
+        let mut text = Text::<128>::default();
+        text.push(b"\n[")
+            .number(self.unreported_loss)
+            .push(b" bytes of output were lost: no space was left]\n");
+        if self.write(text.as_bytes()) == text.as_bytes().len() {
+            self.unreported_loss = 0;
+        }
     }
 
-    /// How much was written. Where there is no room the oldest output makes some.
-    fn write_all(&mut self, bytes: &[u8]) -> usize {
+    /// Returns how much was written.
+    fn write(&mut self, bytes: &[u8]) -> usize {
         let mut done = 0;
         while done < bytes.len() {
-            if self.file.is_none() && self.create().is_err() {
-                return done;
-            }
-            let Some(file) = self.file else { return done };
-            match system::write_some(file, &bytes[done..]) {
+            let file = self.file.map_or_else(|| self.create(), Ok);
+            match file.and_then(|file| system::write_some(file, &bytes[done..])) {
                 Ok(count) => {
                     done += count;
                     self.size += count as u64;
                 }
                 Err(libc::EINTR) => {}
-                Err(libc::ENOSPC | libc::EDQUOT) if self.remove_oldest() => {}
-                Err(_) => return done,
+                Err(libc::ENOSPC | libc::EDQUOT) if self.free_space() => {}
+                Err(_) => break,
             }
         }
         done
+    }
+
+    /// Removes the oldest file, or else rotates a current file that the reader has acknowledged. False if neither is possible.
+    fn free_space(&mut self) -> bool {
+        let remove = |number| system::unlink(self.directory, self.numbered(number).name()).is_ok();
+        if self.may_remove(self.start) && (1..self.limits.files).rev().any(remove) {
+            return true;
+        }
+        let is_acknowledged = self.size > 0 && self.reader().is_some_and(|reader| reader.acknowledged >= self.end());
+        if is_acknowledged {
+            let _ = self.rotate();
+        }
+        is_acknowledged
     }
 
     /// Gives the file its first number, and those before it their next; the last is replaced.
@@ -210,6 +348,7 @@ impl Log {
         }
         self.start += self.size;
         self.size = 0;
+        self.is_full = false;
         for number in (0..self.limits.files.saturating_sub(1)).rev() {
             let renamed = system::rename(
                 self.directory,
@@ -221,37 +360,38 @@ impl Log {
                 let _ = system::unlink(self.directory, self.name);
             }
         }
-        if self.limits.files == 1 {
-            let _ = system::unlink(self.directory, self.name);
-        }
-        self.create()
+        self.create().map(drop)
     }
 
-    fn create(&mut self) -> Result<(), Errno> {
+    /// A later file gets its name only when it has its start offset: a reader would take it for a truncated first file.
+    fn create(&mut self) -> Result<Descriptor, Errno> {
+        let name = if self.start == 0 { self.name } else { TEMPORARY_NAME };
         let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
-        let open = || system::open_at(self.directory, self.name, flags, 0o640);
+        let open = || system::open_at(self.directory, name, flags, 0o640);
         let file = match open() {
             Err(libc::EEXIST) => {
-                system::unlink(self.directory, self.name)?;
+                system::unlink(self.directory, name)?;
                 open()
             }
             result => result,
         }?;
-        system::change_owner(file, self.limits.uid, self.limits.gid)?;
-        if self.start > 0 {
-            let mut text = Text::<20>::default();
-            text.number(self.start);
-            // Where there are no attributes, readers make do with what they see.
-            let _ = system::set_attribute(file, LOG_START_ATTRIBUTE, text.as_bytes());
-        }
+        self.publish(file).inspect_err(|_| system::close(file))?;
         self.file = Some(file);
-        Ok(())
+        Ok(file)
     }
 
-    fn remove_oldest(&self) -> bool {
-        (1..self.limits.files)
-            .rev()
-            .any(|number| system::unlink(self.directory, self.numbered(number).name()).is_ok())
+    fn publish(&mut self, file: Descriptor) -> Result<(), Errno> {
+        system::change_owner(file, self.limits.uid, self.limits.gid)?;
+        if self.start == 0 {
+            return Ok(());
+        }
+        let mut text = Text::<20>::default();
+        text.number(self.start);
+        if system::set_attribute(file, LOG_START_ATTRIBUTE, text.as_bytes()).is_err() {
+            // Without the offset a reader cannot get to this file, and the task would wait for ever.
+            self.reader = None;
+        }
+        system::rename(self.directory, TEMPORARY_NAME, self.name)
     }
 
     fn numbered(&self, number: u32) -> Numbered {

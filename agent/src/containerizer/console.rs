@@ -1,15 +1,17 @@
-//! The standard input of a running container, taken from the supervisor that holds it.
+//! Descriptors that the agent takes from a supervisor: the container's standard input, and the pipe for acknowledgements of output.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
 use proffer_shim::plan::CONSOLE;
+use proffer_shim::record::Acknowledgement;
 use rustix::io::Errno;
 use rustix::process::{PidfdGetfdFlags, Signal, pidfd_getfd};
 
 use super::container::Container;
-use super::enter;
-use crate::container::WindowSize;
+use super::{Containerizer, Error, enter, system};
+use crate::container::{ContainerId, WindowSize};
 
 /// Our descriptor of it; dropping it leaves the container's input open.
 #[derive(Debug)]
@@ -30,16 +32,53 @@ impl Console {
     }
 }
 
+impl Containerizer {
+    /// Lets an attached container remove a stream's output before `offset`, and makes it keep the rest for the time of `lease`. It has no
+    /// effect on a container that is not attached, or has ended.
+    pub fn acknowledge_output(
+        &self,
+        id: &ContainerId,
+        is_stderr: bool,
+        offset: u64,
+        lease: Duration,
+    ) -> Result<(), Error> {
+        let Ok(container) = self.inner.container(id) else {
+            return Ok(());
+        };
+        let acknowledgement = Acknowledgement {
+            is_stderr,
+            offset,
+            lease_millis: u32::try_from(lease.as_millis()).unwrap_or(u32::MAX),
+        };
+        acknowledge(&container, acknowledgement).map_err(system("acknowledge a container's output"))
+    }
+}
+
+fn acknowledge(container: &Container, acknowledgement: Acknowledgement) -> io::Result<()> {
+    let Some(pipe) = descriptor(container, Acknowledgement::DESCRIPTOR)? else {
+        return Ok(());
+    };
+    match rustix::io::write(pipe, &acknowledgement.to_bytes()) {
+        Ok(_) | Err(Errno::PIPE) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
 /// None when the container was not launched with one, or its pipe was ended.
 pub(super) fn take(container: &Container) -> io::Result<Option<Console>> {
+    Ok(descriptor(container, CONSOLE)?.map(|input| Console {
+        terminal: rustix::termios::isatty(input.as_fd()),
+        input,
+    }))
+}
+
+/// A copy of a supervisor's descriptor; none when it has no such descriptor, or has ended.
+fn descriptor(container: &Container, number: i32) -> io::Result<Option<OwnedFd>> {
     let Some(supervisor) = container.supervisor() else {
         return Ok(None);
     };
-    match pidfd_getfd(supervisor, CONSOLE, PidfdGetfdFlags::empty()) {
-        Ok(input) => {
-            let terminal = rustix::termios::isatty(input.as_fd());
-            Ok(Some(Console { input, terminal }))
-        }
+    match pidfd_getfd(supervisor, number, PidfdGetfdFlags::empty()) {
+        Ok(descriptor) => Ok(Some(descriptor)),
         Err(Errno::BADF | Errno::SRCH) => Ok(None),
         Err(errno) => Err(errno.into()),
     }

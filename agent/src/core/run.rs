@@ -8,7 +8,7 @@ use super::task::Ending;
 use super::updates::{self, News};
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, end};
 use crate::checkpoint::record::Cause;
-use crate::container::{ContainerId, Exit, Oom};
+use crate::container::{ContainerId, Exit, Oom, output_labels};
 
 /// The program of a container runs, or could not be started.
 pub(super) fn launched(
@@ -88,7 +88,19 @@ pub(super) fn exited(
     };
     news.exit_status = exit.wait_status();
     task.phase = Phase::Ended;
-    over(core, now, name, container, news, effects);
+    over(core, now, name, container, with_output(news, exit), effects);
+}
+
+/// Reports the output's byte counts in the status, since a full disk cannot hold the report.
+fn with_output(mut news: News, exit: &Exit) -> News {
+    if let Some(loss) = exit.output_lost_bytes.map(output_labels::describe_loss) {
+        news.message = Some(match news.message {
+            Some(message) => format!("{message}; {loss}"),
+            None => loss,
+        });
+    }
+    news.labelled(output_labels::BYTES, exit.output_bytes)
+        .labelled(output_labels::LOST_BYTES, exit.output_lost_bytes)
 }
 
 /// Reports the last state and lets go of the container.

@@ -26,6 +26,7 @@ pub(super) struct News {
     pub(super) limitation: Option<v1::TaskResourceLimitation>,
     /// How the program ended, as `waitpid` tells it.
     pub(super) exit_status: Option<i32>,
+    pub(super) labels: Vec<v1::Label>,
 }
 
 impl News {
@@ -38,6 +39,7 @@ impl News {
             message: None,
             limitation: None,
             exit_status: None,
+            labels: Vec::new(),
         }
     }
 
@@ -49,6 +51,15 @@ impl News {
 
     pub(super) fn saying(mut self, message: impl Into<String>) -> Self {
         self.message = Some(message.into());
+        self
+    }
+
+    /// Adds a label, if there is a value.
+    pub(super) fn labelled(mut self, key: &str, value: Option<impl ToString>) -> Self {
+        self.labels.extend(value.map(|value| v1::Label {
+            key: key.into(),
+            value: Some(value.to_string()),
+        }));
         self
     }
 }
@@ -251,6 +262,7 @@ fn status(
     id: [u8; 16],
     networks: Vec<v1::NetworkInfo>,
 ) -> v1::TaskStatus {
+    let news = news.labelled(IMAGE_LABEL, task.image.as_ref());
     v1::TaskStatus {
         task_id: task.info.task_id.clone(),
         state: news.state.into(),
@@ -266,12 +278,7 @@ fn status(
         container_status: Some(container_status(networks, task)),
         limitation: news.limitation,
         exit_status: news.exit_status,
-        labels: task.image.as_ref().map(|digest| v1::Labels {
-            labels: vec![v1::Label {
-                key: IMAGE_LABEL.into(),
-                value: Some(digest.clone()),
-            }],
-        }),
+        labels: (!news.labels.is_empty()).then_some(v1::Labels { labels: news.labels }),
         ..v1::TaskStatus::default()
     }
 }

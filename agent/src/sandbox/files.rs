@@ -159,18 +159,6 @@ pub(crate) fn open(layout: &Layout, path: &str) -> Result<File, Error> {
     open_in(&sandbox, Path::new(inner), path)
 }
 
-/// The first byte of a task's output that is still kept; 0 of other files.
-///
-/// # Errors
-/// The path is not that of a regular file in a sandbox.
-pub(crate) fn start(layout: &Layout, path: &str) -> Result<u64, Error> {
-    let (sandbox, inner) = resolve(layout, path)?;
-    if stream::NAMES.contains(&inner) {
-        return stream::start(inner, |name| open_in(&sandbox, name, path));
-    }
-    Ok(0)
-}
-
 /// The container, or the pod, whose sandbox a path lies in.
 ///
 /// # Errors
@@ -250,6 +238,11 @@ fn resolve<'a>(layout: &Layout, path: &'a str) -> Result<(PathBuf, &'a str), Err
 pub(crate) fn owner_of(path: &str) -> Option<(&str, &str)> {
     let (framework, task, ..) = parts(path)?;
     Some((framework, task))
+}
+
+/// The part of a path below the sandbox of its run.
+pub(crate) fn inner_path(path: &str) -> Option<&str> {
+    parts(path).map(|(.., inner)| inner)
 }
 
 /// The framework, the executor or the task, the run, and the path in its sandbox.

@@ -54,13 +54,14 @@ pub(super) fn read<E>(
     let back_to = if length == 0 { u64::MAX } else { offset };
     let parts = parts(name, back_to, &open)?;
     let size = parts[0].end();
-    let oldest = parts.last().map_or(0, |oldest| oldest.start);
+    // The file with the offset, or the first one after it: the task may have truncated or removed one in the middle.
+    let next = parts.iter().rev().find(|part| offset < part.end()).unwrap_or(&parts[0]);
     let wanted = length.min(size.saturating_sub(offset));
-    if wanted > 0 && offset < oldest {
-        let hole = wanted.min(oldest - offset);
+    if wanted > 0 && offset < next.start {
+        let hole = wanted.min(next.start - offset);
         return Ok(Read {
             size,
-            kept_from: Some(oldest),
+            kept_from: Some(next.start),
             data: vec![0; usize::try_from(hole).unwrap_or(0)],
         });
     }
@@ -77,11 +78,6 @@ pub(super) fn read<E>(
         kept_from: None,
         data,
     })
-}
-
-/// Where the oldest file that is kept begins.
-pub(super) fn start<E>(name: &str, open: impl Fn(&Path) -> Result<File, E>) -> Result<u64, E> {
-    Ok(parts(name, 0, &open)?.last().map_or(0, |oldest| oldest.start))
 }
 
 /// The files, newest first, until one reaches back to an offset; never none.
@@ -211,7 +207,6 @@ mod tests {
         ] {
             std::fs::rename(directory.path().join(from), directory.path().join(to)).unwrap();
             assert_eq!(read(10, 100), (23, b"abcdefghijklm".to_vec()), "without {from}");
-            assert_eq!(start("stdout", open).unwrap(), 10);
         }
         for (from, to) in [
             ("stdout.1", "stdout"),
@@ -228,6 +223,10 @@ mod tests {
         let file = File::open(directory.path().join("stdout")).unwrap();
         rustix::fs::fsetxattr(&file, LOG_START_ATTRIBUTE, b"23", rustix::fs::XattrFlags::empty()).unwrap();
         assert_eq!(read(16, 100), (23, b"ghijklm".to_vec()));
+        // A truncated file leaves a gap.
+        std::fs::write(directory.path().join("stdout.2"), "fg").unwrap();
+        assert_eq!(read(15, 100), (23, b"fg".to_vec()));
+        assert_eq!(super::read("stdout", 17, 100, open).unwrap().kept_from, Some(20));
     }
 
     #[test]

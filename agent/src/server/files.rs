@@ -1,7 +1,8 @@
-//! Files of sandboxes over plain HTTP: `/files/browse`, `/files/read`, `/files/download` and `/files/follow`, each with `path`, and
-//! `/files/debug`.
+//! Files of sandboxes over plain HTTP: `/files/browse`, `/files/read`, `/files/download`, `/files/follow` and `/files/acknowledge`, each
+//! with `path`, and `/files/debug`.
 //!
-//! All but `/files/follow` are as in Mesos. A download and what is followed come as a stream, a piece at a time: their size costs no memory.
+//! All but `/files/follow` and `/files/acknowledge` are as in Mesos. Downloads and followed files are streamed in bounded memory. A stream
+//! has no gaps: if bytes are removed before they are sent, the response is aborted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,9 +12,11 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use proffer_proto::causes::with_causes;
 use proffer_proto::v1;
+use proffer_shim::record::Acknowledgement;
 use serde_json::json;
 use tonic::Status;
 
@@ -39,6 +42,10 @@ pub(super) struct Question {
     offset: Option<i64>,
     /// As much as there is if negative.
     length: Option<i64>,
+    /// Whether a stream must start exactly at the offset. Otherwise 0 means the oldest byte that is kept, and the offset may be beyond the
+    /// end.
+    #[serde(default)]
+    exact: bool,
 }
 
 impl Question {
@@ -158,11 +165,31 @@ pub(super) async fn follow(State(api): State<Api>, Query(question): Query<Questi
     }
 }
 
+/// Records that the reader of an attached task has `stdout` or `stderr` up to the offset, and renews its lease.
+pub(super) async fn acknowledge(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&question.path), question.offset())
+    else {
+        let text = "path must name `stdout` or `stderr` of a task, and offset must be 0 or more";
+        return (StatusCode::BAD_REQUEST, text).into_response();
+    };
+    let container = match look(&api, question.path.clone(), files::container).await {
+        Ok(container) => container,
+        Err(response) => return response,
+    };
+    let containerizer = &api.launcher.containerizer;
+    match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => refusal(&Status::internal(with_causes(&error))),
+    }
+}
+
 /// A file that is being read from one end to the other.
 struct Reading {
     api: Api,
     path: String,
     offset: u64,
+    /// The size of the file at the last read.
+    size: u64,
     /// Where a download ends: what is written meanwhile is not a part of it.
     end: Option<u64>,
     /// Whose end ends the reading.
@@ -176,19 +203,30 @@ struct Reading {
 
 impl Reading {
     async fn begin(api: Api, question: Question, follows: bool) -> Result<Self, Response> {
-        let found = look(&api, question.path.clone(), |layout, path| {
-            let size = files::read(layout, path, 0, Some(0))?.size;
-            Ok((size, files::start(layout, path)?, files::container(layout, path)?))
+        let offset = question.offset().unwrap_or(0);
+        let found = look(&api, question.path.clone(), move |layout, path| {
+            Ok((
+                files::read(layout, path, offset, Some(1))?,
+                files::container(layout, path)?,
+            ))
         });
-        let (size, start, container) = found.await?;
-        let offset = question.offset().unwrap_or(0).max(start);
+        let (first, container) = found.await?;
+        let (size, start) = (first.size, first.kept_from.unwrap_or(offset));
+        if offset < start && (offset > 0 || question.exact) {
+            return Err((StatusCode::GONE, Json(json!({ "kept_from": start }))).into_response());
+        }
+        if offset > size && question.exact {
+            let text = format!("the file was truncated: it has {size} bytes, and the offset is {offset}");
+            return Err((StatusCode::RANGE_NOT_SATISFIABLE, text).into_response());
+        }
         let end = question
             .length()
-            .map_or(size, |length| size.min(offset.saturating_add(length)));
+            .map_or(size, |length| size.min(start.saturating_add(length)));
         Ok(Reading {
             api,
             path: question.path,
-            offset,
+            offset: start,
+            size,
             end: (!follows).then_some(end),
             container: follows.then_some(container),
             ended: false,
@@ -224,18 +262,21 @@ impl Reading {
             let (offset, watch) = (self.offset, self.watch.clone());
             let found = look(&self.api, self.path.clone(), move |layout, path| {
                 // Before it is read, so that no change is missed; a task's output goes on in another file from time to time.
-                if let Some(watch) = watch {
-                    let _ = watch.add(&files::open(layout, path)?);
+                if let Some(watch) = watch
+                    && let Ok(file) = files::open(layout, path)
+                {
+                    let _ = watch.add(&file);
                 }
                 files::read(layout, path, offset, Some(length))
             });
             let Ok(part) = found.await else {
                 return Some(Err(std::io::Error::other("the file is gone")));
             };
-            if let Some(kept_from) = part.kept_from {
-                // What was removed before it was read is passed over.
-                self.offset = kept_from;
-                continue;
+            let is_truncated = part.size < std::mem::replace(&mut self.size, part.size);
+            if part.kept_from.is_some() || is_truncated || part.data.is_empty() && self.end.is_some() {
+                return Some(Err(std::io::Error::other(
+                    "a part of the file was removed before it was sent",
+                )));
             }
             if !part.data.is_empty() {
                 self.offset += part.data.len() as u64;

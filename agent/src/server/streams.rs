@@ -25,7 +25,7 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;
 
 pub(super) fn messages(outbound: Outbound) -> Messages {
-    Box::pin(ReceiverStream::new(outbound).map(Ok))
+    Box::pin(ReceiverStream::new(outbound))
 }
 
 /// What a stream of input is before it says for which container.
@@ -61,7 +61,7 @@ pub(super) async fn output_over_http(api: &Api, headers: &HeaderMap, call: Call)
         Err(status) => return refusal(&status),
     };
     let frames = ReceiverStream::new(outbound)
-        .map(move |message| Ok::<Bytes, std::convert::Infallible>(recordio::encode(&encoding.encode(&message))));
+        .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
     let head = [
         (header::CONTENT_TYPE.as_str(), RECORDIO),
         ("message-content-type", encoding.media_type()),

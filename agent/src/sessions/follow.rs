@@ -1,13 +1,14 @@
-//! Passes on what a task writes from now on, from the files of its outputs: a slow reader, or many, are nothing to the task.
+//! New output of a task, streamed from its files. Readers do not slow the task down: the stream of one that falls behind the rotation
+//! ends with an error.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::v1::agent::ProcessIo;
 use proffer_proto::v1::agent::process_io::data;
 use tokio::sync::mpsc;
+use tonic::Status;
 
-use super::{OUTBOUND_MAX, Outbound, output, wire};
+use super::{OUTBOUND_MAX, Outbound, Sender, output, wire};
 use crate::container::ContainerId;
 use crate::containerizer::Containerizer;
 use crate::sandbox::files;
@@ -43,7 +44,7 @@ pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandb
             for file in &mut files {
                 match file.pass(&sandbox, &outbound).await {
                     Ok(some) => wrote |= some,
-                    Err(Gone) => return,
+                    Err(Closed) => return,
                 }
             }
             if over {
@@ -59,8 +60,8 @@ pub(crate) fn follow(containerizer: Containerizer, container: ContainerId, sandb
     stream
 }
 
-/// Nobody reads any more.
-struct Gone;
+/// The stream has ended.
+struct Closed;
 
 struct Followed {
     kind: data::Type,
@@ -75,7 +76,7 @@ impl Followed {
     }
 
     /// Passes on what is new; whether anything was.
-    async fn pass(&mut self, sandbox: &Path, outbound: &mpsc::Sender<ProcessIo>) -> Result<bool, Gone> {
+    async fn pass(&mut self, sandbox: &Path, outbound: &Sender) -> Result<bool, Closed> {
         let mut wrote = false;
         // What cannot be read, such as a link in the place of the file, is not there.
         while let Ok(part) = files::written(sandbox, self.name, self.offset, CHUNK_BYTES) {
@@ -85,16 +86,18 @@ impl Followed {
                 continue;
             }
             if let Some(kept_from) = part.kept_from {
-                self.offset = kept_from;
-                continue;
+                let (bytes, name) = (kept_from - self.offset, self.name);
+                let text = format!("{bytes} bytes of {name} were lost: they were removed before they were read");
+                let _ = outbound.send(Err(Status::data_loss(text))).await;
+                return Err(Closed);
             }
             if part.data.is_empty() {
                 break;
             }
             self.offset += part.data.len() as u64;
             wrote = true;
-            let sent = outbound.send(wire::data(self.kind, &part.data)).await;
-            sent.map_err(|_| Gone)?;
+            let sent = outbound.send(Ok(wire::data(self.kind, &part.data))).await;
+            sent.map_err(|_| Closed)?;
         }
         Ok(wrote)
     }

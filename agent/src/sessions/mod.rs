@@ -42,8 +42,10 @@ const ENDED_MAX: usize = 256;
 /// Messages that wait for the reader of a stream.
 pub(crate) const OUTBOUND_MAX: usize = 4;
 
-/// A stream of messages to a caller; dropping it is noticed.
-pub(crate) type Outbound = mpsc::Receiver<ProcessIo>;
+/// A stream of messages to a caller; dropping it is noticed. An error ends it.
+pub(crate) type Outbound = mpsc::Receiver<Result<ProcessIo, Status>>;
+/// The other end of [`Outbound`].
+type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
 
 /// The container that is entered.
 pub(crate) struct Target {

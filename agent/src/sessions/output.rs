@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use proffer_proto::v1::agent::ProcessIo;
 use proffer_proto::v1::agent::process_io::data;
 use tokio::sync::mpsc;
 
-use super::Session;
 use super::channel::Channel;
-use super::wire;
+use super::{Sender, Session, wire};
 
 /// How much is passed on at a time.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -17,12 +15,7 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
 const SIGKILL: i32 = 9;
 
 /// Returns when the session has ended: by itself, or because nobody reads its output any more.
-pub(super) async fn pump(
-    session: &Session,
-    output: Option<Channel>,
-    errors: Option<Channel>,
-    outbound: mpsc::Sender<ProcessIo>,
-) {
+pub(super) async fn pump(session: &Session, output: Option<Channel>, errors: Option<Channel>, outbound: Sender) {
     let gone = async {
         tokio::select! {
             () = outbound.closed() => {}
@@ -46,11 +39,11 @@ pub(super) async fn pump(
     session.wait().await;
 }
 
-async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &mpsc::Sender<ProcessIo>) {
+async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &Sender) {
     let Some(channel) = channel else { return };
     let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(length @ 1..) = channel.read(&mut buffer).await {
-        if outbound.send(wire::data(kind, &buffer[..length])).await.is_err() {
+        if outbound.send(Ok(wire::data(kind, &buffer[..length]))).await.is_err() {
             // The stream stays open until the program was killed: it is not to end by a broken pipe.
             return std::future::pending().await;
         }
@@ -58,10 +51,10 @@ async fn pass(channel: Option<Channel>, kind: data::Type, outbound: &mpsc::Sende
 }
 
 /// Ends when the reader is gone. One that has messages waiting needs no sign of life.
-pub(super) async fn heartbeats(outbound: &mpsc::Sender<ProcessIo>) {
+pub(super) async fn heartbeats(outbound: &Sender) {
     loop {
         tokio::time::sleep(HEARTBEAT).await;
-        if let Err(mpsc::error::TrySendError::Closed(_)) = outbound.try_send(wire::heartbeat(HEARTBEAT)) {
+        if let Err(mpsc::error::TrySendError::Closed(_)) = outbound.try_send(Ok(wire::heartbeat(HEARTBEAT))) {
             return;
         }
     }

@@ -153,6 +153,7 @@ impl Host {
             },
             confinement: Confinement::default(),
             input: ContainerInput::Empty,
+            attached: false,
             image: None,
             volumes: Vec::new(),
             hostname: None,

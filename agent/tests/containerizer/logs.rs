@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
 
 use proffer_agent::containerizer::{ContainerId, LogLimits};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -110,6 +111,7 @@ fn on_a_full_disk_the_oldest_output_goes_and_a_loss_is_told() {
             ["stderr.2", "stderr.1", "stderr"].map(|name| fs::read_to_string(sandbox.join(name)).unwrap_or_default());
         unmount(&sandbox, UnmountFlags::DETACH).unwrap();
         assert_eq!(exit.code, Some(0));
+        assert!(exit.output_lost_bytes.is_some_and(|bytes| bytes > 0), "{exit:?}");
         assert!(
             kept[0] > 1 && kept.iter().copied().eq(kept[0]..=200_000),
             "from {}",
@@ -122,6 +124,34 @@ fn on_a_full_disk_the_oldest_output_goes_and_a_loss_is_told() {
         );
         host.finish().await;
     });
+}
+
+#[test]
+fn attached_output_waits_for_its_reader_until_the_lease_expires() {
+    for files in [1, 3] {
+        with_little(
+            &format!("attached {files}"),
+            50_000 * u64::from(files),
+            files,
+            async |host| {
+                let mut spec = host.shell("c", "seq -f 'line %.0f' 1 100000");
+                spec.attached = true;
+                host.launch(&spec).await;
+                let size = |name: &str| fs::metadata(host.sandbox("c").join(name)).map_or(0, |file| file.len());
+                let is_full = || (files == 1 || size("stdout.1") > 0) && size("stdout") >= 25_000;
+                until(|| is_full().then_some(()), "full files").await;
+                assert_eq!(numbers(&host, "c", "stdout", files, 50_000)[0], 1);
+                let lease = Duration::from_millis(100);
+                host.containerizer()
+                    .acknowledge_output(&spec.id, false, 0, lease)
+                    .unwrap();
+                let exit = host.wait("c").await;
+                assert_eq!((exit.code, exit.output_bytes), (Some(0), Some(1_088_895)));
+                assert_eq!(numbers(&host, "c", "stdout", files, 50_000).last(), Some(&100_000));
+                host.finish().await;
+            },
+        );
+    }
 }
 
 #[test]

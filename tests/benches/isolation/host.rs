@@ -85,6 +85,7 @@ impl Host {
             },
             confinement: Confinement::default(),
             input: Default::default(),
+            attached: false,
             shared: None,
             volumes: Vec::new(),
             image: None,

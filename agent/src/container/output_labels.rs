@@ -1,0 +1,28 @@
+//! Labels about the output of a task: the request for backpressure, and the byte counts in the task's last status.
+
+use proffer_proto::v1;
+
+/// The label of a task whose output waits for a reader, with the value `true`.
+pub const ATTACHED: &str = "output_attached";
+/// The label of an attached task's last status that counts the stored bytes of both streams.
+pub const BYTES: &str = "output_bytes";
+/// The label of a task's last status that counts the bytes that could not be stored.
+pub const LOST_BYTES: &str = "output_lost_bytes";
+
+/// The number in a label of a status.
+pub fn count(status: &v1::TaskStatus, key: &str) -> Option<u64> {
+    value(status.labels.as_ref(), key)?.parse().ok()
+}
+
+/// A loss in words.
+pub fn describe_loss(bytes: u64) -> String {
+    format!("{bytes} bytes of output were lost: the agent's disk is full or failed")
+}
+
+pub(crate) fn is_attached(task: &v1::TaskInfo) -> bool {
+    value(task.labels.as_ref(), ATTACHED) == Some("true")
+}
+
+fn value<'a>(labels: Option<&'a v1::Labels>, key: &str) -> Option<&'a str> {
+    labels?.labels.iter().find(|label| label.key == key)?.value.as_deref()
+}
