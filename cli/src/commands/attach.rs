@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use proffer_proto::v1::agent::{Call, call};
 use proffer_proto::v1::{ContainerId, Task};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::exec::Asked;
+use super::session::stdio::{self, WriteError};
 use super::session::{self, TargetArgs, rejected};
 use super::terminal::{self, RawTerminal};
-use super::{ClusterArgs, all_tasks, is_active, state_name};
+use super::{ClusterArgs, all_tasks, is_active, logs, state_name};
 use crate::exit::{Failure, FailureKind};
 
 const CALLS_MAX: usize = 4;
@@ -98,18 +99,17 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
         );
     }
     let (calls, outbound) = mpsc::channel(CALLS_MAX);
-    let (detach, typed) = oneshot::channel();
     let feeding = tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await });
     let keys = Detach {
         keys: args.detach_keys.0.clone(),
         matched: 0,
     };
-    let feeder = fed.then(|| tokio::spawn(feed(tty, id, keys, calls, detach)));
     let detached = async {
-        // Nobody types the keys once input is not forwarded.
-        if typed.await.is_err() {
-            std::future::pending::<()>().await;
+        if fed && feed(tty, id, keys, calls).await? {
+            return Ok::<(), Failure>(());
         }
+        // Nobody types the keys once input is not forwarded.
+        std::future::pending().await
     };
     tokio::pin!(feeding, detached);
     let mut asked = Asked::new()?;
@@ -117,11 +117,11 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     let ended = loop {
         tokio::select! {
             message = messages.message() => match message {
-                Ok(Some(message)) => {
-                    if !session::show(&message) {
-                        break Ok(false);
-                    }
-                }
+                Ok(Some(message)) => match session::show(&message) {
+                    Ok(()) => {}
+                    Err(WriteError::Closed) => break Ok(false),
+                    Err(WriteError::Failed(failure)) => break Err(failure),
+                },
                 Ok(None) => break Ok(true),
                 Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent: {}", status.message()))),
             },
@@ -131,13 +131,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
                     break Err(rejected(&error));
                 }
             }
-            () = &mut detached => break Ok(false),
+            result = &mut detached => break result.map(|()| false),
             _signal = asked.next() => break Ok(false),
         }
     };
-    if let Some(feeder) = feeder {
-        feeder.abort();
-    }
     drop(raw);
     match ended? {
         true => outcome(cluster, &task).await,
@@ -148,34 +145,31 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     }
 }
 
-/// Sends what is typed and how big the terminal is, until the keys are typed.
-async fn feed(tty: bool, id: ContainerId, mut keys: Detach, calls: mpsc::Sender<Call>, detach: oneshot::Sender<()>) {
+/// Sends the input and the terminal's size. Returns true when the detach keys are typed, and false at the end of the input.
+async fn feed(tty: bool, id: ContainerId, mut keys: Detach, calls: mpsc::Sender<Call>) -> Result<bool, Failure> {
     let _ = calls.send(session::attach(id)).await;
     let size = terminal::size();
     if tty && size.window_size.is_some() {
         let _ = calls.send(session::resized(size)).await;
     }
-    let (pieces, mut typed) = mpsc::channel(1);
-    session::read_input(pieces);
-    let Ok(mut changed) = signal(SignalKind::window_change()) else {
-        return;
-    };
+    let mut typed = stdio::read_input();
+    let mut changed = signal(SignalKind::window_change())?;
     loop {
         let call = tokio::select! {
-            Some(piece) = typed.recv() => match keys.filter(&piece) {
-                (_, true) => {
-                    let _ = detach.send(());
-                    return;
+            Some(chunk) = typed.recv() => {
+                let chunk = chunk?;
+                match keys.filter(&chunk) {
+                    (_, true) => return Ok(true),
+                    // Nothing at all would be the end.
+                    (passed, false) if passed.is_empty() && !chunk.is_empty() => continue,
+                    (passed, false) => session::typed(&passed),
                 }
-                // Nothing at all would be the end.
-                (passed, false) if passed.is_empty() && !piece.is_empty() => continue,
-                (passed, false) => session::typed(&passed),
-            },
+            }
             Some(()) = changed.recv(), if tty => session::resized(terminal::size()),
-            else => return,
+            else => return Ok(false),
         };
         if calls.send(call).await.is_err() {
-            return;
+            return Ok(false);
         }
     }
 }
@@ -191,7 +185,9 @@ async fn outcome(cluster: &ClusterArgs, task: &Task) -> Result<ExitCode, Failure
         match now {
             // Its output ends a moment before its end is told.
             Some(now) if is_active(&now) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-            Some(now) if state_name(now.state()) == "FINISHED" => return Ok(ExitCode::SUCCESS),
+            Some(now) if state_name(now.state()) == "FINISHED" => {
+                return logs::check_loss(&now).map(|()| ExitCode::SUCCESS);
+            }
             ended => {
                 let state = ended.map_or("ended", |task| state_name(task.state()));
                 return Err(Failure::new(

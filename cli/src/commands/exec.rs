@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::ClusterArgs;
+use super::session::stdio::{self, BROKEN_PIPE_CODE, WriteError};
 use super::session::{self, TargetArgs, rejected};
 use super::terminal::{self, RawTerminal};
 use crate::exit::{Failure, FailureKind};
@@ -75,19 +76,27 @@ pub(crate) async fn run_in(
         let mut agent = agent.clone();
         tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await })
     };
-    let feeder = tokio::spawn(feed(args.interactive, args.tty, id.clone(), calls));
+    let mut feeder = tokio::spawn(feed(args.interactive, args.tty, id.clone(), calls));
     let mut asked = Asked::new()?;
+    let mut is_feeding = true;
+    // Whether all output was written.
     let ended = loop {
         tokio::select! {
             message = messages.message() => match message {
-                Ok(Some(message)) => {
-                    if !session::show(&message) {
-                        break Ok(());
-                    }
-                }
-                Ok(None) => break Ok(()),
+                Ok(Some(message)) => match session::show(&message) {
+                    Ok(()) => {}
+                    Err(WriteError::Closed) => break Ok(false),
+                    Err(WriteError::Failed(failure)) => break Err(failure),
+                },
+                Ok(None) => break Ok(true),
                 Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent: {}", status.message()))),
             },
+            fed = &mut feeder, if is_feeding => {
+                is_feeding = false;
+                if let Ok(Err(failure)) = fed {
+                    break Err(failure);
+                }
+            }
             signal = asked.next() => kill(&mut agent, &id, signal).await,
             fed = &mut feeding, if !feeding.is_finished() => {
                 if let Ok(Err(error)) = fed && error.is_rejection() {
@@ -100,9 +109,14 @@ pub(crate) async fn run_in(
     feeding.abort();
     // Nobody may be left in front of a terminal that echoes nothing.
     drop(raw);
-    ended?;
+    let is_complete = ended?;
     drop(messages);
-    exit_of(&mut agent, id).await
+    let code = exit_of(&mut agent, id).await?;
+    Ok(if is_complete {
+        code
+    } else {
+        ExitCode::from(BROKEN_PIPE_CODE)
+    })
 }
 
 /// A name that no other session has.
@@ -150,26 +164,26 @@ fn launch(args: &ProgramArgs, container_id: ContainerId) -> Call {
 }
 
 /// Sends what is typed and how big the terminal is, until nobody takes it any more.
-async fn feed(interactive: bool, tty: bool, id: ContainerId, calls: mpsc::Sender<Call>) {
+async fn feed(interactive: bool, tty: bool, id: ContainerId, calls: mpsc::Sender<Call>) -> Result<(), Failure> {
     let _ = calls.send(session::attach(id)).await;
-    let (pieces, mut typed) = mpsc::channel(1);
-    match interactive {
-        true => session::read_input(pieces),
-        // A terminal stays open without a word.
-        false if tty => std::mem::forget(pieces),
-        false => drop(calls.send(session::typed(&[])).await),
-    }
-    let Ok(mut changed) = signal(SignalKind::window_change()) else {
-        return;
+    let mut typed = if interactive {
+        stdio::read_input()
+    } else {
+        mpsc::channel(1).1
     };
+    // A terminal stays open without input.
+    if !interactive && !tty {
+        let _ = calls.send(session::typed(&[])).await;
+    }
+    let mut changed = signal(SignalKind::window_change())?;
     loop {
         let call = tokio::select! {
-            Some(piece) = typed.recv() => session::typed(&piece),
+            Some(chunk) = typed.recv() => session::typed(&chunk?),
             Some(()) = changed.recv(), if tty => session::resized(terminal::size()),
-            else => return,
+            else => return Ok(()),
         };
         if calls.send(call).await.is_err() {
-            return;
+            return Ok(());
         }
     }
 }
@@ -236,9 +250,5 @@ async fn exit_of(agent: &mut AgentClient, id: ContainerId) -> Result<ExitCode, F
             "the program was killed with its container; its exit code is not known",
         )
     })?;
-    let code = match status & 0x7f {
-        0 => (status >> 8) & 0xff,
-        signal => 128 + signal,
-    };
-    Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+    Ok(ExitCode::from(session::exit_code(status)))
 }

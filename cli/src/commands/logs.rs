@@ -1,13 +1,14 @@
 //! `proffer logs`.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use proffer_agent::container::output_labels;
 use proffer_proto::v1::Task;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, OperatorClient, Passes};
 
+use super::session::stdio::{Stream, WriteError, warn};
 use super::{ClusterArgs, agents, all_tasks, is_active, session};
 use crate::exit::{Failure, FailureKind};
 
@@ -35,18 +36,56 @@ pub(crate) struct PartArgs {
     /// Keep printing until the task has ended.
     #[arg(long, short)]
     pub(crate) follow: bool,
-    /// Print standard error instead of standard output.
+    /// Print only standard output. By default the task's standard error is printed too, to standard error.
+    #[arg(long, conflicts_with_all = ["stderr", "file"])]
+    stdout: bool,
+    /// Print only standard error, to standard output.
     #[arg(long, conflicts_with = "file")]
     stderr: bool,
     /// Print another file of the sandbox.
     #[arg(long, value_name = "PATH")]
     file: Option<String>,
-    /// Start with this number of last lines.
+    /// Start with this number of last lines of each stream.
     #[arg(long, value_name = "LINES")]
     pub(crate) tail: Option<u64>,
     /// File with the token of the task's agent; only needed inside containers, and by callers without a credential.
     #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
+}
+
+impl PartArgs {
+    /// The files to print, each with its destination.
+    fn files(&self) -> Vec<(&str, Stream)> {
+        match &self.file {
+            Some(file) => vec![(file.as_str(), Stream::Stdout)],
+            None if self.stderr => vec![("stderr", Stream::Stdout)],
+            None if self.stdout => vec![("stdout", Stream::Stdout)],
+            None => vec![("stdout", Stream::Stdout), ("stderr", Stream::Stderr)],
+        }
+    }
+}
+
+/// Why a copy is incomplete.
+#[derive(Debug)]
+pub(crate) enum CopyError {
+    Read(Failure),
+    Write(WriteError),
+}
+
+impl CopyError {
+    /// A closed pipe is no failure.
+    pub(crate) fn into_result(self) -> Result<(), Failure> {
+        match self {
+            CopyError::Read(failure) | CopyError::Write(WriteError::Failed(failure)) => Err(failure),
+            CopyError::Write(WriteError::Closed) => Ok(()),
+        }
+    }
+}
+
+impl From<Failure> for CopyError {
+    fn from(failure: Failure) -> Self {
+        CopyError::Read(failure)
+    }
 }
 
 /// Whether the sandbox of a task is in that of its pod.
@@ -67,20 +106,17 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Fa
     let mut operator = cluster.operator();
     let framework = args.framework.as_deref();
     let task = cluster.task(&mut operator, &args.task, framework).await?;
-    let print = |bytes: &[u8]| {
-        let mut out = std::io::stdout();
-        out.write_all(bytes).and_then(|()| out.flush()).is_ok()
-    };
-    copy(cluster, &task, &args.part, print).await
+    let copied = copy(cluster, &task, &args.part, Stream::write).await;
+    copied.or_else(CopyError::into_result)
 }
 
-/// Gives what a task wrote to `take`, until that wants no more.
+/// Passes the output of a task to `write`. After a gap it prints a message, continues, and fails at the end.
 pub(crate) async fn copy(
     cluster: &ClusterArgs,
     task: &Task,
     args: &PartArgs,
-    mut take: impl FnMut(&[u8]) -> bool,
-) -> Result<(), Failure> {
+    mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
+) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
     let mut agent = agent_of(cluster, &mut operator, task, &session::passes(cluster, task)).await?;
     if let Some(path) = &args.token_file {
@@ -88,71 +124,143 @@ pub(crate) async fn copy(
             .token(&session::read_token(path)?)
             .map_err(|error| session::rejected(&error))?;
     }
-    let name = match (&args.file, args.stderr) {
-        (Some(file), _) => file.as_str(),
-        (None, true) => "stderr",
-        (None, false) => "stdout",
-    };
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
     let within = if is_in_pod(task) {
         format!("tasks/{}/", task.task_id)
     } else {
         String::new()
     };
-    let path = format!(
-        "/frameworks/{}/executors/{executor}/runs/latest/{within}{name}",
+    let sandbox = format!(
+        "/frameworks/{}/executors/{executor}/runs/latest/{within}",
         task.framework_id
     );
-    let mut offset = match args.tail {
-        Some(lines) => last_lines(&mut agent, &path, lines).await?,
-        None => 0,
-    };
-    // While no master leads, the agent still gives what the task writes.
+    let mut readers = Vec::new();
+    for (name, destination) in args.files() {
+        let path = format!("{sandbox}{name}");
+        let offset = match last_lines(&mut agent, &path, args.tail).await {
+            // A task with a terminal has no `stderr`.
+            Err(failure) if destination == Stream::Stderr && failure.kind == FailureKind::NotFound => continue,
+            offset => offset?,
+        };
+        readers.push(Reader {
+            description: format!("{name} of task {}", task.task_id),
+            path,
+            destination,
+            offset,
+            has_begun: false,
+            has_gap: false,
+        });
+    }
+    // While no master leads, the agent still serves the output.
     let mut operator = operator.timeout(LOOK_TIMEOUT);
-    let mut is_told = false;
+    let mut is_outage_reported = false;
+    let mut task = task.clone();
     loop {
-        // Looked at before the file is, so that what was written last is read.
+        // Checked before the files are read, so that the last output is not missed.
         let ended = match args.follow {
-            true => has_ended(&mut operator, task).await,
+            true => has_ended(&mut operator, &mut task).await,
             false => Ok(true),
         };
         let ended = match ended {
-            Err(error) if error.is_rejection() => return Err(cluster.failure(error)),
+            Err(error) if error.is_rejection() => return Err(cluster.failure(error).into()),
             Err(error) => {
-                if !std::mem::replace(&mut is_told, true) {
-                    eprintln!("proffer: no master leads, so the end of the task will be noticed later ({error})");
+                if !std::mem::replace(&mut is_outage_reported, true) {
+                    warn(format_args!(
+                        "no master leads, so the end of the task will be noticed later ({error})"
+                    ));
                 }
                 false
             }
             Ok(ended) => ended,
         };
-        loop {
-            let part = agent
-                .read_file(&path, offset, Some(CHUNK_BYTES))
-                .await
-                .map_err(|error| refused(&path, error))?;
-            if part.size < offset {
-                // Another file in its place: begin again.
-                offset = 0;
-                continue;
-            }
-            if part.data.is_empty() {
-                break;
-            }
-            if let Some(kept_from) = part.kept_from {
-                // What comes before it was removed.
-                offset = kept_from;
-                continue;
-            }
-            offset += part.data.len() as u64;
-            if !take(&part.data) {
-                return Ok(());
-            }
+        let mut is_behind = false;
+        for reader in &mut readers {
+            is_behind |= reader.catch_up(&mut agent, &mut write).await?;
         }
         if ended {
-            return Ok(());
+            break;
         }
-        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        if !is_behind {
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+    if args.file.is_none() {
+        check_loss(&task)?;
+    }
+    match readers.iter().find(|reader| reader.has_gap) {
+        Some(reader) => Err(Failure::new(FailureKind::Failed, format!("{} is incomplete", reader.description)).into()),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the task's last status reports lost output.
+pub(crate) fn check_loss(task: &Task) -> Result<(), Failure> {
+    let mut statuses = task.statuses.iter();
+    match statuses.find_map(|status| output_labels::count(status, output_labels::LOST_BYTES)) {
+        Some(bytes) => {
+            let text = format!("task {}: {}", task.task_id, output_labels::describe_loss(bytes));
+            Err(Failure::new(FailureKind::Failed, text))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The position in one file.
+struct Reader {
+    description: String,
+    path: String,
+    destination: Stream,
+    offset: u64,
+    /// Whether a read has succeeded.
+    has_begun: bool,
+    has_gap: bool,
+}
+
+impl Reader {
+    /// Copies up to the present end of the file, and returns whether the file has grown meanwhile.
+    async fn catch_up(
+        &mut self,
+        agent: &mut AgentClient,
+        write: &mut impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
+    ) -> Result<bool, CopyError> {
+        let mut end = None;
+        loop {
+            let part = agent.read_file(&self.path, self.offset, Some(CHUNK_BYTES)).await;
+            let part = part.map_err(|error| refused(&self.path, error))?;
+            let end = *end.get_or_insert(part.size);
+            if part.size < self.offset {
+                warn(format_args!(
+                    "{} was truncated; printing it from the start",
+                    self.description
+                ));
+                (self.offset, self.has_gap) = (0, true);
+            } else if let Some(kept_from) = part.kept_from {
+                self.skip_to(kept_from);
+            } else if part.data.is_empty() && self.offset < part.size {
+                let text = format!("the agent cannot read {} at offset {}", self.description, self.offset);
+                return Err(Failure::new(FailureKind::Failed, text).into());
+            } else {
+                self.offset += part.data.len() as u64;
+                self.has_begun = true;
+                write(self.destination, &part.data).map_err(CopyError::Write)?;
+                if part.data.is_empty() || self.offset >= end {
+                    return Ok(self.offset < part.size);
+                }
+            }
+        }
+    }
+
+    /// Rotation before the first read is the log's retention. Later it leaves a gap.
+    fn skip_to(&mut self, kept_from: u64) {
+        let (bytes, file) = (kept_from.saturating_sub(self.offset), &self.description);
+        match self.has_begun {
+            true => warn(format_args!(
+                "{bytes} bytes of {file} were lost: they were removed before they were read"
+            )),
+            false => warn(format_args!("the oldest {bytes} bytes of {file} are no longer kept")),
+        }
+        self.has_gap |= self.has_begun;
+        self.offset = kept_from;
     }
 }
 
@@ -184,13 +292,14 @@ pub(crate) async fn agent_of(
     })
 }
 
-/// Where the last lines of a file begin, which is read from its end for that.
-async fn last_lines(agent: &mut AgentClient, path: &str, lines: u64) -> Result<u64, Failure> {
+/// The offset of the last lines of a file, which is read backwards; 0 without a number of lines. It fails if there is no such file.
+async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> Result<u64, Failure> {
     let read = async |agent: &mut AgentClient, offset, length| {
         let part = agent.read_file(path, offset, Some(length)).await;
         part.map_err(|error| refused(path, error))
     };
     let mut end = read(agent, 0, 0).await?.size;
+    let Some(lines) = lines else { return Ok(0) };
     let mut counter = LastLines::new(lines);
     while end > 0 {
         let begin = end.saturating_sub(CHUNK_BYTES);
@@ -245,13 +354,15 @@ impl LastLines {
     }
 }
 
-async fn has_ended(operator: &mut OperatorClient, task: &Task) -> Result<bool, CallError> {
-    let tasks = all_tasks(operator.get_tasks().await?);
-    let now = tasks
-        .iter()
-        .find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id);
-    // A new leader knows the tasks of an agent when that is back.
-    Ok(now.map_or(operator.incomplete().is_none(), |task| !is_active(task)))
+/// Also updates the task.
+async fn has_ended(operator: &mut OperatorClient, task: &mut Task) -> Result<bool, CallError> {
+    let mut tasks = all_tasks(operator.get_tasks().await?).into_iter();
+    let Some(now) = tasks.find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id) else {
+        // A new leader knows the tasks of an agent when that is back.
+        return Ok(operator.incomplete().is_none());
+    };
+    *task = now;
+    Ok(!is_active(task))
 }
 
 fn refused(path: &str, error: CallError) -> Failure {

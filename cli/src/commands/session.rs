@@ -1,6 +1,7 @@
-//! What `exec` and `attach` share: the agent with its token, standard input as calls, and the output.
+//! Shared parts of `run`, `exec` and `attach`: the agent with its token, standard input as calls, and the output.
 
-use std::io::{Read, Write};
+pub(crate) mod stdio;
+
 use std::path::{Path, PathBuf};
 
 use proffer_proto::access::Right;
@@ -10,13 +11,10 @@ use proffer_proto::v1::agent::{Call, ProcessIo, process_io};
 use proffer_proto::v1::{ContainerId, Task, TtyInfo};
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, Passes};
-use tokio::sync::mpsc;
 
+use self::stdio::{Stream, WriteError};
 use super::{ClusterArgs, is_active, logs, state_name};
 use crate::exit::{Failure, FailureKind};
-
-/// How much of standard input is sent at a time.
-const CHUNK_BYTES: usize = 16 << 10;
 
 /// Which task, and with what right.
 #[derive(Debug, clap::Args)]
@@ -198,35 +196,20 @@ fn input_call(attach: AttachContainerInput) -> Call {
     call
 }
 
-/// Reads standard input on a thread that nobody waits for, until nobody wants it any more. The end is an empty piece.
-pub(crate) fn read_input(pieces: mpsc::Sender<Vec<u8>>) {
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; CHUNK_BYTES];
-        loop {
-            let length = match std::io::stdin().lock().read(&mut buffer) {
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(_) => 0,
-                Ok(length) => length,
-            };
-            if pieces.blocking_send(buffer[..length].to_vec()).is_err() || length == 0 {
-                return;
-            }
-        }
-    });
+/// Writes the data of a message to its stream.
+pub(crate) fn show(message: &ProcessIo) -> Result<(), WriteError> {
+    match &message.data {
+        Some(data) if data.r#type() == data::Type::Stderr => Stream::Stderr.write(data.data()),
+        Some(data) => Stream::Stdout.write(data.data()),
+        None => Ok(()),
+    }
 }
 
-/// Writes a message to where it belongs; false when nobody reads it any more.
-pub(crate) fn show(message: &ProcessIo) -> bool {
-    let Some(data) = &message.data else { return true };
-    let bytes = data.data();
-    let written = tokio::task::block_in_place(|| match data.r#type() {
-        data::Type::Stderr => write_out(&mut std::io::stderr(), bytes),
-        _ => write_out(&mut std::io::stdout(), bytes),
-    });
-    written.is_ok()
-}
-
-fn write_out(stream: &mut dyn Write, bytes: &[u8]) -> std::io::Result<()> {
-    stream.write_all(bytes)?;
-    stream.flush()
+/// The exit code of a wait status, or 128 plus the signal, as shells report it.
+pub(crate) fn exit_code(wait_status: i32) -> u8 {
+    let code = match wait_status & 0x7f {
+        0 => (wait_status >> 8) & 0xff,
+        signal => 128 + signal,
+    };
+    u8::try_from(code).unwrap_or(1)
 }

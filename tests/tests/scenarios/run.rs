@@ -1,5 +1,8 @@
 //! `proffer run` as a person and a script use it.
 
+mod output;
+mod placement;
+
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -25,9 +28,13 @@ struct Running {
 
 impl Running {
     fn start(masters: &str, cpus: &str, command: &[&str]) -> anyhow::Result<Self> {
+        Self::with(masters, &[&["--cpus", cpus, "--"], command].concat())
+    }
+
+    fn with(masters: &str, arguments: &[&str]) -> anyhow::Result<Self> {
         let mut child = Command::new(built("proffer-under-test")?)
-            .args(["run", "--cpus", cpus, "--mem", "32MiB", "--"])
-            .args(command)
+            .args(["run", "--mem", "32MiB"])
+            .args(arguments)
             .env("PROFFER_MASTER", masters)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -1,35 +1,59 @@
-//! Forwards standard input to the task.
+//! Forwarding of standard input to the task.
+
+use std::time::Duration;
 
 use proffer_proto::v1::ContainerId;
+use proffer_sdk::CallError;
 use proffer_sdk::operator::AgentClient;
 use tokio::sync::mpsc;
-use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Access;
-use crate::commands::session::{self, rejected};
-use crate::exit::Failure;
+use super::output::Access;
+use crate::commands::session::{self, rejected, stdio};
+use crate::exit::{Failure, FailureKind};
 
-/// Pieces that wait to be sent; who writes faster waits.
-const PIECES_MAX: usize = 4;
+/// Chunks that wait to be sent; a faster writer blocks.
+const CHUNKS_MAX: usize = 4;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Forwards standard input until it ends, or the task does.
-pub(super) async fn feed(address: &str, access: Access, container: ContainerId) -> Result<(), Failure> {
-    let agent = AgentClient::connect_with(address, access.passes).await;
-    let mut agent = agent.map_err(|error| rejected(&error))?;
-    if let Some(token) = access.token {
-        agent = agent.token(&token).map_err(|error| rejected(&error))?;
-    }
-    let (pieces, typed) = mpsc::channel(PIECES_MAX);
-    session::read_input(pieces);
-    let typed = ReceiverStream::new(typed).map(|piece| session::typed(&piece));
-    let calls = tokio_stream::once(session::attach(container)).chain(typed);
-    tokio::spawn(async move {
-        if let Err(error) = agent.input(calls).await
-            && error.is_rejection()
-        {
-            eprintln!("proffer: standard input is not forwarded: {error}");
+/// Forwards standard input until it ends. After a failure the task sees no end of file, so it cannot take a part for the whole.
+///
+/// A broken connection is retried only before the first byte: afterwards nobody knows how much has arrived.
+pub(super) async fn feed(access: Access, container: ContainerId) -> Result<(), Failure> {
+    let mut input = stdio::read_input();
+    let mut has_sent = false;
+    loop {
+        let (calls, outbound) = mpsc::channel(CHUNKS_MAX);
+        let _ = calls.try_send(session::attach(container.clone()));
+        let sent = &mut has_sent;
+        let input = &mut input;
+        let forward = async move {
+            while let Ok(permit) = calls.reserve().await
+                && let Some(chunk) = input.recv().await
+            {
+                permit.send(session::typed(&chunk?));
+                *sent = true;
+            }
+            Ok::<(), Failure>(())
+        };
+        let call = async {
+            let mut agent = AgentClient::connect_with(&access.address, access.passes.clone()).await?;
+            if let Some(token) = &access.token {
+                agent = agent.token(token)?;
+            }
+            agent.input(ReceiverStream::new(outbound)).await
+        };
+        let error = tokio::select! {
+            Err(failure) = forward => return Err(failure),
+            result = call => match result {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            },
+        };
+        if has_sent || !matches!(error, CallError::Disconnected(_)) {
+            let text = format!("cannot forward standard input: {}", rejected(&error));
+            return Err(Failure::new(FailureKind::Failed, text));
         }
-    });
-    Ok(())
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }

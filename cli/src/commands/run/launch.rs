@@ -11,8 +11,11 @@ use proffer_sdk::offers::{Matcher, is_conflict};
 use proffer_sdk::{Context, Offers, Scheduler, Task, is_over};
 use tokio::sync::mpsc;
 
-use super::PATIENCE;
-use super::network::{self, Published};
+use super::constraints::has_network;
+use super::network::{self, Network};
+
+/// The grace period after an interrupt. In effect it lasts until the second interrupt.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 /// What becomes of the task.
 pub(super) enum Event {
@@ -54,30 +57,28 @@ pub(super) struct Launcher {
     task: Task,
     /// Whether its standard input is a pipe.
     has_input: bool,
-    network: Option<String>,
-    published: Vec<Published>,
+    network: Network,
+    /// Offers of agents without this network are declined.
+    required_network: Option<String>,
     launched: Option<TaskId>,
     events: mpsc::UnboundedSender<Event>,
 }
 
 impl Launcher {
-    pub(super) fn new(task: Task, has_input: bool, events: mpsc::UnboundedSender<Event>) -> Self {
+    pub(super) fn new(
+        task: Task,
+        has_input: bool,
+        network: Network,
+        required_network: Option<String>,
+        events: mpsc::UnboundedSender<Event>,
+    ) -> Self {
         Launcher {
             task,
             has_input,
-            network: None,
-            published: Vec::new(),
+            network,
+            required_network,
             launched: None,
             events,
-        }
-    }
-
-    /// The network of the task, and its ports that the host has too.
-    pub(super) fn networks(self, network: Option<String>, published: Vec<Published>) -> Self {
-        Launcher {
-            network,
-            published,
-            ..self
         }
     }
 
@@ -108,7 +109,11 @@ impl Scheduler for Launcher {
         if self.launched.is_some() {
             return;
         }
-        let Some(place) = Matcher::new(&offers).place(self.task.shape()) else {
+        let required = self.required_network.as_deref();
+        let eligible = offers
+            .iter()
+            .filter(|offer| required.is_none_or(|name| has_network(&offer.attributes, name)));
+        let Some(place) = Matcher::new(eligible).place(self.task.shape()) else {
             return;
         };
         let offer = offers.iter().find(|offer| place.offer_ids.contains(&offer.id));
@@ -124,11 +129,12 @@ impl Scheduler for Launcher {
             });
             container.stdin = Some(true);
         }
-        let networks = network::infos(self.network.as_deref(), &self.published, &place.ports);
+        let attributes = offer.map_or(&[][..], |offer| &offer.attributes);
+        let networks = self.network.infos(attributes, &place.ports);
         if !networks.is_empty() {
             task.container = Some(network::in_networks(task.container.take(), networks));
         }
-        for (published, port) in self.published.iter().zip(&place.ports) {
+        for (published, port) in self.network.published.iter().zip(&place.ports) {
             self.tell(Event::Told(published.describe(&place.hostname, *port)));
         }
         let agent_id = place.agent_id.clone();
@@ -154,10 +160,8 @@ impl Scheduler for Launcher {
                 self.launched = None;
                 context.revive();
             }
-            state if is_over(state) => {
-                self.tell(Event::Ended(Box::new(status)));
-                context.teardown();
-            }
+            // The framework stays until the output is copied: the masters issue passes only for its tasks.
+            state if is_over(state) => self.tell(Event::Ended(Box::new(status))),
             TaskState::TaskRunning => {
                 let container = status.container_status.and_then(|status| status.container_id);
                 self.tell(Event::Running(container.unwrap_or_default()));
@@ -182,7 +186,7 @@ impl Scheduler for Launcher {
 
     async fn message(&mut self, context: &mut Context<Wish>, wish: Wish) {
         match wish {
-            Wish::End => self.kill(context, PATIENCE),
+            Wish::End => self.kill(context, INTERRUPT_GRACE),
             Wish::Kill => self.kill(context, Duration::ZERO),
             Wish::Leave => context.teardown(),
         }

@@ -4,9 +4,11 @@
 //! it runs. Then it removes the framework and ends as the command did. If this process dies, the masters remove the
 //! framework, and the task with it.
 
+mod constraints;
 mod input;
 mod launch;
 mod network;
+mod outcome;
 mod output;
 mod waiting;
 
@@ -14,27 +16,29 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use proffer_proto::v1::{ContainerId, TaskState, TaskStatus, task_status};
+use proffer_agent::container::output_labels;
+use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::Passes;
 use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, wishes};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::exec::{Asked, variable};
-use super::{ClusterArgs, session, state_name};
+use super::session::stdio::{Stream, WriteError, warn};
+use super::{ClusterArgs, session};
 use crate::exit::{Failure, FailureKind};
+use constraints::{Constraints, has_network};
 use launch::{Event, Launcher, Place, Wish};
-use network::Published;
-use output::{Closed, Stream};
+use network::{Network, Published};
+use outcome::Outcome;
+use output::{Access, Copied, Source};
 use waiting::Waiting;
 
 /// How long the task outlives this process, which may have lost its master for a moment.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the command may take to end when this process has died. Together with the time above it is less than ten seconds.
 const KILL_GRACE: Duration = Duration::from_secs(3);
-/// How long the command may take to end when it was asked to from here: until it is killed from here.
-const PATIENCE: Duration = Duration::from_secs(24 * 3600);
 /// How long the masters may take to answer at the end.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -55,6 +59,9 @@ pub(crate) struct RunArgs {
     /// Image to run from, such as `nginx:1.27`, in place of the agent's files. Without a command it runs its own.
     #[arg(long, value_name = "NAME")]
     image: Option<String>,
+    /// Pass the words after `--` to the image's entry point, in place of the image's own arguments. Implied if the first begins with `-`.
+    #[arg(long = "args", requires = "image")]
+    as_arguments: bool,
     /// Ask the registry whether the image has changed, even if the agent has it.
     #[arg(long, requires = "image")]
     pull: bool,
@@ -73,7 +80,8 @@ pub(crate) struct RunArgs {
     /// Run only on agents with this attribute; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     attribute: Vec<(String, String)>,
-    /// Network of the command: `default` for an address of its own, or one of a CNI plugin; by default that of the host.
+    /// Network of the command: `default` for an address of its own, one of a CNI plugin, or `host`. Without it the image's own
+    /// command gets `default` where the agent has that, and any other command `host`.
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
     /// Port at which the command listens in a network of its own, and which the host has too; can be repeated.
@@ -115,6 +123,40 @@ fn mebibytes(text: &str) -> Result<f64, String> {
 }
 
 impl RunArgs {
+    /// The program and its arguments; none if the image's own command runs.
+    fn program(&self) -> Option<(&String, &[String])> {
+        let is_argument = |word: &str| self.as_arguments || self.image.is_some() && word.starts_with('-');
+        self.command.split_first().filter(|(first, _)| !is_argument(first))
+    }
+
+    fn network(&self) -> Network {
+        Network {
+            name: self.network.clone(),
+            published: self.publish.clone(),
+            prefers_default: self.program().is_none(),
+        }
+    }
+
+    /// A network that no agent lists is no constraint: an agent may have got it after its start, and otherwise reports why it has not.
+    async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
+        let mut network = self.network().required().map(str::to_owned);
+        if let Some(name) = &network
+            && let Ok(known) = cluster.operator().get_agents().await
+            && !known.agents.is_empty()
+            && !known
+                .agents
+                .iter()
+                .any(|agent| has_network(&agent.agent_info.attributes, name))
+        {
+            network = None;
+        }
+        Constraints {
+            attributes: self.attribute.clone(),
+            network,
+            host_ports: self.publish.iter().filter_map(|published| published.host).collect(),
+        }
+    }
+
     fn name(&self) -> String {
         let program = || {
             // Of an image without its tag.
@@ -122,7 +164,7 @@ impl RunArgs {
                 .image
                 .as_deref()
                 .map(|image| image.split([':', '@']).next().unwrap_or(image));
-            let program = self.command.first().map(String::as_str).or(image)?;
+            let program = self.program().map(|(program, _)| program.as_str()).or(image)?;
             Path::new(program).file_name().map(|name| name.to_string_lossy())
         };
         let name = self.name.clone().or_else(|| program().map(Into::into));
@@ -130,10 +172,10 @@ impl RunArgs {
     }
 
     fn task(&self) -> Task {
-        let task = match (self.command.split_first(), &self.image) {
+        let task = match (self.program(), &self.image) {
             (Some((program, arguments)), None) => Task::program(self.name(), program, arguments),
             (Some((program, arguments)), Some(image)) => Task::program(self.name(), program, arguments).image(image),
-            (None, image) => Task::of_image(self.name(), image.as_deref().unwrap_or_default(), [""; 0]),
+            (None, image) => Task::of_image(self.name(), image.as_deref().unwrap_or_default(), &self.command),
         };
         let task = match (&self.image, &self.user) {
             (Some(_), Some(user)) => task.user(user),
@@ -141,6 +183,7 @@ impl RunArgs {
         };
         let task = if self.pull { task.newest_image() } else { task };
         let task = task.cpus(self.cpus).mem(self.mem).kill_grace(KILL_GRACE);
+        let task = task.label(output_labels::ATTACHED, "true");
         let task = self.env.iter().fold(task, |task, (name, value)| task.env(name, value));
         let task = self
             .secret
@@ -196,19 +239,26 @@ impl RunArgs {
 enum End {
     /// It has ended, or never ran.
     Told(Box<TaskStatus>),
-    /// Somebody interrupted this process before there was a place for the command.
+    /// Somebody interrupted this process before the launch, or while the last output was copied.
     Interrupted(i32),
 }
 
 /// Runs the command and gives its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
+    let constraints = args.constraints(cluster).await;
     let mut asked = Asked::new()?;
     let (events, mut heard) = mpsc::unbounded_channel();
     let driver = Driver::new(
-        Launcher::new(args.task(), args.interactive, events).networks(args.network.clone(), args.publish.clone()),
+        Launcher::new(
+            args.task(),
+            args.interactive,
+            args.network(),
+            constraints.network.clone(),
+            events,
+        ),
         args.options(cluster)?,
     );
-    let mut run = Run::new(cluster, args, driver.sender());
+    let mut run = Run::new(cluster, args, constraints, driver.sender());
     let mut driving = tokio::spawn(driver.run());
     let ended = loop {
         tokio::select! {
@@ -217,38 +267,49 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
             Some(event) = heard.recv() => match event {
                 Event::Subscribed(id) => run.waiting.subscribed(id),
                 Event::Launched(place) => run.place = Some(place),
-                Event::Running(container) => if let Err(failure) = run.follow(container).await {
+                Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive).await {
                     break Err(failure);
                 },
-                Event::Told(text) => eprintln!("proffer: {text}"),
+                Event::Told(text) => warn(text),
                 Event::Ended(status) => break Ok(End::Told(status)),
             },
             ended = &mut driving => return Err(lost(ended)),
             signal = asked.next() => if run.interrupted() {
                 break Ok(End::Interrupted(signal));
             },
-            Some(Closed) = run.closed.1.recv() => run.wish(Wish::Kill),
+            Some(copied) = run.streams.join_next() => {
+                let copied = joined(copied);
+                if copied.is_err() {
+                    run.wish(Wish::Kill);
+                }
+                run.outcome.add(copied);
+            }
+            Some(Ok(Err(failure))) = run.input.join_next() => {
+                run.outcome.input_failure = Some(failure);
+                run.wish(Wish::Kill);
+            }
             failure = run.waiting.explain(), if run.place.is_none() => break Err(failure),
         }
     };
+    let ended = match ended {
+        Ok(End::Told(status)) => tokio::select! {
+            drained = run.drain(&status) => drained.map(|()| End::Told(status)),
+            signal = asked.next() => Ok(End::Interrupted(signal)),
+        },
+        other => other,
+    };
     run.wish(Wish::Leave);
-    if ended.is_ok() {
-        while run.streams.join_next().await.is_some() {}
-    }
     // The masters remove the framework by themselves if this does not reach them.
     let _ = tokio::time::timeout(FAREWELL_TIMEOUT, driving).await;
     match ended? {
-        End::Told(status) => outcome(&status),
-        End::Interrupted(signal) => Ok(ExitCode::from(128 + signal as u8)),
+        End::Told(status) => run.outcome.exit_code(&status).map(ExitCode::from),
+        // The runtime would wait for a write that a slow reader blocks.
+        End::Interrupted(signal) => std::process::exit(128 + signal),
     }
 }
 
-/// What lets this process in at the task's agent.
-#[derive(Debug, Clone)]
-struct Access {
-    passes: Passes,
-    /// The agent's own token, where there are no passes.
-    token: Option<String>,
+fn joined(result: Result<Result<Copied, WriteError>, tokio::task::JoinError>) -> Result<Copied, WriteError> {
+    result.unwrap_or_else(|error| Err(WriteError::Failed(Failure::new(FailureKind::Failed, error))))
 }
 
 /// What this process knows of its task.
@@ -259,25 +320,28 @@ struct Run<'a> {
     waiting: Waiting<'a>,
     /// Where the task was launched.
     place: Option<Place>,
-    /// The copying of its output.
-    streams: JoinSet<()>,
-    /// Tells that nobody reads the output any more.
-    closed: (mpsc::Sender<Closed>, mpsc::Receiver<Closed>),
-    /// Whether the task was asked to end.
-    is_ending: bool,
+    is_following: bool,
+    /// The copies of its output streams.
+    streams: JoinSet<Result<Copied, WriteError>>,
+    /// The forwarding of standard input.
+    input: JoinSet<Result<(), Failure>>,
+    has_ended: watch::Sender<bool>,
+    outcome: Outcome,
 }
 
 impl<'a> Run<'a> {
-    fn new(cluster: &'a ClusterArgs, args: &'a RunArgs, wishes: Sender<Wish>) -> Self {
+    fn new(cluster: &'a ClusterArgs, args: &'a RunArgs, constraints: Constraints, wishes: Sender<Wish>) -> Self {
         Run {
             args,
             masters: cluster.master.clone(),
             wishes,
-            waiting: Waiting::new(cluster),
+            waiting: Waiting::new(cluster, constraints),
             place: None,
+            is_following: false,
             streams: JoinSet::new(),
-            closed: mpsc::channel(1),
-            is_ending: false,
+            input: JoinSet::new(),
+            has_ended: watch::Sender::new(false),
+            outcome: Outcome::default(),
         }
     }
 
@@ -287,29 +351,43 @@ impl<'a> Run<'a> {
     }
 
     /// Copies the output of the task, and feeds it, from now on.
-    async fn follow(&mut self, container: ContainerId) -> Result<(), Failure> {
-        let Some(place) = self.place.as_ref().filter(|_| self.streams.is_empty()) else {
+    async fn follow(&mut self, container: ContainerId, has_input: bool) -> Result<(), Failure> {
+        let Some(place) = self.place.as_ref().filter(|_| !self.is_following) else {
             return Ok(());
         };
         let executor = place.task_id.value.as_str().into();
         let passes = Passes::new(&self.masters, place.agent_id.clone()).within(&place.framework_id, &executor);
-        let token = match (&self.args.token_file, self.args.interactive) {
+        let token = match (&self.args.token_file, has_input) {
             (Some(path), _) => Some(session::read_token(path)?),
             (None, true) if !session::has_pass(&passes).await? => Some(session::token_of(&place.address).await?),
             (None, _) => None,
         };
-        let access = Access { passes, token };
+        let address = place.address.clone();
+        let access = Access { address, passes, token };
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let source = output::Source::new(place, &container, stream, access.clone());
-            let closed = self.closed.0.clone();
-            self.streams.spawn(async move {
-                if let Err(gone) = source.copy().await {
-                    let _ = closed.try_send(gone);
-                }
-            });
+            let source = Source::new(place, &container, stream, access.clone(), self.has_ended.subscribe());
+            self.streams.spawn(source.copy());
         }
-        if self.args.interactive {
-            input::feed(&place.address, access, container).await?;
+        if has_input {
+            self.input.spawn(input::feed(access, container));
+        }
+        self.is_following = true;
+        Ok(())
+    }
+
+    /// Copies the rest of the output of the task, which has ended.
+    async fn drain(&mut self, status: &TaskStatus) -> Result<(), Failure> {
+        self.has_ended.send_replace(true);
+        // Reconciliation can report the end of a task that was never seen running.
+        if output_labels::count(status, output_labels::BYTES).is_some_and(|bytes| bytes > 0) {
+            let container = status
+                .container_status
+                .as_ref()
+                .and_then(|status| status.container_id.clone());
+            self.follow(container.unwrap_or_default(), false).await?;
+        }
+        while let Some(copied) = self.streams.join_next().await {
+            self.outcome.add(joined(copied));
         }
         Ok(())
     }
@@ -319,10 +397,10 @@ impl<'a> Run<'a> {
         if self.place.is_none() {
             return true;
         }
-        match std::mem::replace(&mut self.is_ending, true) {
+        match std::mem::replace(&mut self.outcome.is_interrupted, true) {
             false => {
-                eprintln!("proffer: asked the command to end; interrupt again to kill it");
                 self.wish(Wish::End);
+                warn("asked the command to end; interrupt again to kill it");
             }
             true => self.wish(Wish::Kill),
         }
@@ -340,31 +418,6 @@ fn lost(ended: Result<Result<Launcher, RunError>, tokio::task::JoinError>) -> Fa
         Ok(Err(error)) => Failure::new(FailureKind::Rejected, error),
         _ => Failure::new(FailureKind::Failed, "the framework of this command has ended"),
     }
-}
-
-/// The exit code of the command, or 128 and the signal that ended it, as shells have it.
-fn outcome(status: &TaskStatus) -> Result<ExitCode, Failure> {
-    let state = status.state();
-    let Some(exit) = status.exit_status else {
-        let why = status.message.as_deref().unwrap_or("no reason is known");
-        return match state {
-            TaskState::TaskFinished => Ok(ExitCode::SUCCESS),
-            _ => Err(Failure::new(
-                FailureKind::Failed,
-                format!("the command did not run to its end ({}): {why}", state_name(state)),
-            )),
-        };
-    };
-    // What the exit code does not tell, such as a limit that was reached.
-    let is_plain = state == TaskState::TaskFinished || status.reason() == task_status::Reason::CommandExecutorFailed;
-    if let (false, TaskState::TaskFailed, Some(message)) = (is_plain, state, &status.message) {
-        eprintln!("proffer: {message}");
-    }
-    let code = match exit & 0x7f {
-        0 => (exit >> 8) & 0xff,
-        signal => 128 + signal,
-    };
-    Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }
 
 #[cfg(test)]
@@ -385,18 +438,5 @@ mod tests {
         for bad in ["", "MiB", "-1", "0", "1 quart", "1G", "inf"] {
             assert!(mebibytes(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn a_command_ends_this_process_as_it_ended() {
-        let ended = |exit_status| TaskStatus {
-            state: TaskState::TaskFailed.into(),
-            exit_status,
-            ..TaskStatus::default()
-        };
-        let code = |exit| format!("{:?}", outcome(&ended(Some(exit))).expect("it ran"));
-        assert_eq!(code(3 << 8), format!("{:?}", ExitCode::from(3)));
-        assert_eq!(code(15), format!("{:?}", ExitCode::from(143)));
-        assert!(outcome(&ended(None)).is_err());
     }
 }

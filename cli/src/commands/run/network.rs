@@ -1,6 +1,11 @@
 //! The network of the command: `--network` and `--publish`.
 
-use proffer_proto::v1::{ContainerInfo, NetworkInfo, container_info, network_info};
+use proffer_proto::v1::{Attribute, ContainerInfo, NetworkInfo, container_info, network_info};
+
+use super::constraints::has_network;
+
+const DEFAULT: &str = "default";
+const HOST: &str = "host";
 
 /// A port of the command that the host has, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +46,32 @@ pub(super) fn published(text: &str) -> Result<Published, String> {
     }
 }
 
-/// What the command's container asks for, whose host ports are these; nothing for the host's network.
-pub(super) fn infos(network: Option<&str>, published: &[Published], ports: &[u16]) -> Vec<NetworkInfo> {
-    let is_host = network.is_none_or(|network| network == "host");
+/// The network that the command joins, and its published ports.
+#[derive(Clone, Debug)]
+pub(super) struct Network {
+    /// From `--network`.
+    pub(super) name: Option<String>,
+    pub(super) published: Vec<Published>,
+    /// Whether it joins the default network where the agent has one, so that the server of an image can listen at any port.
+    pub(super) prefers_default: bool,
+}
+
+impl Network {
+    /// The network that the agent must have.
+    pub(super) fn required(&self) -> Option<&str> {
+        let implied = (!self.published.is_empty()).then_some(DEFAULT);
+        self.name.as_deref().or(implied).filter(|name| *name != HOST)
+    }
+
+    /// The request for an agent with these attributes and host ports; empty for the host's network.
+    pub(super) fn infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
+        let preferred = (self.prefers_default && has_network(attributes, DEFAULT)).then_some(DEFAULT);
+        infos(self.name.as_deref().or(preferred), &self.published, ports)
+    }
+}
+
+fn infos(network: Option<&str>, published: &[Published], ports: &[u16]) -> Vec<NetworkInfo> {
+    let is_host = network.is_none_or(|network| network == HOST);
     if is_host && published.is_empty() {
         return Vec::new();
     }
@@ -56,7 +84,7 @@ pub(super) fn infos(network: Option<&str>, published: &[Published], ports: &[u16
             protocol: Some(one.protocol().to_owned()),
         });
     vec![NetworkInfo {
-        name: Some(network.unwrap_or("default").to_owned()),
+        name: Some(network.unwrap_or(DEFAULT).to_owned()),
         port_mappings: mapped.collect(),
         ..NetworkInfo::default()
     }]

@@ -1,83 +1,82 @@
-//! Copies what the task writes, as it arrives.
+//! Copying of the task's output, with backpressure.
 //!
-//! The agent streams the files `stdout` and `stderr` of the sandbox until the container has ended. A stream that breaks is asked for
-//! again from where it broke: tasks outlive a restart of their agent.
+//! The agent streams the files `stdout` and `stderr` of the sandbox until the container has ended. This process acknowledges what it has
+//! written, and the agent keeps the rest. So a broken stream resumes at the same offset, also after a restart of the agent.
 
-use std::fmt;
-use std::io::{self, Write};
 use std::time::Duration;
 
-use proffer_http::client::{ClientError, Request};
+use proffer_http::client::{self, ClientError, Request};
+use proffer_http::tls::Connector;
 use proffer_proto::access::Right;
 use proffer_proto::v1::ContainerId;
 use proffer_sdk::CallError;
-use tokio::time::Instant;
+use proffer_sdk::operator::Passes;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Access;
 use super::launch::Place;
+use crate::commands::session::stdio::{Stream, WriteError, warn};
 
-/// How long an agent may be away before its output is given up.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long to wait before the agent is asked again.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// The longest refusal of an agent that is shown.
+/// How long the agent may be unreachable before that is reported, and before the output of an ended task is given up.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// After this silence the stream is opened again, since a dead connection is silent too.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest time between acknowledgements. Each renews a lease of a minute.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// Progress of this size is acknowledged at once, and less after [`ACKNOWLEDGEMENT_DELAY`].
+const ACKNOWLEDGEMENT_BYTES: u64 = 64 << 10;
+const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(250);
+/// The shortest time between acknowledgements, each of which takes a connection.
+const ACKNOWLEDGEMENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The longest error response that is read.
 const REFUSAL_BYTES_MAX: usize = 64 * 1024;
 
-/// Nobody reads the output here any more.
-pub(super) struct Closed;
-
-/// Which of the two outputs.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Stream {
-    Stdout,
-    Stderr,
+/// The address of the task's agent, and the credentials for it.
+#[derive(Debug, Clone)]
+pub(super) struct Access {
+    pub(super) address: String,
+    pub(super) passes: Passes,
+    /// The agent's own token, where there are no passes.
+    pub(super) token: Option<String>,
 }
 
-impl Stream {
-    fn write(self, bytes: &[u8]) -> io::Result<()> {
-        let write = |out: &mut dyn Write| out.write_all(bytes).and_then(|()| out.flush());
-        tokio::task::block_in_place(|| match self {
-            Stream::Stdout => write(&mut io::stdout()),
-            Stream::Stderr => write(&mut io::stderr()),
-        })
-    }
+/// What was copied of the output.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Copied {
+    pub(super) bytes: u64,
+    /// Whether a loss was reported.
+    pub(super) has_loss: bool,
 }
 
-impl fmt::Display for Stream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Stream::Stdout => "stdout",
-            Stream::Stderr => "stderr",
-        })
-    }
-}
-
-/// One output of a task.
+/// One output stream of a task.
+#[derive(Clone)]
 pub(super) struct Source {
-    address: String,
+    access: Access,
     path: String,
     stream: Stream,
-    access: Access,
-    /// How much was copied.
-    offset: u64,
+    /// The offset of the next byte.
+    offset: watch::Sender<u64>,
+    has_task_ended: watch::Receiver<bool>,
 }
 
 /// Why a stream ended early.
 enum Broken {
-    /// Nobody reads here.
-    Closed,
-    /// The agent has no such file, or does not give it.
+    Write(WriteError),
+    /// The output before this offset was removed.
+    Gap(u64),
+    /// The agent has no such file, or does not serve it.
     Refused(String),
-    /// The connection failed.
-    Lost(String),
+    /// A retry may succeed.
+    Disconnected(String),
 }
 
 impl From<ClientError> for Broken {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Impossible(_) => Broken::Refused(error.to_string()),
-            error => Broken::Lost(error.to_string()),
+            error => Broken::Disconnected(error.to_string()),
         }
     }
 }
@@ -86,77 +85,185 @@ impl From<CallError> for Broken {
     fn from(error: CallError) -> Self {
         match error.is_rejection() {
             true => Broken::Refused(error.to_string()),
-            false => Broken::Lost(error.to_string()),
+            false => Broken::Disconnected(error.to_string()),
         }
     }
 }
 
+/// The body of status 410.
+#[derive(serde::Deserialize)]
+struct Gone {
+    kept_from: u64,
+}
+
 impl Source {
-    pub(super) fn new(place: &Place, container: &ContainerId, stream: Stream, access: Access) -> Self {
+    pub(super) fn new(
+        place: &Place,
+        container: &ContainerId,
+        stream: Stream,
+        access: Access,
+        has_task_ended: watch::Receiver<bool>,
+    ) -> Self {
         let run = match container.value.as_str() {
             "" => "latest",
             id => id,
         };
         Source {
-            address: place.address.clone(),
+            access,
             path: format!(
                 "/frameworks/{}/executors/{}/runs/{run}/{stream}",
                 place.framework_id, place.task_id
             ),
             stream,
-            access,
-            offset: 0,
+            offset: watch::Sender::new(0),
+            has_task_ended,
         }
     }
 
-    /// Copies until the container has ended.
-    pub(super) async fn copy(mut self) -> Result<(), Closed> {
-        let mut last = (Instant::now(), self.offset);
+    /// Copies until the container has ended, and prints a message for each loss.
+    pub(super) async fn copy(self) -> Result<Copied, WriteError> {
+        // A task of its own, as the lease must be renewed while a write blocks. Dropping the set aborts it.
+        let mut acknowledging = JoinSet::new();
+        acknowledging.spawn(self.clone().acknowledge());
+        let (stream, address) = (self.stream, &self.access.address);
+        let mut has_loss = false;
+        // Since when the agent is unreachable, and whether that was reported.
+        let mut outage = None;
         loop {
-            let why = match self.follow().await {
-                Ok(()) => return Ok(()),
-                Err(Broken::Closed) => return Err(Closed),
-                Err(Broken::Refused(why)) => {
-                    eprintln!("proffer: cannot read {} of the command: {why}", self.stream);
-                    return Ok(());
+            let followed = match self.open().await {
+                Ok(response) => {
+                    outage = None;
+                    self.follow(response).await
                 }
-                Err(Broken::Lost(why)) => why,
+                Err(broken) => Err(broken),
             };
-            if self.offset != last.1 {
-                last = (Instant::now(), self.offset);
+            let reason = match followed {
+                Ok(()) => break,
+                Err(Broken::Write(error)) => return Err(error),
+                Err(Broken::Gap(kept_from)) => {
+                    let bytes = kept_from.saturating_sub(self.offset.send_replace(kept_from));
+                    warn(format_args!(
+                        "{bytes} bytes of {stream} were lost: they were removed before they were read"
+                    ));
+                    has_loss = true;
+                    continue;
+                }
+                Err(Broken::Refused(reason)) => reason,
+                Err(Broken::Disconnected(reason)) => {
+                    let (since, is_reported) = outage.get_or_insert((Instant::now(), false));
+                    let is_overdue = since.elapsed() > AGENT_TIMEOUT;
+                    let reason = format!("the agent at {address} does not answer ({reason})");
+                    if !is_overdue || !*self.has_task_ended.borrow() {
+                        if is_overdue && !std::mem::replace(is_reported, true) {
+                            warn(format_args!("waiting for {stream}: {reason}"));
+                        }
+                        sleep(if is_overdue {
+                            10 * RETRY_INTERVAL
+                        } else {
+                            RETRY_INTERVAL
+                        })
+                        .await;
+                        continue;
+                    }
+                    reason
+                }
+            };
+            warn(format_args!("the rest of {stream} is missing: {reason}"));
+            has_loss = true;
+            break;
+        }
+        let bytes = self.offset();
+        Ok(Copied { bytes, has_loss })
+    }
+
+    fn offset(&self) -> u64 {
+        *self.offset.borrow()
+    }
+
+    async fn follow(&self, mut response: client::Stream) -> Result<(), Broken> {
+        loop {
+            let reopen = async {
+                sleep(IDLE_TIMEOUT).await;
+                self.open().await
+            };
+            tokio::select! {
+                biased;
+                bytes = response.next() => {
+                    let Some(bytes) = bytes? else { return Ok(()) };
+                    self.stream.write(&bytes).map_err(Broken::Write)?;
+                    self.offset.send_modify(|offset| *offset += bytes.len() as u64);
+                }
+                reopened = reopen => match reopened {
+                    // The connection may be alive while no master issues a pass for another one.
+                    Err(Broken::Disconnected(_)) if !*self.has_task_ended.borrow() => {}
+                    reopened => response = reopened?,
+                },
             }
-            if last.0.elapsed() > PATIENCE {
-                eprintln!(
-                    "proffer: the rest of {} is missing: the agent at {} does not answer ({why})",
-                    self.stream, self.address
-                );
-                return Ok(());
-            }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn follow(&mut self) -> Result<(), Broken> {
-        let path = format!("/files/follow?path={}&offset={}", self.path, self.offset);
-        let Access { passes, token } = &self.access;
+    async fn open(&self) -> Result<client::Stream, Broken> {
+        let connector = self.access.passes.connector().await?;
+        let route = format!("/files/follow?path={}&offset={}&exact=true", self.path, self.offset());
+        let mut response = self.request("GET", route, connector).await?.open().await?;
+        let status = response.status;
+        if status.is_success() {
+            return Ok(response);
+        }
+        let body = response.rest(REFUSAL_BYTES_MAX).await?;
+        let reason = format!("{status}: {}", String::from_utf8_lossy(&body));
+        Err(match (status.as_u16(), serde_json::from_slice(&body)) {
+            (410, Ok(Gone { kept_from })) => Broken::Gap(kept_from),
+            // The pass may have expired, or the agent may not know the masters' key yet.
+            (401 | 500.., _) => Broken::Disconnected(reason),
+            _ => Broken::Refused(reason),
+        })
+    }
+
+    /// Reports the offset to the agent until it is aborted. A failure only lets the lease expire, and any loss then shows as a gap.
+    async fn acknowledge(self) {
+        let mut progress = self.offset.subscribe();
+        let (mut acknowledged, mut connector) = (0, None);
+        loop {
+            let _ = timeout(RENEWAL_INTERVAL, progress.wait_for(|offset| *offset > acknowledged)).await;
+            let step = acknowledged + ACKNOWLEDGEMENT_BYTES;
+            let _ = timeout(ACKNOWLEDGEMENT_DELAY, progress.wait_for(|offset| *offset >= step)).await;
+            let offset = self.offset();
+            if connector.is_none() {
+                connector = self.access.passes.connector().await.ok();
+            }
+            let sent = async {
+                let route = format!("/files/acknowledge?path={}&offset={offset}", self.path);
+                let request = self.request("POST", route, connector.clone()?).await.ok()?;
+                // The agent refuses a POST without a content type.
+                let response = request.json(&()).within(RENEWAL_INTERVAL).send().await.ok()?;
+                response.status.is_success().then_some(())
+            };
+            if sent.await.is_some() {
+                acknowledged = offset;
+                sleep(ACKNOWLEDGEMENT_INTERVAL_MIN).await;
+            } else {
+                connector = None;
+                sleep(10 * RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn request(
+        &self,
+        method: &'static str,
+        route: String,
+        connector: Option<Connector>,
+    ) -> Result<Request, CallError> {
+        let Access { address, passes, token } = &self.access;
         let token = match token {
             Some(token) => Some(token.clone()),
             None => passes.token(Right::Read).await?,
         };
-        let mut request = Request::get(&self.address, path).over(passes.connector().await?);
-        if let Some(token) = &token {
-            request = request.token(token);
-        }
-        let mut answer = request.open().await?;
-        if !answer.status.is_success() {
-            let text = answer.rest(REFUSAL_BYTES_MAX).await?;
-            let text = String::from_utf8_lossy(&text);
-            return Err(Broken::Refused(format!("{}: {text}", answer.status)));
-        }
-        while let Some(bytes) = answer.next().await? {
-            self.stream.write(&bytes).map_err(|_| Broken::Closed)?;
-            self.offset += bytes.len() as u64;
-        }
-        Ok(())
+        let request = Request::new(method, address, route).over(connector);
+        Ok(match token {
+            Some(token) => request.token(&token),
+            None => request,
+        })
     }
 }

@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use proffer_proto::v1::FrameworkId;
 use proffer_proto::v1::master::response::Explain;
+use proffer_proto::v1::master::response::explain::Reason;
+use proffer_proto::v1::master::response::explain::reason::Kind;
 use proffer_sdk::operator::OperatorClient;
 use tokio::time::Instant;
 
+use super::constraints::Constraints;
+use crate::commands::session::stdio::warn;
 use crate::commands::{ClusterArgs, show, why};
 use crate::exit::Failure;
 
@@ -19,16 +23,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Waiting<'a> {
     cluster: &'a ClusterArgs,
     operator: OperatorClient,
+    constraints: Constraints,
     framework_id: Option<FrameworkId>,
     next: Instant,
     said: Option<String>,
 }
 
 impl<'a> Waiting<'a> {
-    pub(super) fn new(cluster: &'a ClusterArgs) -> Self {
+    pub(super) fn new(cluster: &'a ClusterArgs, constraints: Constraints) -> Self {
         Waiting {
             cluster,
             operator: cluster.operator(),
+            constraints,
             framework_id: None,
             next: Instant::now() + SILENCE,
             said: None,
@@ -49,7 +55,10 @@ impl<'a> Waiting<'a> {
                 None => self.operator.get_master().await.map(|_| None),
             };
             match asked {
-                Ok(Some(explained)) => self.say(reason(&explained)),
+                Ok(Some(explained)) => {
+                    let unmet = self.unmet_constraint().await;
+                    self.say(unmet.unwrap_or_else(|| reason(&explained)));
+                }
                 Ok(None) => {}
                 Err(error) if self.framework_id.is_none() => return self.cluster.failure(error),
                 Err(_) => self.say("a leading master".into()),
@@ -58,9 +67,17 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    async fn unmet_constraint(&mut self) -> Option<String> {
+        if self.constraints == Constraints::default() {
+            return None;
+        }
+        let agents = self.operator.get_agents().await.ok()?.agents;
+        self.constraints.unmet(&agents).filter(|_| !agents.is_empty())
+    }
+
     fn say(&mut self, what: String) {
         if self.said.as_ref() != Some(&what) {
-            eprintln!("proffer: waiting for {what}");
+            warn(format_args!("waiting for {what}"));
             self.said = Some(what);
         }
     }
@@ -79,11 +96,27 @@ fn reason(explained: &Explain) -> String {
                 free if free.is_empty() => free,
                 free => format!(" (free: {free})"),
             };
-            format!("{agents}: {}{largest}", why::detail(reason))
+            format!("{agents}: {}{largest}", detail(reason))
         })
         .collect();
     match reasons.is_empty() {
         true => "an agent: none has joined the cluster".to_owned(),
         false => format!("resources; {}", reasons.join("; ")),
+    }
+}
+
+/// A reason in words, without times: they would make a new line every second.
+fn detail(reason: &Reason) -> String {
+    match reason.kind() {
+        Kind::Constraints => "an attribute does not match".to_owned(),
+        Kind::Filtered => "a required port, attribute or network is not on offer".to_owned(),
+        _ => {
+            let mut reason = reason.clone();
+            reason.until = None;
+            for holder in &mut reason.holders {
+                (holder.since, holder.until) = (None, None);
+            }
+            why::detail(&reason)
+        }
     }
 }

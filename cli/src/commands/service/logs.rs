@@ -1,7 +1,6 @@
 //! `proffer service logs`: what the instances of a service write, one or all of them.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::time::Duration;
 
 use proffer_proto::v1::Task;
@@ -9,7 +8,8 @@ use tokio::task::JoinSet;
 
 use super::ServicesArgs;
 use super::instances::{MemberArgs, Named, tasks};
-use crate::commands::logs::{PartArgs, copy};
+use crate::commands::logs::{CopyError, PartArgs, copy};
+use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
 
 /// How often it is looked for new instances.
@@ -26,7 +26,7 @@ pub(crate) async fn run(
     part: &PartArgs,
 ) -> Result<(), Failure> {
     let mut known = BTreeSet::new();
-    let mut copies: JoinSet<Result<(), Failure>> = JoinSet::new();
+    let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
     let mut part = part.clone();
     let mut found = tasks(services, named, member).await?;
     loop {
@@ -44,44 +44,48 @@ pub(crate) async fn run(
         part.tail = None;
         tokio::time::sleep(LOOK_EVERY).await;
         while let Some(copied) = copies.try_join_next() {
-            if let Ok(Err(failure)) = copied {
-                eprintln!("proffer: {failure}");
+            match copied {
+                Ok(Err(CopyError::Read(failure))) => warn(failure),
+                Ok(Err(error)) => return error.into_result(),
+                _ => {}
             }
         }
         found = match tasks(services, named, member).await {
             Ok(found) => found,
             Err(failure) => {
-                eprintln!("proffer: {failure}");
+                warn(failure);
                 Default::default()
             }
         };
     }
 }
 
-/// Waits for all copies; one that failed does not end the others.
-async fn all(copies: &mut JoinSet<Result<(), Failure>>) -> Result<(), Failure> {
-    let mut result = Ok(());
+/// Waits for all copies, and reports each failure.
+async fn all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure> {
+    let mut last = None;
     while let Some(copied) = copies.join_next().await {
-        let copied = copied.unwrap_or_else(|error| Err(anyhow::Error::from(error).into()));
-        result = result.and(copied);
+        if let Err(failure) = copied.map_err(anyhow::Error::from)?.or_else(CopyError::into_result)
+            && let Some(earlier) = last.replace(failure)
+        {
+            warn(earlier);
+        }
     }
-    result
+    last.map_or(Ok(()), Err)
 }
 
-async fn copy_one(services: ServicesArgs, task: Task, part: PartArgs, name: Option<String>) -> Result<(), Failure> {
+async fn copy_one(services: ServicesArgs, task: Task, part: PartArgs, name: Option<String>) -> Result<(), CopyError> {
     let Some(name) = name else {
-        return copy(&services.cluster, &task, &part, write).await;
+        return copy(&services.cluster, &task, &part, Stream::write).await;
     };
-    let mut lines = Lines::new(name);
-    let copied = copy(&services.cluster, &task, &part, |bytes| write(&lines.take(bytes))).await;
-    write(&lines.end());
+    let (mut output, mut errors) = (Lines::new(name.clone()), Lines::new(name));
+    let write = |stream: Stream, bytes: &[u8]| match stream {
+        Stream::Stdout => stream.write(&output.take(bytes)),
+        Stream::Stderr => stream.write(&errors.take(bytes)),
+    };
+    let copied = copy(&services.cluster, &task, &part, write).await;
+    Stream::Stdout.write(&output.end()).map_err(CopyError::Write)?;
+    Stream::Stderr.write(&errors.end()).map_err(CopyError::Write)?;
     copied
-}
-
-/// A closed pipe ends the copy.
-fn write(bytes: &[u8]) -> bool {
-    let mut out = std::io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).is_ok()
 }
 
 /// Makes lines of bytes, each with a name before it.

@@ -1,0 +1,84 @@
+//! What the command requires of an agent besides CPUs and memory, and which requirement no agent meets.
+
+use proffer_proto::resources::{Ranges, Resources};
+use proffer_proto::v1::Attribute;
+use proffer_proto::v1::master::response::get_agents::Agent;
+
+/// The attribute that lists an agent's networks.
+const NETWORKS: &str = "networks";
+
+/// The requirements.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Constraints {
+    pub(super) attributes: Vec<(String, String)>,
+    pub(super) network: Option<String>,
+    pub(super) host_ports: Vec<u16>,
+}
+
+impl Constraints {
+    /// What to wait for, if none of these agents could take the command even when idle.
+    pub(super) fn unmet(&self, agents: &[Agent]) -> Option<String> {
+        let mut agents: Vec<&Agent> = agents.iter().collect();
+        // The requirements that the remaining agents meet.
+        let mut met = Vec::new();
+        let no_agent = |met: &[String]| match met {
+            [] => "no agent".to_owned(),
+            _ => format!("no agent with {}", met.join(" and ")),
+        };
+        for (name, value) in &self.attributes {
+            agents.retain(|agent| has_attribute(&agent.agent_info.attributes, name, value));
+            if agents.is_empty() {
+                return Some(format!("an agent; {} has {name}={value}", no_agent(&met)));
+            }
+            met.push(format!("{name}={value}"));
+        }
+        if let Some(network) = &self.network {
+            agents.retain(|agent| has_network(&agent.agent_info.attributes, network));
+            if agents.is_empty() {
+                return Some(format!("an agent; {} has the network {network}", no_agent(&met)));
+            }
+            met.push(format!("the network {network}"));
+        }
+        let resources = agents
+            .iter()
+            .filter_map(|agent| Resources::from_wire(&agent.total_resources).ok());
+        let offered = resources.fold(Ranges::default(), |all, own| all.union(&own.ports()));
+        let port = self
+            .host_ports
+            .iter()
+            .find(|port| !offered.contains_value((**port).into()))?;
+        let ranges: Vec<String> = offered
+            .intervals()
+            .map(|(first, last)| format!("{first}-{last}"))
+            .collect();
+        let ranges = if ranges.is_empty() {
+            "no ports".to_owned()
+        } else {
+            ranges.join(", ")
+        };
+        Some(format!(
+            "a port; {} offers port {port}; they offer {ranges}",
+            no_agent(&met)
+        ))
+    }
+}
+
+/// Whether an agent with these attributes has a network.
+pub(super) fn has_network(attributes: &[Attribute], network: &str) -> bool {
+    let networks = attributes.iter().find(|attribute| attribute.name == NETWORKS);
+    let networks = networks.and_then(|attribute| attribute.set.as_ref());
+    networks.is_some_and(|set| set.item.iter().any(|name| name == network))
+}
+
+fn has_attribute(attributes: &[Attribute], name: &str, value: &str) -> bool {
+    attributes
+        .iter()
+        .filter(|attribute| attribute.name == name)
+        .any(|attribute| {
+            attribute.text.as_ref().is_some_and(|text| text.value == value)
+                || attribute
+                    .scalar
+                    .as_ref()
+                    .is_some_and(|scalar| scalar.value.to_string() == value)
+        })
+}
