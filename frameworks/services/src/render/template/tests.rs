@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::*;
 
+mod traffic;
+
 fn directory() -> serde_json::Value {
     let instance = |index: u32, address: &str| {
         json!({
@@ -93,11 +95,12 @@ fn haproxy_understands_what_its_template_makes() {
 fn nginx_understands_what_its_template_makes() {
     let text = render("nginx", &[("http", "127.0.0.1:8080")]);
     for part in [
-        "upstream web_http {\n    server 10.0.0.1:31000;\n    server [fd00::1]:31001;\n}\n",
+        "upstream web_http {\n    server 10.0.0.1:31000;\n    server [fd00::1]:31001;\n",
+        "    server [fd00::1]:31001 backup max_fails=0;\n}\n",
         "upstream empty_http {\n    server 127.0.0.1:9 down;\n",
         "server {\n    listen 8081;\n    server_name _;\n",
         "    listen 127.0.0.1:8080;\n    server_name web.example.org www.example.org;\n",
-        "        proxy_connect_timeout 500ms;\n        proxy_next_upstream error timeout;\n",
+        "    proxy_connect_timeout 500ms;\n    proxy_next_upstream error timeout;\n",
     ] {
         assert!(text.contains(part), "{part}{text}");
     }
