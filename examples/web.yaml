@@ -1,4 +1,4 @@
-# Three instances of the example web server, for `proffer-services --service examples/web.yaml`.
+# Three instances of the example web server, for `proffer service run examples/web.yaml`.
 # `command` is given to /bin/sh on the agent; /tmp of the agent's host is not visible there.
 id: web
 command: exec /usr/local/bin/proffer example-web
