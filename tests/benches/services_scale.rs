@@ -138,6 +138,7 @@ impl Bench {
             "sidecars": (0..sidecars).map(sidecar).collect::<Vec<_>>(),
             "id": "web", "argv": ["/bin/sleep", "1000000"], "cpus": 0.01, "mem": 32, "instances": instances,
             "kill_grace_seconds": 1, "backoff": {"initial_ms": 0, "max_ms": 0, "reset_after_seconds": 0},
+            "update": {"min_ready_seconds": 0},
         });
         self.ask("PUT", "/v1/services/web", &spec.to_string()).await.map(drop)
     }

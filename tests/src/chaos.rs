@@ -141,12 +141,13 @@ impl World {
     /// Wants another version, in one of the ways in which there are updates.
     async fn update(&mut self) -> anyhow::Result<()> {
         self.version += 1;
-        let policy = match self.chance.below(4) {
+        let mut policy = match self.chance.below(4) {
             0 => json!({"strategy": "blue-green"}),
             1 => json!({"canary": {"count": 1, "watch_seconds": 0.2, "max_failures": 1000}}),
             2 => json!({"minimum_healthy": 0.5, "over_capacity": 0}),
             _ => json!({}),
         };
+        policy["min_ready_seconds"] = 0.into();
         let command = self.command();
         let sidecar = |number: usize| {
             json!({

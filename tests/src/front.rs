@@ -93,6 +93,7 @@ pub fn web(id: &str, instances: u32) -> anyhow::Result<ServiceSpec> {
     readiness.interval_seconds = 0.2;
     spec.readiness = Some(readiness);
     spec.drain_seconds = 2.0;
+    spec.update.min_ready_seconds = Some(0.0);
     Ok(spec)
 }
 

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::homes::Home;
+use crate::plan::min_ready::MinReady;
 use crate::plan::silence::Outage;
 use crate::plan::{InstanceId, Launch, Millis, Observed, Phase, Plan, PortAssignment, RolloutState, Service, Slot};
 use crate::spec::ServiceSpec;
@@ -58,7 +59,7 @@ pub struct ServiceStatus {
     pub removed: bool,
     /// How many instances run.
     pub running: u32,
-    /// How many instances take requests.
+    /// How many instances take requests, without those on silent agents.
     pub ready: u32,
     /// Instances replaced because they ended, were lost or became unreachable, since the service was made.
     pub restarts: u64,
@@ -92,6 +93,12 @@ pub struct Update {
     pub state: UpdateState,
     /// How many instances have an older version.
     pub outdated: u32,
+    /// How long the version has to stay ready, while it has not passed that observation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_ready_ms: Option<Millis>,
+    /// When the observation ends, if an instance is ready and stays so; in milliseconds since the epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_until_ms: Option<Millis>,
     /// Why it made no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -151,6 +158,8 @@ pub struct Instance {
     /// Whether it failed so often in a row that it will hardly do by itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub crash_looping: bool,
+    /// How often it ended by itself after a stable run in the last ten minutes, up to 100.
+    pub recent_restarts: u32,
     /// When its back-off ends, in milliseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<Millis>,
@@ -355,11 +364,15 @@ fn update(service: &Service) -> Update {
         RolloutState::Done => (UpdateState::Done, None),
         RolloutState::Stuck { reason } => (UpdateState::Paused, Some(reason.clone())),
     };
+    let rollout = &service.rollout;
+    let min_ready = rollout.min_ready.as_ref().filter(|_| rollout.is_observing());
     Update {
         state,
+        min_ready_ms: min_ready.map(|min_ready| min_ready.duration),
+        observed_until_ms: min_ready.and_then(MinReady::until),
         outdated: service.outdated(),
         reason,
-        reverts: service.rollout.reverts.clone(),
+        reverts: rollout.reverts.clone(),
     }
 }
 
@@ -394,6 +407,7 @@ fn instance(id: &InstanceId, service: &Service, slot: &Slot, home: Option<&Home>
         running_since_ms,
         failures: slot.failures,
         crash_looping: slot.is_crash_looping(),
+        recent_restarts: u32::try_from(slot.recent_restarts.len()).unwrap_or(u32::MAX),
         due_ms,
         last_end: slot.last_end.clone(),
         last_end_ms: slot.last_end_at,

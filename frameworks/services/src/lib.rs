@@ -228,9 +228,6 @@ pub struct Remote {
 #[derive(Debug, Default)]
 pub(crate) struct Asked(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
 
-/// For at least so long it is not asked again.
-const ASKED: Duration = Duration::from_secs(1);
-
 /// How long the masters may take to say what instances wait for.
 const ANSWER: Duration = Duration::from_secs(3);
 
@@ -310,7 +307,7 @@ impl Remote {
                 "{} of {} agents with instances are silent: replacements wait for them",
                 outage.silent, outage.agents
             );
-            let missing = status.instances.iter_mut().filter(|instance| !instance.ready);
+            let missing = status.instances.iter_mut().filter(|one| !one.ready || one.silent);
             missing.for_each(|instance| instance.waits_for = Some(waits.clone()));
         } else if let Some(cluster) = cluster {
             let mut waits = preview::waits(&status, &catalogue, &cluster, &self.role, now);
@@ -329,13 +326,11 @@ impl Remote {
         {
             return Some(cluster.clone());
         }
-        let began = Instant::now();
         let mut operator = OperatorClient::new(self.masters.clone()).timeout(ANSWER);
         match ask(&mut operator).await {
             Ok(cluster) => {
                 let cluster = Arc::new(cluster);
-                // The masters of a large cluster are asked less often.
-                let until = Instant::now() + ASKED.max(began.elapsed() * 20);
+                let until = Instant::now() + scheduler::poll_interval(cluster.agents.len());
                 *asked = Some((until, cluster.clone()));
                 Some(cluster)
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::v1::{Attribute, Offer};
+use proffer_proto::v1::{AgentInfo, Attribute, Offer};
 use serde::{Deserialize, Serialize};
 
 /// What rules see of an agent.
@@ -16,6 +16,9 @@ pub struct Machine {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
+
+/// Agents by id.
+pub type Machines = BTreeMap<String, Machine>;
 
 impl Machine {
     /// The agent of an offer.
@@ -31,6 +34,23 @@ impl Machine {
             hostname: offer.hostname.clone(),
             attributes,
         }
+    }
+
+    /// An agent as the masters list it.
+    pub fn of_agent(info: &AgentInfo) -> Self {
+        Self::of(&Offer {
+            agent_id: info.id.clone().unwrap_or_default(),
+            hostname: info.hostname.clone(),
+            attributes: info.attributes.clone(),
+            domain: info.domain.clone(),
+            ..Offer::default()
+        })
+    }
+
+    /// Takes the present name and attributes of its agent, if that is listed. Returns whether they changed.
+    pub(crate) fn refresh(&mut self, agents: &Machines) -> bool {
+        let present = agents.get(&self.agent_id).filter(|present| *present != self);
+        present.map(|present| self.clone_from(present)).is_some()
     }
 
     /// The value of an attribute, or of `hostname`, `@agent`, `@region`, `@zone`.

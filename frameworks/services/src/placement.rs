@@ -6,6 +6,7 @@
 
 mod chooser;
 mod field;
+mod networks;
 mod ports;
 pub mod residence;
 mod round;
@@ -13,6 +14,7 @@ mod wishes;
 
 pub use crate::machine::Machine;
 pub use chooser::Chooser;
+pub(crate) use networks::missing_network;
 pub use ports::FailedPorts;
 pub use round::{Decision, Round};
 pub use wishes::{constraints, demand};

@@ -20,6 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::machine::Machines;
 use crate::spec::{ScaleDown, ServiceSpec};
 
 pub mod failures;
@@ -27,10 +28,12 @@ pub mod homes;
 mod indices;
 mod instance;
 mod members;
+pub mod min_ready;
 pub mod rollout;
 mod service;
 pub mod silence;
 mod slot;
+mod tally;
 
 pub use indices::SIDE;
 pub use instance::{Beside, Gates, InstanceId, Launch, Millis, Verdicts};
@@ -83,6 +86,8 @@ pub enum Input {
     Task(News),
     /// What is heard of the agents that have instances.
     Heard(Heard),
+    /// The scheduler had no master, or was stalled, for so long until now. That time does not count for any timeout.
+    Stalled(Millis),
     /// Time has passed.
     Tick,
 }
@@ -100,6 +105,8 @@ pub struct Put {
     pub reverts: Option<String>,
     /// The first index of the side that serves.
     pub base: u32,
+    /// Whether its instances are those of the last version that worked, so that they need no observation.
+    pub is_stable: bool,
 }
 
 /// What was told of a task.
@@ -177,6 +184,8 @@ pub enum Effect {
     },
     /// What is known of the persistent volumes of an instance has changed.
     KeepHome(Box<Home>),
+    /// The agents of these launches have other names or attributes.
+    KeepLaunches(Vec<Launch>),
     /// Persistent volumes are no more.
     DropHome(String),
     /// An instance was, or is to be, replaced by another one. Comes before its task is forgotten.
@@ -352,6 +361,13 @@ impl Plan {
                 self.listener.hear(now, heard);
                 self.listen(now, effects);
             }
+            Input::Stalled(gap) => {
+                for service in self.services.values_mut() {
+                    service.postpone(now, gap);
+                }
+                self.listener.postpone(gap);
+                self.listen(now, effects);
+            }
             Input::Tick => {
                 if self.listener.wake_at().is_some_and(|time| time <= now) {
                     self.listen(now, effects);
@@ -363,6 +379,18 @@ impl Plan {
         }
         self.homes.sweep(now, &self.services, effects);
         self.ask(now, effects);
+    }
+
+    /// Takes the present names and attributes of agents, which may change when an agent restarts. There are effects only if some did.
+    pub fn refresh(&mut self, agents: &Machines, effects: &mut Vec<Effect>) {
+        let mut moved = Vec::new();
+        for service in self.services.values_mut() {
+            service.refresh(agents, &mut moved);
+        }
+        if !moved.is_empty() {
+            effects.push(Effect::KeepLaunches(moved));
+        }
+        self.homes.refresh(agents, effects);
     }
 
     /// Draws the conclusions from which agents are silent.

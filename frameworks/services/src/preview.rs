@@ -160,14 +160,7 @@ fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: 
 }
 
 fn machine(agent: &Agent) -> Machine {
-    let info = &agent.agent_info;
-    Machine::of(&Offer {
-        agent_id: info.id.clone().unwrap_or_default(),
-        hostname: info.hostname.clone(),
-        attributes: info.attributes.clone(),
-        domain: info.domain.clone(),
-        ..Offer::default()
-    })
+    Machine::of_agent(&agent.agent_info)
 }
 
 /// What of an agent may be offered to the role, as if it were offered now.

@@ -11,6 +11,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::catalogue::{Catalogue, Counts};
+use crate::machine::Machines;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, Observed, Plan};
 use crate::store::{Recovered, Store, StoreError};
@@ -25,6 +26,7 @@ mod listening;
 mod message;
 mod publishing;
 mod restoring;
+mod stalls;
 mod status;
 mod task;
 
@@ -32,7 +34,9 @@ pub(crate) use change::validate_role;
 use change::{Deferred, put_of};
 use clock::Clock;
 use leaving::Asked;
-pub(crate) use listening::listen;
+pub(crate) use listening::{listen, poll_interval};
+use stalls::Stalls;
+pub(crate) use stalls::heartbeats;
 
 pub use message::{Accepted, ChangeError};
 pub(crate) use message::{Message, Request};
@@ -47,6 +51,7 @@ pub struct Services {
     plan: Plan,
     store: Store,
     clock: Clock,
+    stalls: Stalls,
     catalogue: watch::Sender<Catalogue>,
     /// What is remembered of the services that are wanted.
     versions: BTreeMap<String, Versions>,
@@ -127,6 +132,7 @@ impl Services {
             plan,
             store,
             clock,
+            stalls: Stalls::new(now),
             catalogue,
             versions,
             numbers,
@@ -149,10 +155,29 @@ impl Services {
     }
 
     fn step(&mut self, context: &mut Context<Message>, input: Input) {
+        let now = self.clock.now();
+        let stall = self.stalls.check(now, context.is_connected());
+        self.step_after(context, now, stall, input);
+    }
+
+    /// Steps the plan only if the scheduler was stalled.
+    fn heartbeat(&mut self, context: &mut Context<Message>) {
+        let now = self.clock.now();
+        if context.is_connected()
+            && let Some(gap) = self.stalls.check(now, true)
+        {
+            self.step_after(context, now, Some(gap), Input::Tick);
+        }
+    }
+
+    fn step_after(&mut self, context: &mut Context<Message>, now: Millis, stall: Option<Millis>, input: Input) {
         let mut effects = Vec::new();
-        self.stepped_at = self.clock.now();
+        self.stepped_at = now;
         let before = self.plan.outage().is_some();
-        self.plan.step(self.stepped_at, input, &mut effects);
+        if let Some(gap) = stall {
+            self.plan.step(now, Input::Stalled(gap), &mut effects);
+        }
+        self.plan.step(now, input, &mut effects);
         match self.plan.outage() {
             Some(outage) if !before => tracing::warn!(
                 silent = outage.silent,
@@ -163,6 +188,15 @@ impl Services {
             _ => {}
         }
         self.carry_out(context, effects);
+    }
+
+    /// Takes the present names and attributes of agents. Publishes only if some changed.
+    fn refresh(&mut self, context: &mut Context<Message>, agents: &Machines) {
+        let mut effects = Vec::new();
+        self.plan.refresh(agents, &mut effects);
+        if !effects.is_empty() {
+            self.carry_out(context, effects);
+        }
     }
 
     fn carry_out(&mut self, context: &mut Context<Message>, mut effects: Vec<Effect>) {
@@ -196,6 +230,7 @@ impl Services {
                 }
                 Effect::Switch { service, base } => self.deferred.push_back(Deferred::Switch { service, base }),
                 Effect::KeepHome(home) => self.deferred.push_back(Deferred::Home(home)),
+                Effect::KeepLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
                 Effect::DropHome(id) => self.deferred.push_back(Deferred::NoHome(id)),
                 Effect::Restarted { service, restarts } => self.keep_restarts(&service, restarts),
                 Effect::Removed(service) => tracing::info!(service, "service removed"),
@@ -285,7 +320,7 @@ impl Scheduler for Services {
     async fn disconnected(&mut self, context: &mut Context<Message>) {
         // They are made again.
         self.asked.clear();
-        self.settle(context);
+        self.step(context, Input::Tick);
     }
 
     async fn offers(&mut self, context: &mut Context<Message>, offers: Offers) {
@@ -375,6 +410,8 @@ impl Scheduler for Services {
             Message::Drained { task_id, grace_ms } => self.drained(context, &task_id, grace_ms),
             Message::Unswitched { service, base } => self.step(context, Input::Switched { service, base }),
             Message::Heard(heard) => self.step(context, Input::Heard(heard)),
+            Message::Agents(agents) => self.refresh(context, &agents),
+            Message::Heartbeat => self.heartbeat(context),
             Message::Wake => self.step(context, Input::Tick),
         }
         self.finish(context).await;

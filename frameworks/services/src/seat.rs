@@ -163,12 +163,14 @@ impl Program for ServicesProgram {
         let told = Told(self.known.clone());
         let follows = discovery::follow(catalogue.clone(), self.known.clone());
         let listens = scheduler::listen(masters.clone(), catalogue.clone(), driver.sender());
+        let heartbeats = scheduler::heartbeats(driver.sender());
         let tells = subjects::follow(catalogue.clone(), driver.publisher(), role.clone());
         turn.spawn(async {
             let _told = told;
             tokio::select! {
                 () = follows => {}
                 () = listens => {}
+                () = heartbeats => {}
                 () = tells => {}
             }
         });

@@ -174,6 +174,14 @@ impl Store {
         }
     }
 
+    /// Replaces stored launches. Each has to be the latest of its instance.
+    pub(crate) async fn replace_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+        match self {
+            Self::Directory(directory) => directory.replace_launches(launches),
+            Self::Masters(replicated) => replicated.launching(launches).await,
+        }
+    }
+
     /// Keeps where persistent volumes lie.
     pub async fn keep_home(&mut self, home: &Home) -> Result<(), StoreError> {
         match self {

@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
+use crate::plan::failures::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
 /// The kind of all of them.
 const KIND: &str = "service";
@@ -105,6 +106,17 @@ fn told(id: &str, service: &ServiceStatus, wanted: u32) -> Told {
             format!("{id} ends: {left} instances are left."),
         );
     }
+    let silent = service.instances.iter().find(|instance| instance.silent);
+    let silent = silent.map(|instance| match &service.outage {
+        Some(outage) => {
+            let (silent, agents) = (outage.silent, outage.agents);
+            format!("{silent} of {agents} agents with instances are silent: replacements wait for them.")
+        }
+        None => format!("The agent {} does not answer.", instance.host),
+    });
+    if let Some(reason) = silent.as_ref().filter(|_| ready == 0 && is_short) {
+        return fails("no answer", format!("{id} has no instance that answers."), reason);
+    }
     if let Some(reason) = &update.reverts {
         return fails("reverted", format!("A roll-out of {id} was reverted."), reason);
     }
@@ -119,6 +131,16 @@ fn told(id: &str, service: &ServiceStatus, wanted: u32) -> Told {
             several => format!("{several} instances of {id} fail again and again."),
         };
         return fails("crash-loops", text, first.last_end.as_deref().unwrap_or_default());
+    }
+    let restarting = service.instances.iter().filter(|one| restarts_frequently(one));
+    if let Some(worst) = restarting.max_by_key(|one| one.recent_restarts) {
+        let (index, times, minutes) = (worst.index, worst.recent_restarts, RESTART_WINDOW / 60_000);
+        let text = format!("{id} restarts frequently: instance {index} ended {times} times in {minutes} minutes.");
+        return Told {
+            finding: Some("service-restarts"),
+            reason: worst.last_end.clone(),
+            ..says(Condition::Troubled, "restarts", text)
+        };
     }
     let text = match wanted {
         1 if is_short => format!("{id} has no instance that is ready."),
@@ -136,10 +158,6 @@ fn told(id: &str, service: &ServiceStatus, wanted: u32) -> Told {
         ),
         (false, false) => says(Condition::Good, "works", text),
     };
-    let silent = service.outage.as_ref().map(|outage| {
-        let (silent, agents) = (outage.silent, outage.agents);
-        format!("{silent} of {agents} agents with instances are silent: replacements wait for them.")
-    });
     Told {
         finding: is_short.then_some("service-short"),
         reason: silent.filter(|_| is_short),
@@ -147,18 +165,26 @@ fn told(id: &str, service: &ServiceStatus, wanted: u32) -> Told {
     }
 }
 
+fn restarts_frequently(instance: &Instance) -> bool {
+    instance.recent_restarts >= FREQUENT_RESTARTS
+}
+
 fn part(instance: &Instance) -> Part {
     let (condition, state) = match instance.state {
         _ if instance.crash_looping => (Condition::Bad, "crash-loops"),
         _ if instance.silent => (Condition::Bad, "no answer"),
         State::Unreachable => (Condition::Bad, "no answer"),
+        _ if restarts_frequently(instance) => (Condition::Troubled, "restarts"),
         State::Running if instance.ready => (Condition::Good, "ready"),
         State::Running => (Condition::Changing, "not ready"),
         State::Starting => (Condition::Changing, "starting"),
         State::Ending => (Condition::Changing, "ending"),
         State::Missing => (Condition::Away, "missing"),
     };
-    let ended = instance.last_end.as_ref().filter(|_| !instance.ready);
+    let ended = instance
+        .last_end
+        .as_ref()
+        .filter(|_| !instance.ready || restarts_frequently(instance));
     Part {
         name: instance.index.to_string(),
         task_id: instance.task_id.as_deref().map(Into::into),
@@ -213,5 +239,19 @@ mod tests {
             service.update.reverts = Some("the canary failed".to_owned());
         });
         assert_eq!((reverted.state(), reverted.reason()), ("reverted", "the canary failed"));
+    }
+
+    #[test]
+    fn frequent_restarts_and_a_silent_last_endpoint_are_findings() {
+        let restarts = |times| told_of(&[true], 1, |service| service.instances[0].recent_restarts = times);
+        assert_eq!(restarts(2).finding, None);
+        let text = "web restarts frequently: instance 0 ended 3 times in 10 minutes.";
+        assert_eq!(said(&restarts(3)), ("restarts", text, Some("service-restarts")));
+        let silent = told_of(&[true], 1, |service| {
+            (service.ready, service.instances[0].silent) = (0, true)
+        });
+        let text = "web has no instance that answers.";
+        assert_eq!(said(&silent), ("no answer", text, Some("service-failing")));
+        assert_eq!(silent.reason(), "The agent 10.0.0.1 does not answer.");
     }
 }

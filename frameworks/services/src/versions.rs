@@ -66,7 +66,7 @@ pub enum Change {
     Restart,
     /// An earlier version; where none is named, the latest with other instances that was done.
     Rollback(Option<u64>),
-    /// The version that was done last, because of this.
+    /// The version that was done last, or the previous one if none was, because of this.
     Revert(String),
 }
 
@@ -106,7 +106,7 @@ impl Versions {
             Change::Restart => self.current.spec.clone(),
             Change::Rollback(wanted) => self.past(wanted)?.spec.clone(),
             Change::Revert(_) => {
-                let stable = self.stable.and_then(|stable| self.past(Some(stable)));
+                let stable = self.revert_target();
                 let stable = stable.filter(|stable| stable.instance_version != self.current.instance_version)?;
                 ServiceSpec {
                     // How many are wanted is no part of what failed.
@@ -116,7 +116,9 @@ impl Versions {
             }
         };
         let mut all = std::iter::once(&self.current).chain(self.history.iter().rev());
-        let known = all.find(|known| !anew && known.spec.same_instance(&spec));
+        // A failed restart has the same specification as the version that it is reverted to.
+        let reverted = reverts.as_ref().and(self.revert_target());
+        let known = reverted.or_else(|| all.find(|known| !anew && known.spec.same_instance(&spec)));
         let instance_version = known.map_or(version, |known| known.instance_version);
         let done = known.map_or(Some(false), |known| known.done);
         let mut history = self.history.clone();
@@ -153,11 +155,22 @@ impl Versions {
         settled
     }
 
+    /// Whether the current instances are those of the last version that worked.
+    pub fn is_stable(&self) -> bool {
+        let stable = self.stable.and_then(|stable| self.past(Some(stable)));
+        stable.is_some_and(|stable| stable.instance_version == self.current.instance_version)
+    }
+
+    /// The version that a failed update goes back to: the last one that worked, or the previous one if none did.
+    pub(crate) fn revert_target(&self) -> Option<&Version> {
+        self.past(self.stable)
+    }
+
     /// The version that a change goes back to, where it goes back.
     pub fn target(&self, change: &Change) -> Option<u64> {
         match change {
             Change::Rollback(wanted) => self.past(*wanted).map(|past| past.version),
-            Change::Revert(_) => self.stable,
+            Change::Revert(_) => self.revert_target().map(|past| past.version),
             Change::Spec(_) | Change::Scale(_) | Change::Restart => None,
         }
     }
@@ -236,6 +249,15 @@ mod tests {
             None,
             "there is nothing else to go back to"
         );
+    }
+
+    #[test]
+    fn a_failed_restart_goes_back_to_the_instances_before_it() {
+        let done = Versions::first(*spec("a", 2), 1, 1, 0).settled();
+        let restarted = done.after(Change::Restart, 2, 0).unwrap();
+        let back = restarted.after(Change::Revert("x".to_owned()), 3, 0).unwrap();
+        assert_eq!(numbers(&back), (3, 1));
+        assert!(back.is_stable() && !restarted.is_stable());
     }
 
     #[test]

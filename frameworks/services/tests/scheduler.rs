@@ -10,7 +10,9 @@ use proffer_sdk::proto::v1::{CheckStatusInfo, InverseOffer, Offer, TaskInfo, Tas
 use proffer_sdk::state::State as Kept;
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_services::catalogue::{State, UpdateState};
-use proffer_services::spec::{Backoff, Constraint, HealthCheck, Operator, PortSpec, Probe, ReadinessCheck};
+use proffer_services::spec::{
+    Backoff, Constraint, HealthCheck, Operator, PortSpec, Probe, ReadinessCheck, UpdatePolicy,
+};
 use proffer_services::versions::Change;
 use proffer_services::{Config, Error, Handle, ServiceSpec, listen, run};
 use tempfile::TempDir;
@@ -111,7 +113,15 @@ fn web(instances: u32) -> ServiceSpec {
             factor: 2.0,
             reset_after_seconds: 10.0,
         },
+        update: unobserved(),
         ..ServiceSpec::command("web", "exec ./web")
+    }
+}
+
+fn unobserved() -> UpdatePolicy {
+    UpdatePolicy {
+        min_ready_seconds: Some(0.0),
+        ..UpdatePolicy::default()
     }
 }
 
@@ -859,7 +869,56 @@ async fn a_rolling_update_ends_no_instance_before_another_is_ready_and_reverts_w
     assert_eq!(web.instance_version, before);
     assert_eq!(web.spec.env["NEW"], "1");
     let reason = web.update.reverts.as_deref().unwrap();
-    assert!(reason.contains("0 of 2 instances are ready"), "{reason}");
+    assert!(reason.contains("0 of 2 instances of version 3 are ready"), "{reason}");
+}
+
+#[tokio::test]
+async fn only_a_version_that_has_run_is_reported_as_deployed_and_only_once() {
+    let mut bench = Bench::start().await;
+    let remote = bench.services.remote().clone();
+    let is_in = |state| move |catalogue: &proffer_services::Catalogue| catalogue.services["web"].update.state == state;
+    let mut spec = web(0);
+    spec.update.min_ready_seconds = Some(3_600.0);
+    bench.put(spec.clone()).await;
+    bench.put(ServiceSpec { instances: 1, ..spec }).await;
+    let crashing = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
+    bench.says(&crashing, TaskState::TaskRunning);
+    bench.says(&crashing, TaskState::TaskFailed);
+    silence::waits(&bench, is_in(UpdateState::Paused)).await;
+    assert_eq!(remote.versions("web").await.unwrap().unwrap().stable, None);
+    let reported = async |bench: &mut Bench| bench.master.call(call::Type::Report).await.report.unwrap();
+    assert_eq!(reported(&mut bench).await.kind, "update-failed");
+
+    let mut spec = web(1);
+    spec.update.min_ready_seconds = Some(0.1);
+    bench.put(spec).await;
+    let task = bench.launch_on(vec![big("o2", "a1")]).await.remove(0);
+    bench.says(&task, TaskState::TaskRunning);
+    assert_eq!(reported(&mut bench).await.kind, "deployed");
+    bench.restart().await;
+    bench.says(&task, TaskState::TaskRunning);
+    silence::waits(&bench, is_in(UpdateState::Done)).await;
+    bench.services.remote().remove("web").await.unwrap();
+    assert_eq!(reported(&mut bench).await.kind, "removed");
+}
+
+#[tokio::test]
+async fn a_crashing_update_is_reverted_to_a_first_version_that_is_still_observed() {
+    let mut bench = Bench::start().await;
+    let mut spec = web(1);
+    spec.update.min_ready_seconds = Some(3_600.0);
+    bench.put(spec.clone()).await;
+    let first = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
+    bench.says(&first, TaskState::TaskRunning);
+    bench.running("web", 1).await;
+    spec.env.insert("NEW".to_owned(), "1".to_owned());
+    bench.put(spec).await;
+    let crashing = bench.launch_on(vec![big("o2", "a1")]).await.remove(0);
+    bench.says(&crashing, TaskState::TaskRunning);
+    bench.says(&crashing, TaskState::TaskFailed);
+    let catalogue = silence::waits(&bench, |catalogue| catalogue.services["web"].update.reverts.is_some()).await;
+    assert_eq!(catalogue.services["web"].instance_version, 1);
+    assert_eq!(catalogue.endpoints()[0].task_id, first.task_id.value);
 }
 
 #[tokio::test]

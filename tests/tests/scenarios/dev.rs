@@ -156,7 +156,8 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
 
     let (hello, _) = succeed(&dev.master, &["run", "--", "echo", "hello"]).await?;
     ensure!(hello == "hello\n", "{hello}");
-    let service = "{id: web, command: exec sleep 1000, instances: 2, cpus: 0.1, mem: 32}";
+    let service =
+        "{id: web, command: exec sleep 1000, instances: 2, cpus: 0.1, mem: 32, update: {min_ready_seconds: 0}}";
     std::fs::write(file("web.yaml"), service)?;
     succeed(&dev.master, &["service", "run", &file("web.yaml"), "--wait", "30"]).await?;
 

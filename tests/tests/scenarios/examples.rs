@@ -41,6 +41,7 @@ async fn every_example_becomes_ready() -> anyhow::Result<()> {
     for (number, text) in examples()?.into_iter().enumerate() {
         let mut spec = ServiceSpec::from_yaml(&text.replace(PROGRAM, &program.display().to_string()))?;
         spec.id = format!("{}-{number}", spec.id);
+        spec.update.min_ready_seconds = Some(0.0);
         front.put(&spec).await.with_context(|| text.clone())?;
         ids.push((spec.id, text));
     }

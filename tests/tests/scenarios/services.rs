@@ -128,7 +128,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
             "command": format!("echo this is {version} of $INSTANCE; touch {version}; exec sleep 100000"),
             "kill_grace_seconds": 1, "backoff": {"initial_ms": 50, "max_ms": 500},
             "readiness": {"command": format!("test -e {ready}"), "interval_seconds": 0.1},
-            "update": {"progress_deadline_seconds": 3},
+            "update": {"progress_deadline_seconds": 3, "min_ready_seconds": 0},
         });
         std::fs::write(&path, spec.to_string())?;
         Ok(path.display().to_string())
@@ -152,13 +152,13 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
         (
             &["run", &bad, "--wait", "60"],
             1,
-            &["version 3 was reverted: 0 of 2 instances are ready"],
+            &["version 3 was reverted: 0 of 2 instances of version 3 are ready"],
         ),
         (&["show", "web"], 0, &["reverted because 0 of 2", "running"]),
         (&["scale", "web", "3", "--wait", "60"], 0, &["3 of 3 ready"]),
         (&["rollback", "web", "1", "--wait", "60"], 0, &["2 of 2 ready"]),
         (&["restart", "web", "--wait", "60"], 0, &["2 of 2 ready"]),
-        (&["versions", "web"], 0, &["REVERTS", "0 of 2 instances are ready"]),
+        (&["versions", "web"], 0, &["REVERTS", "2 old instances still serve"]),
         (&["ls"], 0, &["done"]),
         (&["scale", "none", "3"], 4, &["there are: web"]),
         (
@@ -314,7 +314,10 @@ impl Services {
         self.put("web", &spec).await
     }
 
+    /// Creates or changes a service, without an observation of the new version.
     pub(crate) async fn put(&self, id: &str, spec: &Value) -> anyhow::Result<()> {
+        let mut spec = spec.clone();
+        spec["update"]["min_ready_seconds"] = 0.into();
         let path = format!("/v1/services/{id}");
         let (status, answer) = self.request("PUT", &path, &spec.to_string()).await?;
         ensure!(matches!(status, 200 | 201), "PUT was answered with {status}: {answer}");

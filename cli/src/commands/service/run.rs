@@ -37,13 +37,16 @@ pub(super) async fn change(
     }
 }
 
-/// Waits until an update has ended, and fails where it was not done.
-async fn wait(client: &Client, id: &str, version: u64, patience: Duration) -> Result<(), Failure> {
-    let deadline = Instant::now() + patience;
+/// Waits until an update has ended, and fails unless it is done. The observation of a new version extends the timeout.
+async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
+    let began = Instant::now();
+    let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::new(FailureKind::Failed, format!("{id}: {text}")));
     loop {
         let service = client.ask("GET", &format!("/v1/services/{id}"), None).await?;
         let (now, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
+        min_ready = update["min_ready_ms"].as_u64().map_or(min_ready, Duration::from_millis);
+        let timeout = timeout.saturating_add(min_ready);
         match update["state"].as_str() {
             _ if now != version => match update["reverts"].as_str() {
                 Some(reason) => return failed(format!("version {version} was reverted: {reason}")),
@@ -56,13 +59,18 @@ async fn wait(client: &Client, id: &str, version: u64, patience: Duration) -> Re
                 ));
             }
             Some("paused") => return failed(format!("the update is paused: {}", update["reason"])),
-            _ if Instant::now() >= deadline => {
+            _ if began.elapsed() >= timeout => {
                 let (ready, outdated) = (&service["ready"], &update["outdated"]);
                 let why: String = waits(&service).iter().map(|why| format!("; {why}")).collect();
                 return failed(format!(
                     "not done after {} s: {ready} instances are ready, {outdated} still have an older version{why}",
-                    patience.as_secs()
+                    timeout.as_secs()
                 ));
+            }
+            _ if !is_announced && update["observed_until_ms"].is_u64() => {
+                is_announced = true;
+                let seconds = min_ready.as_secs_f64();
+                eprintln!("{id}: observing version {version} for {seconds} s (update.min_ready_seconds)");
             }
             _ => tokio::time::sleep(INTERVAL).await,
         }

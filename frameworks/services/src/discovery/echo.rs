@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Between requests that were not answered.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long what was told last is good where nothing more is heard.
+/// How long the last answer stays valid after the first failed request. The long poll before that does not count.
 const STALE: Duration = Duration::from_secs(60);
 
 /// The answer to `GET /v1/discovery`.
@@ -55,16 +55,16 @@ enum EchoError {
 /// Repeats what the active scheduler of a framework tells at its address, for as long as it is polled.
 pub(crate) async fn echo(active: String, masters: Masters, framework: String, known: watch::Sender<Known>) {
     let mut operator = OperatorClient::new(masters);
-    let (mut index, mut heard) = (0, Instant::now());
+    let (mut index, mut failing_since) = (0, None);
     loop {
         match ask(&active, (&mut operator, &framework), index).await {
             Ok(told) => {
-                (index, heard) = (told.index, Instant::now());
+                (index, failing_since) = (told.index, None);
                 known.send_replace(Some(Arc::new(Directory::of(told.index, told.services))));
             }
             Err(error) => {
                 tracing::debug!(active, %error, "the active scheduler tells nothing of instances");
-                if heard.elapsed() >= STALE {
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= STALE {
                     known.send_if_modified(|known| known.take().is_some());
                 }
                 tokio::time::sleep(PAUSE).await;

@@ -26,6 +26,9 @@ const LOOKUP: Duration = Duration::from_secs(2);
 /// When a host name is looked up again.
 const REFRESH: Duration = Duration::from_secs(60);
 
+/// When a host name without an address is looked up again.
+const RETRY: Duration = Duration::from_secs(5);
+
 /// How long the instances that an earlier scheduler left may take to be heard of, once there is a master.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -39,9 +42,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: wat
     loop {
         let told = {
             let catalogue = catalogue.borrow_and_update();
-            if catalogue.connected {
-                connected_at.get_or_insert_with(Instant::now);
-            }
+            connected_at = catalogue.connected.then(|| connected_at.unwrap_or_else(Instant::now));
             let asked = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= PATIENCE;
             hosts.look_up(&catalogue);
             // Before the first word the hosts are waited for, too: all of them are new.
@@ -98,7 +99,9 @@ impl Hosts {
                 }
                 continue;
             }
-            if self.looked_up.get(host).is_some_and(|at| at.elapsed() < REFRESH) {
+            let has_failed = self.addresses.get(host).is_some_and(|addresses| addresses.is_empty());
+            let interval = if has_failed { RETRY } else { REFRESH };
+            if self.looked_up.get(host).is_some_and(|at| at.elapsed() < interval) {
                 continue;
             }
             self.looked_up.insert(host.to_owned(), Instant::now());

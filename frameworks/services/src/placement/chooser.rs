@@ -216,7 +216,7 @@ impl Chooser {
         self.room[machine] = room.min(self.room[machine]);
     }
 
-    /// There is no room on an agent.
+    /// Excludes an agent, for example because it has no room.
     pub fn close(&mut self, machine: usize) {
         self.open[machine] = false;
     }

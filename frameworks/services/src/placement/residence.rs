@@ -60,12 +60,14 @@ pub fn reside(
     let mut home = home.cloned().unwrap_or_else(|| Home {
         id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         instance: instance.clone(),
-        machine: Machine::of(offers[0]),
+        machine: Machine::default(),
         volumes: Vec::new(),
         made: false,
         doomed: false,
         doomed_at_ms: None,
     });
+    // The agent may have another name or other attributes by now.
+    home.machine = Machine::of(offers[0]);
     let (mut taken, mut growing) = (Vec::new(), Vec::new());
     let mut missing: Vec<(&VolumeSpec, HomeVolume)> = Vec::new();
     for (number, (wanted, size)) in persistent(spec).enumerate() {

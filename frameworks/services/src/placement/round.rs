@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use proffer_proto::v1::Offer;
+use proffer_proto::v1::{Attribute, Offer};
 use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use crate::spec::ServiceSpec;
 
-use super::{Chooser, Machine};
+use super::{Chooser, Machine, missing_network};
 
 /// Where an instance goes.
 #[derive(Clone, Debug)]
@@ -24,6 +24,8 @@ pub struct Decision {
 #[derive(Debug)]
 pub struct Round {
     machines: Vec<Machine>,
+    /// The attributes of each agent that are sets, which a [`Machine`] lacks.
+    sets: Vec<Vec<Attribute>>,
     matchers: Vec<Matcher>,
     /// Thousandths of processors that are left of each agent.
     room: Vec<u64>,
@@ -43,6 +45,7 @@ impl Round {
         }
         Self {
             machines: grouped.iter().map(|offers| Machine::of(offers[0])).collect(),
+            sets: grouped.iter().map(|offers| sets(offers[0])).collect(),
             room: grouped.iter().map(|offers| cpus(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
         }
@@ -59,6 +62,11 @@ impl Round {
         neighbours: impl Fn(&str, &Machine) -> bool,
     ) -> Vec<Decision> {
         let mut chooser = Chooser::new(spec, &self.machines, self.room.clone(), here, neighbours);
+        for (machine, sets) in self.sets.iter().enumerate() {
+            if missing_network(spec, sets).is_some() {
+                chooser.close(machine);
+            }
+        }
         let taken = (spec.cpus * 1000.0).round() as u64;
         let mut decisions = Vec::new();
         for index in indices {
@@ -81,6 +89,11 @@ impl Round {
         }
         decisions
     }
+}
+
+fn sets(offer: &Offer) -> Vec<Attribute> {
+    let sets = offer.attributes.iter().filter(|attribute| attribute.set.is_some());
+    sets.cloned().collect()
 }
 
 /// The processors of some offers, in thousandths.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Machine;
+use crate::machine::{Machine, Machines};
 use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
@@ -128,6 +128,15 @@ impl Homes {
         {
             home.made = true;
             effects.push(Effect::KeepHome(Box::new(home.clone())));
+        }
+    }
+
+    /// Takes the present names and attributes of agents.
+    pub(super) fn refresh(&mut self, agents: &Machines, effects: &mut Vec<Effect>) {
+        for home in self.known.values_mut() {
+            if home.machine.refresh(agents) {
+                effects.push(Effect::KeepHome(Box::new(home.clone())));
+            }
         }
     }
 

@@ -12,6 +12,8 @@
 //!                    a new version, which is the old one: rolling (reverts)
 //! ```
 //!
+//! A new version is observed before its instances count: see [`min_ready`](super::min_ready).
+//!
 //! With a canary only so many instances get the new version at first. When those are ready they are watched for a time; if more
 //! of them than allowed end by themselves or stop being ready meanwhile, and those of the old version do so less often, the
 //! update has failed, else the others follow.
@@ -22,6 +24,7 @@
 use crate::spec::ServiceSpec;
 
 use super::Millis;
+use super::min_ready::MinReady;
 
 /// Where an update stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +35,10 @@ pub struct Rollout {
     pub reverts: Option<String>,
     /// The first instances of the new version, where they are watched.
     pub canary: Option<Canary>,
+    /// The observation of the version, unless it is the last one that worked.
+    pub min_ready: Option<MinReady>,
+    /// Why the observation has failed, until [`Rollout::look`] acts on it.
+    failure: Option<String>,
 }
 
 /// The first instances of a new version.
@@ -140,6 +147,12 @@ pub struct Count {
     pub ready: u32,
     /// Those of older versions that were not told to end.
     pub outdated: u32,
+    /// Of those, the ones that are ready.
+    pub outdated_ready: u32,
+    /// The new version.
+    pub version: u64,
+    /// The earliest and the latest time at which one of its ready instances became ready.
+    pub ready_since: Option<(Millis, Millis)>,
 }
 
 impl Count {
@@ -156,6 +169,8 @@ impl Rollout {
             state: RolloutState::Rolling { best: 0, deadline },
             reverts,
             canary: None,
+            min_ready: None,
+            failure: None,
         }
     }
 
@@ -166,16 +181,50 @@ impl Rollout {
 
     /// When time alone changes it.
     pub fn deadline(&self, now: Millis) -> Option<Millis> {
-        match self.state {
+        let observed = self.min_ready.as_ref().and_then(MinReady::until);
+        let times = match self.state {
             RolloutState::Rolling { deadline, .. } => {
-                let watched = self.canary.as_ref().and_then(Canary::until);
-                Some(
-                    watched
-                        .filter(|until| *until > now)
-                        .map_or(deadline, |until| until.min(deadline)),
-                )
+                [Some(deadline), self.canary.as_ref().and_then(Canary::until), observed]
             }
-            RolloutState::Done | RolloutState::Stuck { .. } => None,
+            RolloutState::Stuck { .. } => [None, None, observed],
+            RolloutState::Done => return None,
+        };
+        times.into_iter().flatten().filter(|time| *time > now).min()
+    }
+
+    /// Whether the version has yet to stay ready for `min_ready_seconds`.
+    pub fn is_observing(&self) -> bool {
+        self.min_ready.as_ref().is_some_and(MinReady::is_pending)
+    }
+
+    /// Records that an instance of the new version ended by itself. During the observation the update fails if the instance had been
+    /// ready or is in a crash loop, unless a canary decides that.
+    pub(super) fn crashed(&mut self, has_been_ready: bool, is_crash_looping: bool) {
+        let decides = self.is_observing() && self.is_rolling() && self.watched().is_none();
+        let Some(min_ready) = &mut self.min_ready else { return };
+        if has_been_ready {
+            min_ready.crashed();
+        }
+        if decides && (has_been_ready || is_crash_looping) {
+            let seconds = min_ready.duration as f64 / 1_000.0;
+            self.failure = Some(format!("did not stay ready for {seconds} s (`min_ready_seconds`)"));
+        }
+    }
+
+    /// Excludes an outage of the scheduler, which lasted for `gap` until now, from the timeouts.
+    pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
+        let mut lost = gap;
+        if let Some(min_ready) = &mut self.min_ready {
+            if min_ready.until().is_some() {
+                lost += min_ready.duration;
+            }
+            min_ready.resume(now);
+        }
+        if let Some(since) = self.canary.as_mut().and_then(|canary| canary.since.as_mut()) {
+            *since += gap;
+        }
+        if let RolloutState::Rolling { deadline, .. } = &mut self.state {
+            *deadline = deadline.saturating_add(lost);
         }
     }
 
@@ -226,35 +275,50 @@ impl Rollout {
 
     /// Looks at what there is. Tells whether the state became another one.
     pub fn look(&mut self, now: Millis, patience: Millis, count: Count) -> bool {
+        if let Some(min_ready) = &mut self.min_ready {
+            min_ready.look(now, count.ready_since);
+        }
+        if count.wanted == 0 {
+            self.min_ready = None;
+        }
+        let failure = self.failure.take();
+        let failure = failure.map(|failure| format!("version {} {failure}", count.version));
         if self.is_rolling()
-            && let Some(reason) = self.watch(now, patience, count)
+            && let Some(reason) = failure.or_else(|| self.watch(now, patience, count))
         {
             self.state = RolloutState::Stuck { reason };
             return true;
         }
-        if count.is_done() && self.watched().is_none() {
+        if count.is_done() && self.watched().is_none() && !self.is_observing() {
             let done = self.state == RolloutState::Done;
-            self.state = RolloutState::Done;
+            (self.state, self.min_ready) = (RolloutState::Done, None);
             return !done;
         }
         if self.state == RolloutState::Done && count.outdated > 0 {
             // A task that had been given up came back, and has an older version.
             *self = Self::begin(now, patience, self.reverts.take());
         }
+        let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let RolloutState::Rolling { best, deadline } = &mut self.state else {
             return false;
         };
         if count.ready > *best {
             *best = count.ready;
-            *deadline = now.saturating_add(patience).max(*deadline);
+            *deadline = observed.unwrap_or(now).saturating_add(patience).max(*deadline);
         }
         if now < *deadline {
             return false;
         }
+        let old = match count.outdated_ready {
+            0 => String::new(),
+            1 => "; 1 old instance still serves".to_owned(),
+            several => format!("; {several} old instances still serve"),
+        };
         let reason = format!(
-            "{} of {} instances are ready, and no more became so in {} s",
-            count.renewed,
+            "{} of {} instances of version {} are ready, with no progress for {} s{old}",
+            count.ready.min(count.wanted),
             count.wanted,
+            count.version,
             patience / 1_000
         );
         self.state = RolloutState::Stuck { reason };

@@ -1,18 +1,18 @@
 //! One service: its slots, and what is counted of them.
-//!
-//! What is asked of all slots at every step (who is missing, who is ready, who is outdated) is kept up to date slot by
-//! slot, so that a step costs the same whatever the number of instances is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::machine::Machines;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
 use super::failures::Jitter;
 use super::indices::{Reach, SIDE, Sides};
+use super::min_ready::MinReady;
 use super::rollout::{Bounds, Canary, Count, Rollout, RolloutState};
 use super::silence::Silence;
 use super::slot::GivenUp;
+use super::tally::{Standing, Tally};
 use super::{Effect, Launch, Millis, News, Observed, Phase, Put, Slot, Verdicts, millis};
 
 /// One service: what is wanted, and what there is.
@@ -56,50 +56,10 @@ pub(super) struct Observation {
     pub(super) restarts: bool,
 }
 
-/// What is counted of the slots.
-#[derive(Clone, Debug, Default)]
-struct Tally {
-    standings: BTreeMap<u32, Standing>,
-    /// Missing ones, by when they are due.
-    missing: BTreeSet<(Millis, u32)>,
-    /// Of those, the ones for which no offers were asked.
-    unasked: BTreeSet<(Millis, u32)>,
-    /// Those on silent agents, by when they are given up.
-    leaving: BTreeSet<(Millis, u32)>,
-    alive: u32,
-    ready: u32,
-    /// Of those that are ready, the ones that requests are to reach.
-    serving: u32,
-    /// Those that were to be reached when their agents fell silent.
-    silent: u32,
-    /// Those that are ready and have the version.
-    current: u32,
-    /// Of those, the ones at wanted indices.
-    renewed: u32,
-    /// Those of older versions of which nothing was heard yet.
-    outdated_unknown: u32,
-    outdated_ready: BTreeSet<u32>,
-    outdated_unready: BTreeSet<u32>,
-}
-
-/// How one slot is counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Standing {
-    missing: Option<Millis>,
-    leaving: Option<Millis>,
-    alive: bool,
-    known: bool,
-    ready: bool,
-    serving: bool,
-    silent: bool,
-    current: bool,
-    renewed: bool,
-    outdated: bool,
-}
-
 impl Service {
     pub(super) fn new(now: Millis, put: &Put) -> Self {
-        let patience = patience(&put.spec);
+        let mut rollout = Rollout::begin(now, patience(&put.spec), put.reverts.clone());
+        rollout.min_ready = min_ready(put);
         Self {
             spec: put.spec.clone(),
             version: put.version,
@@ -107,7 +67,7 @@ impl Service {
             removed: false,
             slots: BTreeMap::new(),
             restarts: 0,
-            rollout: Rollout::begin(now, patience, put.reverts.clone()),
+            rollout,
             leaving: BTreeSet::new(),
             silence: Arc::default(),
             sides: Sides::new(put.base),
@@ -202,10 +162,9 @@ impl Service {
                 .is_some_and(|last| !wanted.contains(*last))
     }
 
-    /// How many instances take requests.
+    /// How many instances take requests. Those on silent agents do not count, even if they stay in discovery.
     pub fn serving(&self) -> u32 {
-        let silent = if self.keeps_silent() { self.tally.silent } else { 0 };
-        self.tally.serving + silent
+        self.tally.serving
     }
 
     /// How many instances of older versions were not told to end.
@@ -223,8 +182,8 @@ impl Service {
     /// When time alone changes something next.
     pub(super) fn wake_at(&self, now: Millis) -> Option<Millis> {
         let due = self.tally.unasked.range((now + 1, 0)..).next().map(|(due, _)| *due);
-        let leaving = self.tally.leaving.first().map(|(until, _)| *until);
-        let times = [due, leaving, self.rollout.deadline(now), self.sides.retires_at()];
+        let timer = self.tally.timers.first().map(|(at, _)| *at);
+        let times = [due, timer, self.rollout.deadline(now), self.sides.retires_at()];
         times.into_iter().flatten().filter(|time| *time > now).min()
     }
 
@@ -239,12 +198,15 @@ impl Service {
     pub(super) fn put(&mut self, now: Millis, put: Put) {
         let renewed = self.instance_version != put.instance_version;
         let patience = patience(&put.spec);
-        if renewed || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
+        let min_ready = min_ready(&put);
+        let is_untried = self.rollout.state == RolloutState::Done && !put.is_stable;
+        if renewed || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
             self.rollout = Rollout::begin(now, patience, put.reverts);
         } else if let RolloutState::Stuck { .. } = self.rollout.state {
             // Somebody changed something: it may work now.
             self.rollout = Rollout::begin(now, patience, self.rollout.reverts.take());
         }
+        self.rollout.min_ready = min_ready;
         self.spec = put.spec;
         self.version = put.version;
         self.instance_version = put.instance_version;
@@ -252,6 +214,9 @@ impl Service {
         self.sides.put(put.base);
         for slot in self.slots.values_mut() {
             slot.retry(now);
+            if renewed {
+                slot.recent_restarts.clear();
+            }
         }
         self.recount();
         self.look_for_older();
@@ -283,6 +248,32 @@ impl Service {
         if self.leaving != *agents {
             self.leaving.clone_from(agents);
             self.recount();
+        }
+    }
+
+    /// Excludes an outage of the scheduler, which lasted for `gap` until now, from the timeouts.
+    pub(super) fn postpone(&mut self, now: Millis, gap: Millis) {
+        self.rollout.postpone(now, gap);
+        let gives_up_volumes = self.spec.persistence.replace_after_seconds.is_some();
+        let mut postponed = Vec::new();
+        for (index, slot) in &mut self.slots {
+            let since = match &mut slot.phase {
+                Phase::Unreachable { since, .. } => since,
+                Phase::Missing { due } if gives_up_volumes && *due < now => due,
+                _ => continue,
+            };
+            *since = now.min(*since + gap);
+            postponed.push(*index);
+        }
+        postponed.into_iter().for_each(|index| self.count(index));
+    }
+
+    /// Takes the present names and attributes of agents. The launches that changed are appended to `moved`.
+    pub(super) fn refresh(&mut self, agents: &Machines, moved: &mut Vec<Launch>) {
+        for launch in self.slots.values_mut().filter_map(|slot| slot.task.as_mut()) {
+            if launch.machine.refresh(agents) {
+                moved.push(launch.clone());
+            }
         }
     }
 
@@ -349,6 +340,9 @@ impl Service {
                 true => self.rollout.failed(),
                 false => self.rollout.older_failed(),
             }
+            if ended && version == Some(self.instance_version) {
+                self.rollout.crashed(slot.has_been_ready, slot.is_crash_looping());
+            }
             self.count(index);
         }
         observation
@@ -386,7 +380,7 @@ impl Service {
         }
         let due: Vec<u32> = self
             .tally
-            .leaving
+            .timers
             .range(..=(now, u32::MAX))
             .map(|(_, index)| *index)
             .collect();
@@ -401,6 +395,7 @@ impl Service {
         let unneeded = !self.indices().contains(index);
         let given_up_at = self.slots.get(&index).and_then(|slot| self.given_up_at(slot));
         let slot = self.slots.get_mut(&index)?;
+        slot.expire_failures(now, &self.spec.backoff);
         let is_away = matches!(slot.phase, Phase::Unreachable { .. });
         let waited = is_away && surplus || given_up_at.is_some_and(|time| time <= now);
         let given_up = if waited { slot.give_up(now) } else { None };
@@ -424,11 +419,15 @@ impl Service {
         if self.removed {
             return false;
         }
+        let ready_since = self.tally.ready_since.first().zip(self.tally.ready_since.last());
         let count = Count {
             wanted: self.wanted(),
             renewed: self.tally.renewed,
             ready: self.tally.current,
             outdated: self.outdated(),
+            outdated_ready: u32::try_from(self.tally.outdated_ready.len()).unwrap_or(u32::MAX),
+            version: self.instance_version,
+            ready_since: ready_since.map(|(first, last)| (first.0, last.0)),
         };
         self.look_for_older();
         if self.silence.outage {
@@ -463,26 +462,37 @@ impl Service {
 
     /// How the instance ended that failed most often.
     fn last_failure(&self) -> Option<String> {
-        let failed = self.slots.iter().filter(|(_, slot)| slot.failures > 0);
-        let (index, slot) = failed.max_by_key(|(_, slot)| slot.failures)?;
+        let slots = self.slots.iter();
+        let failed = slots.filter(|(_, slot)| slot.failures > 0 || !slot.recent_restarts.is_empty());
+        let (index, slot) = failed.max_by_key(|(_, slot)| (slot.failures, slot.last_end_at))?;
         let end = slot.last_end.as_deref().filter(|end| !end.is_empty())?;
-        Some(format!(
-            "; instance {index} failed {} times in a row, the last time by {end}",
-            slot.failures
-        ))
+        Some(match slot.failures {
+            ..=1 => format!("; instance {index} failed by {end}"),
+            failures => format!("; instance {index} failed {failures} times in a row, the last time by {end}"),
+        })
     }
 
     /// Ends instances of older versions, as many as may be missed; those that are not ready first. Of what an earlier process
     /// launched, only what was heard of.
     fn replace(&mut self, effects: &mut Vec<Effect>) {
         let least = Bounds::of(&self.spec).least;
+        let observed = if self.rollout.is_observing() {
+            self.tally.current
+        } else {
+            0
+        };
         while self.may_have_more()
             && let Some(index) = self
                 .tally
                 .outdated_unready
                 .first()
                 .filter(|_| self.tally.alive > least)
-                .or_else(|| self.tally.outdated_ready.first().filter(|_| self.tally.ready > least))
+                .or_else(|| {
+                    self.tally
+                        .outdated_ready
+                        .first()
+                        .filter(|_| self.tally.ready > least + observed)
+                })
                 .copied()
         {
             if let Some(slot) = self.slots.get_mut(&index) {
@@ -518,7 +528,7 @@ impl Service {
                 .is_some_and(|standing| standing.current)
         };
         let all = self.sides.aside(self.wanted()).all(is_current);
-        if all && !self.sides.is_switching() {
+        if all && !self.rollout.is_observing() && !self.sides.is_switching() {
             self.sides.begin_switch();
             effects.push(Effect::Switch {
                 service: self.spec.id.clone(),
@@ -561,6 +571,7 @@ impl Service {
         let current = slot.version() == Some(self.instance_version) && !self.is_leaving(slot);
         let is_silent = self.is_silent(slot);
         let ready = slot.is_ready() && !is_silent;
+        let timers = [self.given_up_at(slot), slot.failures_expire_at(&self.spec.backoff)];
         let reached = slot.was_ready() && self.sides.serves(index);
         Standing {
             missing: match slot.phase {
@@ -568,51 +579,15 @@ impl Service {
                 Phase::Missing { due } if !(self.sides.is_awaiting() && self.sides.serves(index)) => Some(due),
                 _ => None,
             },
-            leaving: self.given_up_at(slot),
+            timer: timers.into_iter().flatten().min(),
             alive: slot.task.is_some() && !slot.is_ending(),
             known: slot.known,
             ready,
             serving: reached && !is_silent,
-            silent: reached && is_silent,
             current: ready && current,
+            ready_since: slot.ready_since.filter(|_| ready && current),
             renewed: ready && current && self.sides.serves(index) && self.is_wanted(index),
             outdated: slot.task.is_some() && !current && !slot.is_ending(),
-        }
-    }
-}
-
-impl Tally {
-    fn count(&mut self, index: u32, new: Standing) {
-        let old = match new == Standing::default() {
-            true => self.standings.remove(&index),
-            false => self.standings.insert(index, new),
-        };
-        let old = old.unwrap_or_default();
-        if old == new {
-            return;
-        }
-        if old.missing != new.missing {
-            for set in [&mut self.missing, &mut self.unasked] {
-                old.missing.map(|due| set.remove(&(due, index)));
-                new.missing.map(|due| set.insert((due, index)));
-            }
-        }
-        old.leaving.map(|until| self.leaving.remove(&(until, index)));
-        new.leaving.map(|until| self.leaving.insert((until, index)));
-        self.alive = self.alive + u32::from(new.alive) - u32::from(old.alive);
-        self.ready = self.ready + u32::from(new.ready) - u32::from(old.ready);
-        self.serving = self.serving + u32::from(new.serving) - u32::from(old.serving);
-        self.silent = self.silent + u32::from(new.silent) - u32::from(old.silent);
-        self.current = self.current + u32::from(new.current) - u32::from(old.current);
-        self.renewed = self.renewed + u32::from(new.renewed) - u32::from(old.renewed);
-        let unknown = |standing: &Standing| u32::from(standing.outdated && !standing.known);
-        self.outdated_unknown = self.outdated_unknown + unknown(&new) - unknown(&old);
-        self.outdated_ready.remove(&index);
-        self.outdated_unready.remove(&index);
-        if new.outdated && new.ready {
-            self.outdated_ready.insert(index);
-        } else if new.outdated && new.known {
-            self.outdated_unready.insert(index);
         }
     }
 }
@@ -623,6 +598,11 @@ fn replace_after(spec: &ServiceSpec) -> Option<Millis> {
         Partition::Keep => None,
         Partition::Replace { replace_after_seconds } => Some(millis(replace_after_seconds)),
     }
+}
+
+/// The observation of a version, unless it is the last one that worked.
+fn min_ready(put: &Put) -> Option<MinReady> {
+    MinReady::of(&put.spec).filter(|_| !put.is_stable)
 }
 
 /// How long an update may make no progress.

@@ -136,6 +136,13 @@ impl Listener {
         returns
     }
 
+    /// Excludes an outage of the scheduler from the time for which agents are waited for.
+    pub(super) fn postpone(&mut self, gap: Millis) {
+        for time in [&mut self.replaceable, &mut self.settles].into_iter().flatten() {
+            *time += gap;
+        }
+    }
+
     /// When time alone changes something.
     pub(super) fn wake_at(&self) -> Option<Millis> {
         self.settles

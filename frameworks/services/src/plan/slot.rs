@@ -1,10 +1,11 @@
 //! The place of one instance: its task, or how long it waits for one.
 
+use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use crate::spec::{Backoff, ServiceSpec};
 
-use super::failures::{self, CRASH_LOOP, Jitter};
+use super::failures::{self, CRASH_LOOP, Jitter, RECENT_RESTARTS_MAX, RESTART_WINDOW};
 use super::members::{Heard, Members};
 use super::{Effect, Launch, Millis, News, Observed, Verdicts, millis};
 
@@ -59,6 +60,12 @@ pub struct Slot {
     pub members: Members,
     /// Failures in a row, which the back-off grows with.
     pub failures: u32,
+    /// When it recently ended by itself after a stable run, oldest first. The back-off does not count these failures.
+    pub recent_restarts: VecDeque<Millis>,
+    /// Since when its task has been ready without a break.
+    pub(super) ready_since: Option<Millis>,
+    /// Whether its task has been ready at any time.
+    pub(super) has_been_ready: bool,
     /// What was said about the end of its last task.
     pub last_end: Option<String>,
     /// When that was.
@@ -81,6 +88,9 @@ impl Slot {
             verdicts: Verdicts::default(),
             members: Members::default(),
             failures: 0,
+            recent_restarts: VecDeque::new(),
+            ready_since: None,
+            has_been_ready: false,
             last_end: None,
             last_end_at: None,
             progress: None,
@@ -98,6 +108,7 @@ impl Slot {
         self.task = Some(launch);
         self.killing = false;
         self.known = known;
+        (self.ready_since, self.has_been_ready) = (None, false);
         self.verdicts = Verdicts::default();
         self.members = Members::default();
         self.progress = None;
@@ -147,6 +158,28 @@ impl Slot {
     /// Whether it failed so often in a row that it will hardly do by itself.
     pub fn is_crash_looping(&self) -> bool {
         self.failures >= CRASH_LOOP
+    }
+
+    /// When a crash loop is over, if its task keeps running.
+    fn recovers_at(&self, backoff: &Backoff) -> Option<Millis> {
+        match self.phase {
+            Phase::Running { since } if self.is_crash_looping() => Some(since + millis(backoff.reset_after_seconds)),
+            _ => None,
+        }
+    }
+
+    /// When [`Slot::expire_failures`] next has an effect.
+    pub(super) fn failures_expire_at(&self, backoff: &Backoff) -> Option<Millis> {
+        let restart = self.recent_restarts.front().map(|at| at + RESTART_WINDOW);
+        restart.into_iter().chain(self.recovers_at(backoff)).min()
+    }
+
+    /// Forgets restarts outside the window, and a crash loop that is over.
+    pub(super) fn expire_failures(&mut self, now: Millis, backoff: &Backoff) {
+        self.recent_restarts.retain(|at| now < at + RESTART_WINDOW);
+        if self.recovers_at(backoff).is_some_and(|at| at <= now) {
+            self.failures = 0;
+        }
     }
 
     /// Ends a back-off.
@@ -242,6 +275,8 @@ impl Slot {
                 Phase::Missing { due: now + wait }
             }
         };
+        self.ready_since = self.is_ready().then(|| self.ready_since.unwrap_or(now));
+        self.has_been_ready |= self.is_ready();
     }
 
     /// How long to wait after the end of the task.
@@ -252,6 +287,12 @@ impl Slot {
             Phase::Missing { .. } | Phase::Starting => None,
         };
         let stable = ran_since.is_some_and(|since| now.saturating_sub(since) >= millis(backoff.reset_after_seconds));
+        if stable && state == Observed::Ended && !self.killing {
+            if self.recent_restarts.len() == RECENT_RESTARTS_MAX {
+                self.recent_restarts.pop_front();
+            }
+            self.recent_restarts.push_back(now);
+        }
         if self.killing || stable || (state == Observed::Vanished && ran_since.is_some()) {
             self.failures = if state == Observed::Vanished { self.failures } else { 0 };
             return 0;

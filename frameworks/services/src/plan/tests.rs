@@ -42,6 +42,7 @@ fn put(spec: ServiceSpec, version: u64) -> Input {
         instance_version: version,
         reverts: None,
         base: 0,
+        is_stable: true,
     }))
 }
 
@@ -97,6 +98,7 @@ fn show(effect: &Effect) -> String {
             let doomed = if home.doomed { " doomed" } else { "" };
             format!("home {} {}{made}{doomed}", home.instance, home.id)
         }
+        Effect::KeepLaunches(launches) => format!("moved {}", launches.len()),
         Effect::DropHome(id) => format!("no home {id}"),
         Effect::Restarted { service, restarts } => format!("restarts {service} {restarts}"),
         Effect::Removed(id) => format!("removed {id}"),

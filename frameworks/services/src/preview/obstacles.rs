@@ -8,7 +8,7 @@ use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 
 use super::{Cluster, free, machine, touches};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
-use crate::placement::{Machine, residence};
+use crate::placement::{Machine, missing_network, residence};
 use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::constraints::regex;
@@ -19,6 +19,8 @@ use crate::spec::{Constraint, Operator, ServiceSpec};
 enum Obstacle {
     Short { resource: String, wanted: String },
     Port { port: u16, user: Option<String> },
+    PortNotOffered { port: u16, offered: String },
+    Network(String),
     Rule { one: String, several: String },
     Standing(&'static str),
     None,
@@ -34,8 +36,10 @@ pub fn waits(
 ) -> BTreeMap<u32, String> {
     let mut anywhere = None;
     let mut said = BTreeMap::new();
-    for instance in status.instances.iter().filter(|instance| !instance.ready) {
+    for instance in status.instances.iter().filter(|one| !one.ready || one.silent) {
         let text = match instance.state {
+            State::Ending => continue,
+            _ if instance.silent => silent(instance),
             State::Missing if instance.due_ms.is_some_and(|due| due > now) => back_off(instance, now),
             State::Missing => match &instance.volumes {
                 Some(volumes) => {
@@ -63,7 +67,6 @@ pub fn waits(
             }
             State::Running => format!("it runs, and its checks have not succeeded{}", failed(instance)),
             State::Unreachable => format!("nothing is heard of {}", instance.host),
-            State::Ending => continue,
         };
         said.insert(instance.index, text);
     }
@@ -77,6 +80,14 @@ pub fn needs_masters(status: &ServiceStatus, now: Millis) -> bool {
         .iter()
         .filter(|instance| instance.state == State::Missing);
     missing.any(|instance| instance.due_ms.is_none_or(|due| due <= now))
+}
+
+fn silent(instance: &Instance) -> String {
+    let kept = match instance.ready {
+        true => "; it stays in discovery because no other instance is ready",
+        false => "",
+    };
+    format!("its agent {} does not answer{kept}", instance.host)
 }
 
 fn back_off(instance: &Instance, now: Millis) -> String {
@@ -146,6 +157,9 @@ fn obstacle(
     if let Some((one, several)) = rules.next() {
         return (Obstacle::Rule { one, several }, 0.0);
     }
+    if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
+        return (Obstacle::Network(network.to_owned()), 0.0);
+    }
     let Some(offer) = free(agent, role) else {
         let standing = match () {
             () if agent.drain_info.is_some() => "being drained",
@@ -172,6 +186,10 @@ fn obstacle(
         WantedPort::Any => None,
     });
     for port in fixed {
+        if !touches::ports(&agent.total_resources).any(|range| range.contains(&port)) {
+            let offered = port_ranges(agent);
+            return (Obstacle::PortNotOffered { port, offered }, 0.0);
+        }
         if !touches::ports(&offer.resources).any(|range| range.contains(&port)) {
             let user = user(catalogue, &machine.agent_id, port);
             return (Obstacle::Port { port, user }, 0.0);
@@ -186,6 +204,17 @@ fn obstacle(
         Some(_) => (Obstacle::None, 0.0),
         // Of what is free a part is reserved for the role, and both do not go together.
         None => (Obstacle::Standing("too full"), 0.0),
+    }
+}
+
+/// All ports of an agent, as in `31000-31999`.
+fn port_ranges(agent: &Agent) -> String {
+    let ranges = touches::ports(&agent.total_resources).map(|range| format!("{}-{}", range.start(), range.end()));
+    let ranges: Vec<String> = ranges.collect();
+    if ranges.is_empty() {
+        "none".to_owned()
+    } else {
+        ranges.join(", ")
     }
 }
 
@@ -269,7 +298,12 @@ fn said(agents: usize, counted: &BTreeMap<Obstacle, (u32, f64)>) -> String {
             Obstacle::Port { port, user: Some(user) } => {
                 format!("{} port {port} in use by {user}", verb("has", "have"))
             }
-            Obstacle::Port { port, user: None } => format!("{} port {port} not free", verb("has", "have")),
+            Obstacle::Port { port, user: None } => format!("{} port {port} in use or reserved", verb("has", "have")),
+            Obstacle::PortNotOffered { port, offered } => {
+                let (does, offers) = (verb("does", "do"), verb("it offers", "they offer"));
+                format!("{does} not offer port {port} ({offers} {offered})")
+            }
+            Obstacle::Network(network) => format!("{} no network `{network}`", verb("has", "have")),
             Obstacle::Rule { one, several } => verb(one, several),
             Obstacle::Standing(standing) => format!("{} {standing}", verb("is", "are")),
             Obstacle::None => format!("{} room, and will be offered", verb("has", "have")),
@@ -367,7 +401,7 @@ mod tests {
                     }],
                     ..spec()
                 },
-                "5 agents: 4 have port 80 not free, 1 is away",
+                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is away",
             ),
             (
                 ServiceSpec { mem: 2048.0, ..spec() },
@@ -381,6 +415,36 @@ mod tests {
             places(&spec(), &Catalogue::default(), &Cluster::default(), "*", false),
             "there is no agent"
         );
+    }
+
+    #[test]
+    fn instances_go_only_to_agents_with_their_network() {
+        let mut cluster = cluster();
+        cluster.agents.truncate(3);
+        for (agent, networks) in cluster.agents.iter_mut().zip(["default", "office", "default"]) {
+            agent.agent_info.attributes.push(Attribute {
+                name: "networks".to_owned(),
+                set: Some(value::Set {
+                    item: vec![networks.to_owned()],
+                }),
+                ..Attribute::default()
+            });
+        }
+        let preview = |fields: &str| {
+            let spec = ServiceSpec::from_yaml(&format!("{{id: a, command: x, instances: 3, {fields}}}")).unwrap();
+            crate::preview::preview(None, &spec, &Catalogue::default(), &cluster, "*")
+        };
+        let mapped = "ports: [{name: http}], port_mappings: [{port: http, container_port: 80}]";
+        for (fields, expected) in [
+            ("network: office", ["a1", "a1", "a1"]),
+            ("network: host", ["a0", "a2", "a1"]),
+            (mapped, ["a0", "a2", "a0"]),
+        ] {
+            let agents: Vec<String> = preview(fields).starts.into_iter().map(|start| start.agent_id).collect();
+            assert_eq!(agents, expected, "{fields}");
+        }
+        let obstacles = preview("network: lab").obstacles;
+        assert_eq!(obstacles.as_deref(), Some("3 agents: 3 have no network `lab`"));
     }
 
     #[test]

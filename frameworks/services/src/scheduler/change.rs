@@ -21,6 +21,8 @@ pub(super) enum Deferred {
     },
     /// What is known of persistent volumes.
     Home(Box<Home>),
+    /// Launches whose agents have changed.
+    Launches(Vec<Launch>),
     /// Persistent volumes are no more.
     NoHome(String),
     Settled {
@@ -44,6 +46,12 @@ impl Services {
             match deferred {
                 Deferred::Switch { service, base } => self.switch(context, service, base).await,
                 Deferred::Home(home) => self.keep_home(&home).await,
+                Deferred::Launches(launches) => {
+                    if let Err(error) = self.store.replace_launches(&launches).await {
+                        let error = &error as &dyn std::error::Error;
+                        tracing::warn!(error, "cannot save the new names of agents");
+                    }
+                }
                 Deferred::NoHome(id) => {
                     if let Err(error) = self.store.drop_home(&id).await {
                         tracing::warn!(
@@ -53,10 +61,7 @@ impl Services {
                         );
                     }
                 }
-                Deferred::Settled { service, version } => {
-                    self.settled(&service, version).await;
-                    context.report("deployed", &service, &format!("version {version}"));
-                }
+                Deferred::Settled { service, version } => self.settled(context, &service, version).await,
                 Deferred::Stuck {
                     service,
                     reason,
@@ -119,14 +124,18 @@ impl Services {
     }
 
     /// All instances of a service were ready: it may go back to this version.
-    async fn settled(&mut self, id: &str, version: u64) {
+    async fn settled(&mut self, context: &mut Context<Message>, id: &str, version: u64) {
         let Some(versions) = self.versions.get_mut(id) else {
             return;
         };
         tracing::info!(service = id, version, "all instances are ready");
-        if versions.current.version != version {
+        // A takeover or a maintenance deploys nothing, and a version without instances has not been tried.
+        let is_untried = versions.current.spec.instances == 0 && !versions.is_stable();
+        if versions.current.version != version || versions.stable == Some(version) || is_untried {
             return;
         }
+        let previous = versions.history.last().map(|past| past.instance_version);
+        let deploys = !versions.is_stable() || previous != Some(versions.current.instance_version);
         let renewed = versions.settled();
         match self.store.keep_service(&renewed).await {
             Ok(()) => *versions = renewed,
@@ -136,6 +145,9 @@ impl Services {
                 "cannot save the version"
             ),
         }
+        if deploys {
+            context.report("deployed", id, &format!("version {version}"));
+        }
     }
 
     /// An update made no progress: the version before comes back, where the specification wants that.
@@ -144,7 +156,7 @@ impl Services {
         context.report("update-failed", &id, &reason);
         let versions = self.versions.get(&id);
         let policy = versions.map(|versions| versions.current.spec.update.on_failure);
-        if reverts || policy != Some(OnFailure::Revert) {
+        if reverts || policy != Some(OnFailure::Revert) || !self.has_working_version(&id) {
             return;
         }
         let request = Request {
@@ -165,6 +177,16 @@ impl Services {
                 "update not reverted"
             ),
         }
+    }
+
+    /// Whether a service has a version to revert to. One that was replaced during its observation does, while an instance of it is ready.
+    fn has_working_version(&self, id: &str) -> bool {
+        let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
+            return false;
+        };
+        let target = versions.revert_target().map(|target| target.instance_version);
+        let mut ready = service.slots.values().filter(|slot| slot.is_ready());
+        versions.stable.is_some() || ready.any(|slot| slot.task.as_ref().map(|task| task.version) == target)
     }
 
     pub(super) async fn change(
@@ -283,5 +305,6 @@ pub(super) fn put_of(versions: &Versions) -> Put {
         instance_version: current.instance_version,
         reverts: current.reverts.clone(),
         base: versions.base,
+        is_stable: versions.is_stable(),
     }
 }

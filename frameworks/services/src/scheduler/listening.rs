@@ -2,7 +2,7 @@
 //!
 //! A framework is told that an agent is away only when the masters give it up, after more than a minute. They know it after some seconds:
 //! this asks them again and again. As the masters may be the ones who are cut off, it then looks itself whether an instance there still
-//! takes connections.
+//! takes connections. The same answers have the present names and attributes of the agents.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -17,13 +17,17 @@ use tokio::time::Instant;
 
 use super::Message;
 use crate::catalogue::Catalogue;
+use crate::machine::{Machine, Machines};
 use crate::plan::silence::Heard;
 
 /// The shortest time between two questions.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The masters of a large cluster are asked so much less often than it takes them to answer.
-const SHARE: u32 = 50;
+/// The longest time between two questions.
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// The masters of a large cluster are asked less often: so much time for each agent in their answer.
+const INTERVAL_PER_AGENT: Duration = Duration::from_micros(500);
 
 /// How long they may take.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -43,6 +47,13 @@ const ELECTION: Duration = Duration::from_secs(10);
 /// Where the instances of an agent may be looked at.
 type Endpoints = BTreeMap<String, Option<(String, u16)>>;
 
+/// The time until a list of so many agents is fetched again. It does not depend on how long the last call took, which may include an
+/// election.
+pub(crate) fn poll_interval(agents: usize) -> Duration {
+    let agents = u32::try_from(agents).unwrap_or(u32::MAX);
+    (INTERVAL_PER_AGENT * agents).clamp(INTERVAL, INTERVAL_MAX)
+}
+
 /// Tells the scheduler what is heard of agents whenever that has changed, until it ends.
 pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogue>, sender: Sender<Message>) {
     let mut operator = OperatorClient::new(masters).timeout(ANSWER);
@@ -51,11 +62,16 @@ pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogu
     loop {
         let mut pause = INTERVAL;
         let endpoints = endpoints(&catalogue.borrow());
-        if let Some(endpoints) = endpoints.filter(|endpoints| !endpoints.is_empty() || last.is_some()) {
-            let asked = Instant::now();
+        let homes = homes(&catalogue.borrow());
+        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !homes.is_empty() || last.is_some();
+        if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
-                    pause = pause.max(asked.elapsed() * SHARE);
+                    pause = poll_interval(agents.agents.len());
+                    let used = machines(&agents, |id| endpoints.contains_key(id) || homes.contains(id));
+                    if sender.send(Message::Agents(used)).is_err() {
+                        return;
+                    }
                     let heard = hear(&agents, &endpoints, &mut missed).await;
                     if last.as_ref() != Some(&heard) {
                         if sender.send(Message::Heard(heard.clone())).is_err() {
@@ -86,6 +102,22 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
         }
     }
     Some(endpoints)
+}
+
+/// The agents with persistent volumes.
+fn homes(catalogue: &Catalogue) -> BTreeSet<String> {
+    let volumes = catalogue.services.values().flat_map(|service| {
+        let used = service.instances.iter().filter_map(|one| one.volumes.as_ref());
+        used.chain(&service.kept_volumes)
+    });
+    volumes.map(|volumes| volumes.agent_id.clone()).collect()
+}
+
+fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> Machines {
+    let infos = agents.agents.iter().map(|agent| &agent.agent_info);
+    let used = infos.filter(|info| info.id.as_ref().is_some_and(|id| is_used(&id.value)));
+    let machines = used.map(Machine::of_agent);
+    machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
 }
 
 async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<String, Instant>) -> Heard {

@@ -3,6 +3,7 @@
 use proffer_proto::Rejection;
 use tokio::sync::oneshot;
 
+use crate::machine::Machines;
 use crate::plan::silence::Heard;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
@@ -32,6 +33,10 @@ pub enum Message {
     },
     /// Something else than before is heard of the agents that have instances.
     Heard(Heard),
+    /// The present names and attributes of the agents that have instances or volumes.
+    Agents(Machines),
+    /// Shows that the event loop runs.
+    Heartbeat,
     /// Time has come to look at the plan.
     Wake,
 }

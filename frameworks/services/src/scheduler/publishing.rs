@@ -26,9 +26,11 @@ impl Services {
             self.published_at = now;
             self.publish(context);
         }
+        // Without a master the plan's timeouts stand still.
         let wake_at = self
             .plan
             .wake_at(self.stepped_at)
+            .filter(|_| context.is_connected())
             .into_iter()
             .chain(unpublished.then_some(publish_at))
             .min();

@@ -101,12 +101,17 @@ pub(super) fn validate(network: Option<&str>, mappings: &[PortMapping], ports: &
     problems
 }
 
+/// The network that an instance joins; none for the host's.
+pub(crate) fn name<'a>(network: Option<&'a str>, mappings: &[PortMapping]) -> Option<&'a str> {
+    let implied = (!mappings.is_empty()).then_some(DEFAULT_NETWORK);
+    network.or(implied).filter(|name| *name != HOST)
+}
+
 /// The networks of an instance with these ports; none for the host's. What is not mapped in the default network leads to its own number.
 pub(crate) fn infos(network: Option<&str>, mappings: &[PortMapping], ports: &[PortAssignment]) -> Vec<NetworkInfo> {
-    if network == Some(HOST) || network.is_none() && mappings.is_empty() {
+    let Some(name) = name(network, mappings) else {
         return Vec::new();
-    }
-    let name = network.unwrap_or(DEFAULT_NETWORK);
+    };
     let mapped = ports.iter().flat_map(|port| {
         let own = mappings.iter().filter(|mapping| mapping.port == port.name);
         let mut own: Vec<_> = own.map(|mapping| (mapping.container_port, mapping.protocol)).collect();

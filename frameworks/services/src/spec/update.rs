@@ -9,6 +9,9 @@ use super::problems::Problems;
 use super::values::within;
 use super::{INSTANCES_MAX, Mode, Operator, ServiceSpec};
 
+/// The default of `update.min_ready_seconds`.
+const MIN_READY_SECONDS: f64 = 10.0;
+
 /// How running instances become those of a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct UpdatePolicy {
@@ -18,6 +21,10 @@ pub struct UpdatePolicy {
     /// Which share of the wanted instances may run beyond them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub over_capacity: Option<f64>,
+    /// How long the first new instance has to stay ready before the update continues, in seconds. It is not written unless it is set,
+    /// so that older schedulers can read the specification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_ready_seconds: Option<f64>,
     /// How long no further instance may become ready before the update has failed, in seconds.
     pub progress_deadline_seconds: f64,
     /// What follows then.
@@ -81,6 +88,7 @@ impl Default for UpdatePolicy {
         Self {
             minimum_healthy: None,
             over_capacity: None,
+            min_ready_seconds: None,
             progress_deadline_seconds: 600.0,
             on_failure: OnFailure::Revert,
             strategy: Strategy::Rolling,
@@ -97,6 +105,7 @@ impl UpdatePolicy {
         let policy = Self {
             minimum_healthy: fields.optional("minimum_healthy", "a share from 0 to 1"),
             over_capacity: fields.optional("over_capacity", "a share from 0 to 1"),
+            min_ready_seconds: fields.optional("min_ready_seconds", "a number of seconds"),
             progress_deadline_seconds: fields
                 .optional("progress_deadline_seconds", "a number of seconds")
                 .unwrap_or(defaults.progress_deadline_seconds),
@@ -122,6 +131,9 @@ impl UpdatePolicy {
             let accepted = "`minimum_healthy` below 1, or `over_capacity` above 0";
             let problem = "is 0 and `minimum_healthy` 1, so that nothing may change";
             problems.note(Rejection::new("over_capacity", problem, accepted));
+        }
+        if let Some(seconds) = self.min_ready_seconds {
+            problems.note(within("min_ready_seconds", seconds, 0.0, 86_400.0));
         }
         let side_by_side = self.strategy == Strategy::BlueGreen;
         if let Some(seconds) = self.retire_after_seconds {
@@ -192,6 +204,11 @@ impl ServiceSpec {
             CanarySize::Count(count) => count,
         };
         Some(wanted.max(1).min(self.instances))
+    }
+
+    /// How long the first new instance has to stay ready before an update continues, in seconds.
+    pub fn min_ready_seconds(&self) -> f64 {
+        self.update.min_ready_seconds.unwrap_or(MIN_READY_SECONDS)
     }
 
     /// Which share of the wanted instances is to be ready during an update.

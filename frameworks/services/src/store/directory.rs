@@ -145,6 +145,17 @@ impl Directory {
         Ok(())
     }
 
+    /// Replaces stored launches. The log is rewritten, since it may name a task only once.
+    pub(super) fn replace_launches(&mut self, launches: &[Launch]) -> Result<(), StoreError> {
+        for launch in launches {
+            match self.order.get(&launch.task_id) {
+                Some(order) => drop(self.live.insert(*order, launch.clone())),
+                None => self.remember(launch.clone()),
+            }
+        }
+        self.compact()
+    }
+
     /// Drops a task that has ended.
     pub(super) fn forget(&mut self, task_id: &str) -> Result<(), StoreError> {
         let Some(order) = self.order.remove(task_id) else {

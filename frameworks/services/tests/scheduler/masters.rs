@@ -13,6 +13,7 @@ fn large(fill: char) -> ServiceSpec {
         env: (0..6)
             .map(|number| (format!("V{number}"), fill.to_string().repeat(100_000)))
             .collect(),
+        update: unobserved(),
         ..ServiceSpec::command("web", "exec ./web")
     }
 }

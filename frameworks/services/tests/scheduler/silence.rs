@@ -10,7 +10,7 @@ fn agent(id: &str, active: bool) -> get_agents::Agent {
     get_agents::Agent {
         agent_info: AgentInfo {
             id: Some(id.into()),
-            hostname: format!("{id}.test"),
+            hostname: id.to_owned(),
             ..AgentInfo::default()
         },
         active,
@@ -20,7 +20,10 @@ fn agent(id: &str, active: bool) -> get_agents::Agent {
 }
 
 fn say(master: &FakeMaster, agents: &[(&str, bool)]) {
-    let agents = agents.iter().map(|(id, active)| agent(id, *active)).collect();
+    list(master, agents.iter().map(|(id, active)| agent(id, *active)).collect());
+}
+
+fn list(master: &FakeMaster, agents: Vec<get_agents::Agent>) {
     let answer = master::Response {
         r#type: Some(master::response::Type::GetAgents.into()),
         get_agents: Some(GetAgents {
@@ -32,7 +35,7 @@ fn say(master: &FakeMaster, agents: &[(&str, bool)]) {
     master.answer_operator(master::call::Type::GetAgents, answer);
 }
 
-async fn waits(bench: &Bench, wanted: impl Fn(&Catalogue) -> bool) -> Catalogue {
+pub(super) async fn waits(bench: &Bench, wanted: impl Fn(&Catalogue) -> bool) -> Catalogue {
     let remote = bench.services.remote();
     let found = tokio::time::timeout(Duration::from_secs(30), remote.wait_for(wanted)).await;
     found.unwrap_or_else(|_| panic!("{:#?}", remote.catalogue())).unwrap()
@@ -78,6 +81,44 @@ async fn endpoints_on_a_silent_agent_are_left_out_unless_most_agents_are_silent(
 
     say(&bench.master, &[("a1", true), ("a2", true), ("a3", true)]);
     waits(&bench, |catalogue| catalogue.outage.is_none()).await;
+}
+
+#[tokio::test]
+async fn the_last_endpoint_on_a_silent_agent_is_kept_but_not_counted_as_ready() {
+    let mut bench = Bench::start().await;
+    say(&bench.master, &[("a1", true), ("a2", true)]);
+    bench
+        .put(ServiceSpec {
+            ports: Vec::new(),
+            ..web(1)
+        })
+        .await;
+    let task = bench.launch_on(vec![big("o1", "a1")]).await.remove(0);
+    bench.says(&task, TaskState::TaskRunning);
+    bench.running("web", 1).await;
+    say(&bench.master, &[("a1", false), ("a2", true)]);
+    waits(&bench, |catalogue| catalogue.services["web"].instances[0].silent).await;
+    let (_, service) = ask(&bench.services, "GET /v1/services/web", "").await;
+    assert!(service["ready"] == 0 && service["instances"][0]["ready"] == true);
+    let why = "its agent a1 does not answer; it stays in discovery because no other instance is ready";
+    assert_eq!(service["instances"][0]["waits_for"], why);
+}
+
+#[tokio::test]
+async fn endpoints_follow_an_agent_to_its_new_address_also_after_a_takeover() {
+    let mut bench = Bench::start().await;
+    bench.put(web(1)).await;
+    let task = bench.launch_on(vec![big("o1", "127.0.0.2")]).await.remove(0);
+    bench.says(&task, TaskState::TaskRunning);
+    let mut moved = agent("127.0.0.2", true);
+    moved.agent_info.hostname = "127.0.0.3".to_owned();
+    list(&bench.master, vec![moved]);
+    waits(&bench, |catalogue| hosts(catalogue) == ["127.0.0.3"]).await;
+    bench.master.follow(None);
+    bench.take_over().await;
+    let catalogue = bench.services.remote().catalogue();
+    let instances = &catalogue.services["web"].instances;
+    assert_eq!((instances.len(), instances[0].host.as_str()), (1, "127.0.0.3"));
 }
 
 #[tokio::test]

@@ -146,6 +146,7 @@ async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Res
             "command": format!("{check} && touch got && exec sleep 1000"),
             "env": { "PASSWORD": secret },
             "mem": 32,
+            "update": { "min_ready_seconds": 0 },
             "readiness": { "command": "test -e got", "interval_seconds": 0.1 },
         }))
     };

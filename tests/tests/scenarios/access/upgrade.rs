@@ -69,7 +69,10 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
     require_isolation!();
     let builder = Cluster::builder("becomes-closed").masters(3).released();
     let mut front = Front::start(builder.start().await?, &[]).await?;
-    front.put(&web("web", 2)?).await?;
+    let mut spec = web("web", 2)?;
+    // The older scheduler does not know the field.
+    spec.update.min_ready_seconds = None;
+    front.put(&spec).await?;
     let service = front.updated("web").await?;
     let instances = service["instances"].as_array().context("it has instances")?;
     let address = |instance: &serde_json::Value| format!("127.0.0.1:{}", instance["ports"][0]["port"]);

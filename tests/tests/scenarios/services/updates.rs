@@ -7,7 +7,7 @@ use proffer_tests::{Cluster, require_isolation};
 use serde_json::{Value, json};
 
 use super::{Services, Tasks};
-use crate::until;
+use crate::{proffer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -> anyhow::Result<()> {
@@ -53,6 +53,44 @@ async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -
     let sides = [second, third].map(|tasks| tasks.into_values().collect::<BTreeSet<_>>());
     ensure!(seen.is_subset(&sides.into()), "{seen:?}");
     services.ask("DELETE", "/v1/services/web", "", 202).await?;
+    services.stop().await?;
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverted() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("services-crashing-update").start().await?;
+    let services = Services::start(&mut cluster).await?;
+    let master = cluster.local().master_address().to_owned();
+    let spec = "{id: web, command: exec sleep 100000, instances: 3, mem: 32, kill_grace_seconds: 1}";
+    services.ask("PUT", "/v1/services/web", spec, 201).await?;
+    let first = services.running(3).await?;
+    // It takes 10 s, by which `--wait` is extended.
+    succeed(&master, &["service", "scale", "web", "3", "--wait", "5"]).await?;
+
+    let update = [
+        "service",
+        "update",
+        "web",
+        "--set",
+        "command=sleep 2; exit 1",
+        "--wait",
+        "60",
+    ];
+    let output = proffer(&master, &update).await?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(1), "{said}");
+    ensure!(
+        said.contains("version 3 was reverted") && said.contains("did not stay ready for 10 s"),
+        "{said}"
+    );
+    ensure!(services.done(3).await? == first, "no old instance has ended");
+    let versions = services.ask("GET", "/v1/services/web/versions", "", 200).await?;
+    ensure!(
+        versions["history"][2]["done"] == false && versions["stable"] == 4,
+        "{versions}"
+    );
     services.stop().await?;
     cluster.stop().await
 }

@@ -21,6 +21,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         running_since_ms: None,
         failures: 0,
         crash_looping: false,
+        recent_restarts: 0,
         due_ms: None,
         last_end: None,
         last_end_ms: None,
@@ -43,6 +44,8 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         update: Update {
             state: UpdateState::Done,
             outdated: 0,
+            min_ready_ms: None,
+            observed_until_ms: None,
             reason: None,
             reverts: None,
         },

@@ -37,6 +37,7 @@ impl Bench {
             instance_version: 1,
             reverts: None,
             base: 0,
+            is_stable: true,
         };
         self.step(now, Input::Put(Box::new(put)));
     }
@@ -140,6 +141,36 @@ fn an_instance_has_its_home_for_ever_unless_it_is_said_otherwise() {
     );
     bench.run(1_000_000_001, 0, "t2", "a1", None);
     assert_eq!((bench.home(0), bench.kept()), (Some("h1"), vec![("h1", true, false)]));
+}
+
+#[test]
+fn an_outage_of_the_scheduler_does_not_count_against_volumes() {
+    let mut bench = Bench::new(1, policy(ScaleDown::Keep, Some(30.0)));
+    bench.run(1, 0, "t1", "a1", Some("h1"));
+    bench.tell(1_000, 0, "t1", Observed::Unreachable);
+    bench.step(111_000, Input::Stalled(100_000));
+    assert_eq!(
+        (bench.home(0), bench.plan.wake_at(111_000)),
+        (Some("h1"), Some(131_000))
+    );
+}
+
+#[test]
+fn a_home_and_its_instance_follow_an_agent_that_is_renamed() {
+    let mut bench = Bench::new(1, policy(ScaleDown::Keep, None));
+    bench.run(1, 0, "t1", "a1", Some("h1"));
+    let machine = Machine {
+        agent_id: "a1".to_owned(),
+        hostname: "new".to_owned(),
+        attributes: [("rack".to_owned(), "r2".to_owned())].into(),
+    };
+    let (agents, mut effects) = ([("a1".to_owned(), machine.clone())].into(), Vec::new());
+    bench.plan.refresh(&agents, &mut effects);
+    bench.plan.refresh(&agents, &mut effects);
+    let [Effect::KeepLaunches(launches), Effect::KeepHome(home)] = &effects[..] else {
+        panic!("{effects:?}");
+    };
+    assert_eq!((&launches[0].machine, &home.machine), (&machine, &machine));
 }
 
 #[test]

@@ -9,10 +9,15 @@ use crate::plan::{Effect, Gates, Input, InstanceId, Launch, News, Observed, Plan
 use crate::plan::{SIDE, Service};
 use crate::spec::{Backoff, CanaryPolicy, CanarySize, Operator, Strategy as Order, UpdatePolicy};
 
+mod min_ready;
+
+use min_ready::observed;
+
 fn policy(minimum_healthy: Option<f64>, over_capacity: Option<f64>) -> UpdatePolicy {
     UpdatePolicy {
         minimum_healthy,
         over_capacity,
+        min_ready_seconds: Some(0.0),
         progress_deadline_seconds: 60.0,
         ..UpdatePolicy::default()
     }
@@ -159,6 +164,7 @@ impl World {
             instance_version: self.version,
             reverts: self.reverts.clone(),
             base: self.base,
+            is_stable: self.stable == Some(self.version),
         };
         self.step(Input::Put(Box::new(put)));
     }
@@ -411,6 +417,7 @@ proptest! {
         policy in proptest::sample::select(vec![
             policy(None, None), policy(Some(0.5), Some(0.0)), policy(Some(0.0), Some(1.0)), policy(Some(0.6), Some(0.3)),
             canary(1, 1.0, 0), canary(2, 1.0, 1), blue_green(None), blue_green(Some(1.0)),
+            observed(policy(None, None)), observed(policy(Some(0.5), Some(0.0))), observed(canary(2, 1.0, 1)), observed(blue_green(Some(1.0))),
         ]),
         events in proptest::collection::vec(event(), 1..120),
     ) {
@@ -426,7 +433,7 @@ proptest! {
             prop_assert!(world.stable.is_none() || world.stable == Some(world.version), "a bad version stays");
         }
         world.apply(&Event::Change(Kind::Good));
-        world.heal(10);
+        world.heal(if world.spec.min_ready_seconds() > 0.0 { 10_000 } else { 10 });
         let service = &world.plan.services()["web"];
         prop_assert_eq!(&service.rollout.state, &RolloutState::Done);
         let versions: Vec<u64> = world.tasks.values().map(|(version, _)| *version).collect();

@@ -37,6 +37,7 @@ impl Bench {
             instance_version: 1,
             reverts: None,
             base: 0,
+            is_stable: true,
         })));
         for index in 0..instances {
             bench.launch(index, "t", index);
@@ -101,7 +102,8 @@ impl Bench {
             .filter(|(index, slot)| web.serves(**index, slot))
             .map(|(index, _)| *index)
             .collect();
-        assert_eq!(web.serving() as usize, serving.len());
+        let answering = serving.iter().filter(|index| !web.is_silent(&web.slots[index]));
+        assert_eq!(web.serving() as usize, answering.count());
         (serving, web.missing(self.now).collect())
     }
 }

@@ -104,6 +104,7 @@ impl World {
                 | Effect::Switch { .. }
                 | Effect::Restarted { .. }
                 | Effect::KeepHome(_)
+                | Effect::KeepLaunches(_)
                 | Effect::DropHome(_) => {}
             }
         }

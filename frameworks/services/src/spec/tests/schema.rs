@@ -45,7 +45,7 @@ fn full() -> Value {
         "partition": {"replace_after_seconds": 9}, "persistence": {"scale_down": "keep", "replace_after_seconds": 9},
         "update": {
             "minimum_healthy": 0.5, "over_capacity": 0.25, "progress_deadline_seconds": 60, "on_failure": "pause",
-            "strategy": "rolling", "canary": {"share": 0.1, "watch_seconds": 5, "max_failures": 2},
+            "min_ready_seconds": 3, "strategy": "rolling", "canary": {"share": 0.1, "watch_seconds": 5, "max_failures": 2},
         },
     })
 }

@@ -1,0 +1,60 @@
+//! Detection of the scheduler's own outages: it had no master, its process was paused, or it was blocked by a write.
+//!
+//! In that time it could neither launch nor receive updates, so the plan excludes the time from its timeouts.
+
+use std::time::Duration;
+
+use proffer_sdk::Sender;
+
+use super::Message;
+use crate::plan::Millis;
+
+/// The time between two heartbeats of the event loop.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+
+/// An event loop that has not run for so long was stalled.
+const STALL_MS: Millis = 2_000;
+
+/// Sends heartbeats to the scheduler until it ends.
+pub(crate) async fn heartbeats(sender: Sender<Message>) {
+    while sender.send(Message::Heartbeat).is_ok() {
+        tokio::time::sleep(HEARTBEAT).await;
+    }
+}
+
+/// When the event loop last ran, and whether it had a master.
+#[derive(Debug)]
+pub(super) struct Stalls {
+    ran_at: Millis,
+    connected: bool,
+}
+
+impl Stalls {
+    pub(super) fn new(now: Millis) -> Self {
+        Self {
+            ran_at: now,
+            connected: false,
+        }
+    }
+
+    /// Records that the event loop runs. Returns the length of the outage since the last call, if there was one.
+    pub(super) fn check(&mut self, now: Millis, connected: bool) -> Option<Millis> {
+        let gap = now.saturating_sub(self.ran_at);
+        let is_outage = !self.connected || gap >= STALL_MS;
+        (self.ran_at, self.connected) = (now, connected);
+        is_outage.then_some(gap)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_without_a_master_or_without_heartbeats_is_an_outage() {
+        let mut stalls = Stalls::new(0);
+        let checks = [(300, true), (800, true), (9_000, true), (9_100, false), (9_400, true)];
+        let outages = checks.map(|(now, connected)| stalls.check(now, connected));
+        assert_eq!(outages, [Some(300), None, Some(8_200), None, Some(300)]);
+    }
+}
