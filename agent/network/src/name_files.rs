@@ -31,6 +31,11 @@ impl Resolver {
         Resolver { named, search }
     }
 
+    /// Whether the operator has named the servers.
+    pub(crate) fn is_explicit(&self) -> bool {
+        !self.named.is_empty()
+    }
+
     /// The server that containers ask first. Queries to the host's address are redirected to it.
     pub(crate) fn primary(&self) -> Option<SocketAddrV4> {
         self.named.first().copied().or_else(|| first_ipv4(&of_host().servers))

@@ -71,6 +71,8 @@ pub(crate) struct Table {
     pub(crate) subnet: Subnet,
     /// Who answers questions for names that containers ask the host.
     pub(crate) names: Option<SocketAddrV4>,
+    /// Whether the operator has named that server.
+    pub(crate) are_names_explicit: bool,
     /// Where containers reach the agent at [`HOST_ADDRESS`], and where it listens.
     pub(crate) agent: Option<SocketAddrV4>,
     /// Whether nothing but the containers' packets is forwarded: the host was no router before.
@@ -111,7 +113,12 @@ impl Table {
         let host = Subnet::new(HOST_ADDRESS, 32).expect("an address is a subnet");
         let rule = |purpose: &str, rule: Vec<_>| (purpose.to_owned(), rule);
         let lead = || rule("host ports lead to containers", vec![ToHost, ForwardBy(PORTS)]);
-        let (mut arriving, mut to_host) = (Vec::new(), Vec::new());
+        let (mut queries, mut arriving, mut to_host) = (Vec::new(), Vec::new(), Vec::new());
+        // Agents of one host share the address that containers ask. An explicit setting precedes the others' default.
+        let (whose, queries_priority) = match self.are_names_explicit {
+            true => ("--container-dns", -102),
+            false => ("the host's server", -101),
+        };
         if let Some(names) = self.names {
             for protocol in [UDP, TCP] {
                 let to = vec![
@@ -121,7 +128,7 @@ impl Table {
                     Port(53),
                     ForwardTo(names),
                 ];
-                arriving.push((format!("containers ask {names} for names"), to));
+                queries.push((format!("containers ask {names} for names ({whose})"), to));
                 let server = Subnet::new(*names.ip(), 32).expect("an address is a subnet");
                 let query = vec![
                     Over(ours, true),
@@ -176,6 +183,7 @@ impl Table {
         };
         let (subnet, inside, outside) = (self.subnet, To(self.subnet, true), To(self.subnet, false));
         vec![
+            chain("queries", "nat", 0, queries_priority, queries),
             chain("arriving", "nat", 0, -100, arriving),
             chain("to-host", "nat", 1, 100, to_host),
             chain("from-host", "nat", 3, -100, vec![lead()]),

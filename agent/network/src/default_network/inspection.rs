@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddrV4};
-use std::sync::PoisonError;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::{DefaultNetwork, is_forwarding};
@@ -31,7 +31,7 @@ pub(super) struct Inspection {
 impl DefaultNetwork {
     /// Why containers cannot use the network on this host, with the remedy. Logs each change of the answer.
     pub(crate) fn obstacle(&self, has_cni: bool) -> Option<String> {
-        let mut last = self.inspection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.inspection();
         let start = Instant::now();
         let mut found = Inspection::default();
         found.obstacle = self
@@ -53,14 +53,18 @@ impl DefaultNetwork {
 
     /// Whether an inspection found no obstacle so recently that a launch needs no other.
     pub(crate) fn is_just_inspected(&self) -> bool {
-        let last = self.inspection.lock().unwrap_or_else(PoisonError::into_inner);
-        last.reused_until.is_some_and(|until| Instant::now() < until)
+        self.inspection()
+            .reused_until
+            .is_some_and(|until| Instant::now() < until)
     }
 
     /// The MTU of a new container.
     pub(super) fn mtu(&self) -> Option<u32> {
-        let of_host = || self.inspection.lock().unwrap_or_else(PoisonError::into_inner).mtu;
-        self.plan.mtu.map(u32::from).or_else(of_host)
+        self.plan.mtu.map(u32::from).or_else(|| self.inspection().mtu)
+    }
+
+    fn inspection(&self) -> MutexGuard<'_, Inspection> {
+        self.inspection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the obstacle, and notes the rest in `found`.

@@ -64,6 +64,7 @@ impl DefaultNetwork {
             name: self.plan.table.clone(),
             subnet: self.plan.subnet,
             names: self.plan.resolver.primary(),
+            are_names_explicit: self.plan.resolver.is_explicit(),
             agent: self.plan.agent.filter(|agent| !agent.ip().is_unspecified()),
             is_router,
         }

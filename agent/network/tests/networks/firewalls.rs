@@ -1,10 +1,13 @@
 //! Firewalls of the host. The agent's verdict is compared with what the kernel does, and its remedy is run.
 
-use std::path::{Path, PathBuf};
+use std::net::UdpSocket;
+use std::path::Path;
 
 use proffer_network::{HOST_ADDRESS, Network, Networks, Protocol, Settings};
 
-use crate::host::{HOST, Host, OTHER, Server, address, ask, inside, is_silent, nft, on_host, port, serve, sh, wanted};
+use crate::host::{
+    HOST, Host, OTHER, Server, address, ask, ask_udp, inside, is_silent, nft, on_host, port, serve, sh, wanted,
+};
 use crate::log;
 use crate::packages::{self, Daemon};
 
@@ -13,7 +16,7 @@ struct Scene<'a> {
     host: &'a Host,
     networks: Networks,
     web: Network,
-    _servers: [Server; 3],
+    _servers: [Server; 4],
 }
 
 impl<'a> Scene<'a> {
@@ -31,6 +34,7 @@ impl<'a> Scene<'a> {
             _servers: [
                 serve(&web.namespace, 80, "web"),
                 serve(own, 5051, "agent"),
+                serve(own, 8053, "names"),
                 host.serve_on_other(80),
             ],
             host,
@@ -41,7 +45,7 @@ impl<'a> Scene<'a> {
 
     /// Whether `holds` is true for the target of each connection that containers depend on, from where it begins.
     fn all_connections(&self, holds: fn(&str) -> bool) -> bool {
-        let from = |namespace: &PathBuf, to: String| inside(namespace, || holds(&to));
+        let from = |namespace: &Path, to: String| inside(namespace, || holds(&to));
         let published = format!("{HOST}:31000");
         from(&self.web.namespace, format!("{OTHER}:80"))
             && from(&self.web.namespace, format!("{HOST_ADDRESS}:5051"))
@@ -53,6 +57,8 @@ impl<'a> Scene<'a> {
     fn assert_works(&self, case: &str) {
         assert_eq!(self.networks.availability().obstacle, None, "{case}");
         assert!(self.all_connections(|to| !ask(to).is_empty()), "{case}");
+        let socket = inside(&self.web.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap());
+        assert_eq!(ask_udp(&socket, &format!("{HOST_ADDRESS}:53")), "names", "{case}");
     }
 
     /// Asserts that the firewall is reported and that the remedy works. Returns the report.

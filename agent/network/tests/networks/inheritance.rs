@@ -1,12 +1,13 @@
 //! What containers take from the host's network: the MTU and the name servers.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use proffer_network::{Network, Networks, Settings};
 
-use crate::host::{HOST, OTHER, inside, ip, on_host, run, sh, wanted};
+use crate::host::{HOST, OTHER, ask_udp, inside, ip, on_host, run, serve, sh, wanted};
 use crate::log;
 use crate::packages::{self, Daemon};
 
@@ -90,12 +91,18 @@ fn resolvers_that_serve_only_the_host_answer_its_containers() {
         assert_resolves(&second);
         drop(dnsmasq);
 
+        // As NetworkManager starts it, on a host with strict reverse path filtering.
+        sh("echo nameserver 127.0.0.1 >/etc/resolv.conf; echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+        let dnsmasq =
+            start("dnsmasq -d -C /dev/null -R --bind-interfaces -a 127.0.0.1 --address=/web.example.org/192.0.2.7");
+        networks.look_after();
+        assert_resolves(&first);
+        drop(dnsmasq);
+
         let configuration = "server:\n username: \"\"\n chroot: \"\"\n directory: /run\n use-syslog: no\n \
                              local-data: \"web.example.org. A 192.0.2.7\"\n";
         std::fs::write("/run/unbound.conf", configuration).unwrap();
-        sh("echo nameserver 127.0.0.1 >/etc/resolv.conf");
         let _unbound = start("unbound -d -p -c /run/unbound.conf");
-        networks.look_after();
         assert_resolves(&first);
     });
 }
@@ -126,5 +133,22 @@ fn containers_ask_the_name_servers_that_the_host_asks() {
         }
         networks.availability();
         assert_eq!(log::count("no IPv4 name server"), 1);
+    });
+}
+
+#[test]
+fn another_agent_of_the_host_does_not_override_a_named_server() {
+    on_host(|host| {
+        packages::isolate_files(host);
+        let _server = serve(Path::new("/proc/thread-self/ns/net"), 8053, "named");
+        let named = Networks::new(Settings {
+            names: vec!["127.0.0.1:8053".parse().unwrap()],
+            table: "proffer-named".into(),
+            ..host.settings()
+        });
+        let web = named.connect("web", &wanted(&[])).unwrap();
+        host.networks().connect("other", &wanted(&[])).unwrap();
+        let socket = inside(&web.namespace, || UdpSocket::bind("0.0.0.0:0").unwrap());
+        assert_eq!(ask_udp(&socket, "169.254.1.1:53"), "named");
     });
 }
