@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proffer_proto::v1::{FrameworkId, TaskState};
+use proffer_proto::v1::{AgentId, FrameworkId, TaskState};
 
 use crate::calls::Leading;
 use crate::ground::agent::{Agent, Phase};
@@ -27,6 +27,12 @@ const DRAIN_LATE: Duration = Duration::from_secs(60);
 pub struct Figures {
     /// Agents, by where they stand.
     pub agents: Agents,
+    /// When they were taken.
+    pub at: Timestamp,
+    /// The agents that do not answer and are not yet unreachable, and since when.
+    pub silent: Vec<(AgentId, Timestamp)>,
+    /// The agents whose disks are full.
+    pub disk_full: Vec<AgentId>,
     /// Frameworks, by where they stand.
     pub frameworks: Frameworks,
     /// The frameworks that are held back.
@@ -68,6 +74,8 @@ pub struct Agents {
     pub unreachable: u64,
     /// Of which operators let nothing be offered.
     pub deactivated: u64,
+    /// Not unreachable, and with a broken default network.
+    pub network_failed: u64,
     /// On which tasks are being ended.
     pub draining: u64,
     /// Of these, those whose tasks should have ended a minute ago.
@@ -110,7 +118,7 @@ pub struct Uncounted {
     figures: Figures,
     agents: Slots<AgentSlot, Agent>,
     tasks: Slots<TaskSlot, Task>,
-    now: Timestamp,
+    ping_interval: Duration,
 }
 
 impl Uncounted {
@@ -118,7 +126,21 @@ impl Uncounted {
     pub fn count(self) -> Figures {
         let mut figures = self.figures;
         for (_, agent) in self.agents.iter() {
-            figures.agents.add(agent, self.now);
+            figures.agents.add(agent, figures.at);
+            let silent_since = match &agent.phase {
+                Phase::Recovered | Phase::Disconnected => Some(agent.away_since),
+                // The latest ping may still be on its way.
+                Phase::Attached(link) if link.unanswered > 1 => {
+                    Some(figures.at.minus(self.ping_interval * (link.unanswered - 1)))
+                }
+                Phase::Attached(_) | Phase::Unreachable { .. } => None,
+            };
+            figures
+                .silent
+                .extend(silent_since.map(|since| (agent.id.clone(), since)));
+            if agent.disk_full {
+                figures.disk_full.push(agent.id.clone());
+            }
             if !matches!(agent.phase, Phase::Unreachable { .. }) {
                 add(
                     &mut figures.capacity,
@@ -138,6 +160,7 @@ impl Master {
     pub fn figures(&self, now: Timestamp) -> Option<Uncounted> {
         let leading = self.leading.as_deref()?;
         let mut figures = Figures {
+            at: now,
             tasks_launched: leading.made.tasks,
             tasks_ended: leading.made.ended_tasks.clone(),
             offers: leading.offers.len() as u64,
@@ -177,7 +200,7 @@ impl Master {
             figures,
             agents: leading.agents.picture(),
             tasks: leading.tasks.picture(),
-            now,
+            ping_interval: self.config.ping_interval,
         })
     }
 }
@@ -191,6 +214,9 @@ impl Agents {
             Phase::Unreachable { .. } => self.unreachable += 1,
         }
         self.deactivated += u64::from(!agent.is_offered());
+        let mut attributes = agent.info.attributes.iter();
+        let has_failed = attributes.any(|attribute| attribute.name == "default-network-failed");
+        self.network_failed += u64::from(has_failed && agent.unreachable_since().is_none());
         let drain = agent.standing.drain.filter(|drain| !drain.drained());
         if let Some(drain) = drain {
             let grace = drain.config.max_grace_period.map_or(0, |grace| grace.nanoseconds);

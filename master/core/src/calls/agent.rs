@@ -28,6 +28,12 @@ pub(crate) fn message(
     match body {
         agent_message::Body::StatusUpdate(update) => updates::status_update(leading, step, slot, update),
         agent_message::Body::Freed(task) => updates::freed(leading, slot, &task),
+        // A message for no framework is a condition of the agent itself. Older masters drop it.
+        agent_message::Body::ExecutorMessage(message) if message.framework_id.value.is_empty() => {
+            if message.executor_id.value == "disk" {
+                agents::set_disk_full(leading, step, slot, message.data == b"full");
+            }
+        }
         agent_message::Body::ExecutorMessage(message) => {
             let id = leading.agents[slot].id.clone();
             let event = events::message(id, message.executor_id, message.data);

@@ -100,7 +100,7 @@ pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Even
     }
 }
 
-fn of_agent(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind: &str, message: &str) -> Event {
+pub(super) fn of_agent(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind: &str, message: &str) -> Event {
     let agent = &cluster.agents[slot];
     Event {
         message: (!message.is_empty()).then(|| message.to_owned()),

@@ -19,18 +19,24 @@ pub(crate) mod updates;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use proffer_proto::v1;
 
 use crate::ground::input::{ProposalId, StreamId};
 use crate::ground::slots::{AgentSlot, FrameworkSlot};
+use crate::ground::time::Timestamp;
 use crate::market::Market;
+use agents::Attendance;
 use deferred::{Continuation, Deferred, Queues};
 use drain::Draining;
 use frameworks::StreamState;
 use maintenance::Maintenance;
 use proposals::Proposal;
 use resend::Resending;
+
+/// The time that a live agent or scheduler needs to find a leader again.
+const RECONNECT: Duration = Duration::from_secs(10);
 
 /// Who comes and goes, and what of that is on its way to the registry. It stands on the market, which it lends to whoever has the
 /// cluster.
@@ -52,6 +58,9 @@ pub(crate) struct Cluster {
     /// Agents whose tasks are to end and have not all ended, and those that are then to be gone.
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: Maintenance,
+    attendance: Attendance,
+    /// No agent or framework times out before then, because this master itself was paused.
+    timeouts_resume: Timestamp,
 }
 
 impl Deref for Cluster {
@@ -81,6 +90,13 @@ impl Cluster {
             resending: BTreeMap::new(),
             draining: BTreeMap::new(),
             maintenance: Maintenance::default(),
+            attendance: Attendance::default(),
+            timeouts_resume: Timestamp::default(),
         }
+    }
+
+    /// This master runs again after a pause, in which nobody could reach it.
+    pub(crate) fn resumed(&mut self, now: Timestamp) {
+        self.timeouts_resume = now.plus(RECONNECT);
     }
 }

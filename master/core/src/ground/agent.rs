@@ -21,6 +21,12 @@ pub(crate) struct Agent {
     pub(crate) phase: Phase,
     /// It was unreachable until it began to come back.
     pub(crate) was_unreachable: bool,
+    /// Since when it has no stream, also under earlier leaders; of no meaning while it is attached.
+    pub(crate) away_since: Timestamp,
+    /// Its present absence needs no event `agent-away` any more.
+    pub(crate) is_missed: bool,
+    /// It reported on its present stream that its disk is full.
+    pub(crate) disk_full: bool,
     /// A change of it is proposed; what comes meanwhile waits.
     pub(crate) in_flight: bool,
     pub(crate) total: Resources,
@@ -86,6 +92,9 @@ impl Agent {
             info,
             phase,
             was_unreachable: false,
+            away_since: registered,
+            is_missed: false,
+            disk_full: false,
             in_flight: false,
             total,
             tasks: BTreeSet::new(),
@@ -127,6 +136,11 @@ impl Agent {
     /// Whether its operators let it be offered.
     pub(crate) fn is_offered(&self) -> bool {
         !self.standing.deactivated()
+    }
+
+    /// Whether it can start tasks, and its operators let it.
+    pub(crate) fn takes_tasks(&self) -> bool {
+        self.is_offered() && !self.disk_full
     }
 
     /// Its stream comes from there.

@@ -48,6 +48,11 @@ impl History {
         self.events.back().map_or(0, |(index, _)| *index)
     }
 
+    /// The events, oldest first.
+    pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().map(|(_, event)| &**event)
+    }
+
     /// The events that a call asks for.
     pub(crate) fn answer(&self, call: &GetEvents) -> response::GetEvents {
         let begin = self.events.partition_point(|(index, _)| *index <= call.after());

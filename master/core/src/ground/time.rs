@@ -17,6 +17,13 @@ impl Timestamp {
         Timestamp(self.0.saturating_add(millis))
     }
 
+    /// The point in time `span` earlier, but not before the epoch.
+    #[must_use]
+    pub(crate) fn minus(self, span: Duration) -> Self {
+        let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        Timestamp(self.0.saturating_sub(millis))
+    }
+
     /// How long ago `earlier` was; nothing where it is yet to come.
     #[must_use]
     pub fn since(self, earlier: Timestamp) -> Duration {

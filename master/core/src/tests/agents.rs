@@ -104,7 +104,9 @@ fn a_broken_stream_rescinds_at_once_and_is_unreachable_only_after_the_timeout() 
            f2 <- update t2 RUNNING on a1 #2
          > 10ms a1 disconnects
            f1 <- rescind o3
+           wake 10010ms
          > 75009ms tick
+           propose note agent-away a1
            f1 <- heartbeat
            f2 <- heartbeat
            wake 75010ms
@@ -339,12 +341,11 @@ fn after_an_election_agents_have_their_time_to_come_back() {
            wake 5001ms
          > 100ms restarts as m2
            propose away f1 until 100000100ms
-           wake 600100ms
+           wake 10100ms
          > 101ms f1 subscribes can=PARTITION_AWARE timeout=100000
            propose back f1
            answer accepted
            f1 <- subscribed as m1-F0001
-           wake 15101ms
          > 102ms f1 reconciles t1@a1 t9
            answer accepted
          > 103ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32:#1
@@ -354,14 +355,14 @@ fn after_an_election_agents_have_their_time_to_come_back() {
            answer accepted
            f1 <- update t1 RUNNING on a1 (reconciliation): the latest state of the task
            f1 <- update t9 GONE on a1 (reconciliation): the agent does not know the task
-         > 600099ms a1 pongs
-         > 600100ms tick
+         > 75102ms a1 pongs
+         > 75103ms tick
            f1 <- heartbeat
            a1 <- ping 1
            propose unreachable a2
-           wake 615100ms
+           wake 90103ms
            f1 <- failure a2
-         > 600101ms a2 registers
+         > 75104ms a2 registers
            propose reachable a2
            a2 <- registered as m1-A0002
            f1 <- offers o2 a2 cpus:2;mem:512",
@@ -437,5 +438,25 @@ fn an_agent_keeps_its_id_when_it_gets_a_certificate() {
          > 4ms a1 registers cert=c1
            a1 <- registered as m1-A0001
            a1 <- access open",
+    );
+}
+
+#[test]
+fn an_agent_is_not_offered_while_its_disk_is_full() {
+    check(
+        "> 0ms f1 subscribes
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms a1 registers cpus:4;mem:64
+           propose admit a1
+           a1 <- registered as m1-A0001
+           f1 <- offers o1 a1 cpus:4;mem:64
+         > 1ms a1 disk full
+           f1 <- rescind o1
+         > 2ms f1 revives
+           answer accepted
+         > 3ms a1 disk ok
+           f1 <- offers o2 a1 cpus:4;mem:64",
     );
 }

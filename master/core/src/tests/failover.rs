@@ -52,6 +52,7 @@ fn an_agent_that_is_missing_at_the_election_has_longer_than_one_that_leaves() {
            a1 <- registered as m1-A0001
          > 102ms a1 disconnects
          > 75102ms tick
+           propose note agent-away a2
            propose unreachable a1
          > 600099ms tick
          > 600100ms tick
@@ -263,5 +264,120 @@ fn answers_say_that_agents_are_missing_until_they_are_back() {
            a2 <- registered as m1-A0002
          > 8ms operator gets GET_TASKS
            answer GET_TASKS",
+    );
+}
+
+/// Checks a transcript that begins after three agents were admitted.
+fn with_three_agents(rest: &str) {
+    let admitted = (1..=3).map(|n| {
+        format!(
+            "> 0ms a{n} registers cpus:4
+               propose admit a{n}
+               a{n} <- registered as m1-A000{n}\n"
+        )
+    });
+    check(&(admitted.collect::<String>() + rest));
+}
+
+#[test]
+fn once_most_agents_are_back_the_others_have_the_ordinary_timeout() {
+    with_three_agents(
+        "> 100ms restarts as m2
+         > 101ms a1 registers
+           a1 <- registered as m1-A0001
+         > 5000ms a2 registers
+           a2 <- registered as m1-A0002
+         > 79999ms tick
+           propose note agent-away a3
+           a1 <- ping 1
+           a2 <- ping 1
+         > 80000ms tick
+           propose unreachable a3",
+    );
+}
+
+#[test]
+fn an_election_does_not_restart_the_timeout_of_an_agent() {
+    with_three_agents(
+        "> 100ms a3 disconnects
+         > 10100ms tick
+           propose note agent-away a3
+         > 30000ms leads m2
+           close a1
+           close a2
+         > 60000ms leads m3
+         > 60001ms a1 registers
+           a1 <- registered as m1-A0001
+         > 60002ms a2 registers
+           a2 <- registered as m1-A0002
+         > 75101ms tick
+           a1 <- ping 1
+           a2 <- ping 1
+         > 75102ms tick
+           propose unreachable a3",
+    );
+}
+
+#[test]
+fn an_absence_that_has_ended_is_not_held_against_an_agent() {
+    with_three_agents(
+        "> 100ms a3 disconnects
+         > 10100ms tick
+           propose note agent-away a3
+         > 11000ms a3 registers
+           a3 <- registered as m1-A0003
+           propose note agent-back a3
+         > 60000ms leads m2
+           close a1
+           close a2
+           close a3
+         > 60001ms a1 registers
+           a1 <- registered as m1-A0001
+         > 60002ms a2 registers
+           a2 <- registered as m1-A0002
+         > 135001ms tick
+           propose note agent-away a3
+           a1 <- ping 1
+           a2 <- ping 1
+         > 135002ms tick
+           propose unreachable a3",
+    );
+}
+
+#[test]
+fn a_failover_timeout_that_ends_while_no_master_leads_begins_again() {
+    check(
+        "> 0ms f1 subscribes timeout=100
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms f1 disconnects
+           propose away f1 until 100000ms
+         > 99000ms restarts as m2
+           propose away f1 until 109000ms
+         > 900000ms restarts as m3
+           propose away f1 until 1000000ms",
+    );
+}
+
+#[test]
+fn nobody_times_out_right_after_a_pause_of_the_master() {
+    check(
+        "> 0ms a1 registers cpus:4
+           propose admit a1
+           a1 <- registered as m1-A0001
+         > 0ms a1 disconnects
+         > 0ms f1 subscribes timeout=20
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 0ms f1 disconnects
+           propose away f1 until 20000ms
+         > 100000ms resumed
+         > 100000ms tick
+           propose note agent-away a1
+         > 110000ms tick
+           propose unreachable a1
+           propose remove f1",
     );
 }

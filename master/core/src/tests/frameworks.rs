@@ -295,7 +295,7 @@ fn schedulers_get_heartbeats() {
 }
 
 #[test]
-fn the_time_of_a_framework_that_is_away_counts_anew_after_an_election() {
+fn an_election_does_not_restart_the_failover_timeout() {
     check(
         "> config offer_timeout=0
          > 0ms f1 subscribes timeout=100
@@ -318,7 +318,7 @@ fn the_time_of_a_framework_that_is_away_counts_anew_after_an_election() {
            propose away f1 until 100001ms
            f2 <- offers o2 a1 cpus:4;mem:1024
          > 50000ms restarts as m2
-           propose away f1 until 150000ms
+           propose away f1 until 100001ms
            propose away f2 until 1050000ms
            propose away f3 until 110000ms
          > 50001ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32
@@ -330,10 +330,10 @@ fn the_time_of_a_framework_that_is_away_counts_anew_after_an_election() {
            answer accepted
            f3 <- subscribed as m1-F0003
            f3 <- offers o1 a1 cpus:3;mem:992
-         > 149999ms tick
+         > 100000ms tick
            a1 <- ping 1
            f3 <- heartbeat
-         > 150000ms tick
+         > 100001ms tick
            propose remove f1
            a1 <- shut down f1
          > 1050000ms tick

@@ -5,7 +5,7 @@ use proffer_proto::v1::TaskState;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{link, registry as wire};
 
-use super::registration;
+use super::{registration, timeout};
 use crate::cluster::proposals::{Proposal, RETRY, propose};
 use crate::cluster::{Cluster, acceptance, executors, orphans, tasks};
 use crate::ground::agent::{Agent, Phase};
@@ -20,8 +20,10 @@ use crate::ground::{events, send};
 use crate::market;
 
 pub(super) fn await_return(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    let at = step.now.plus(step.config.agent_timeout);
-    cluster.timers.set(Timer::AgentAway(slot), at);
+    if cluster.agents[slot].phase != Phase::Recovered {
+        cluster.agents[slot].away_since = step.now;
+    }
+    timeout::schedule(cluster, step, slot);
 }
 
 /// A stream ended.
@@ -33,7 +35,9 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connectio
 
 /// The agent has no stream any more: its offers end at once, its tasks do not.
 pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    cluster.agents[slot].phase = Phase::Disconnected;
+    let agent = &mut cluster.agents[slot];
+    (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
+    timeout::detached(cluster);
     cluster.timers.cancel(Timer::Ping(slot));
     await_return(cluster, step, slot);
     market::agent_left(cluster, step, slot);
@@ -62,6 +66,8 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         detach(cluster, step, slot);
         registration::close(cluster, step, connection);
         cluster.timers.cancel(Timer::AgentAway(slot));
+        let agent = &mut cluster.agents[slot];
+        (agent.away_since, agent.is_missed) = (step.now.minus(step.config.agent_timeout), true);
         away_too_long(cluster, step, slot);
         return;
     }
@@ -84,14 +90,15 @@ pub(crate) fn heard(cluster: &mut Cluster, slot: AgentSlot) {
     }
 }
 
-/// An agent did not come back in time: the registry is the first to hear that it is unreachable.
+/// The timer of an agent without a stream is due. If its time is up, the registry is the first to hear that it is unreachable.
 pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    let Some(agent) = cluster.agents.get_mut(slot) else {
+    let Some(agent) = cluster.agents.get(slot) else {
         return;
     };
-    if !matches!(agent.phase, Phase::Recovered | Phase::Disconnected) {
+    if !matches!(agent.phase, Phase::Recovered | Phase::Disconnected) || !timeout::expire(cluster, step, slot) {
         return;
     }
+    let agent = &mut cluster.agents[slot];
     if agent.in_flight {
         cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
         return;
@@ -118,7 +125,7 @@ pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
         .get(&agent.id)
         .and_then(|known| known.unreachable_ms);
     let since = since.map_or(step.now, Timestamp::from_millis_i64);
-    agent.phase = Phase::Unreachable { since };
+    (agent.phase, agent.is_missed) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();
     cluster.timers.cancel(Timer::AgentAway(slot));
     tasks::agent_unreachable(cluster, step, slot, since);

@@ -14,6 +14,7 @@ mod callers;
 mod credentials;
 mod registration;
 mod removal;
+mod timeout;
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::{registry as wire, v1};
@@ -34,9 +35,11 @@ pub(crate) use absence::{away_too_long, disconnected, heard, ping, unreachable};
 pub(crate) use callers::tell as tell_of_callers;
 pub(crate) use registration::{Origin, Registration, admitted, close, register, returned};
 pub(crate) use removal::{gone, leave, left, mark_gone};
+pub(crate) use timeout::Attendance;
 
 /// Takes the agents over from the registry at an election.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
+    let recorded = timeout::recorded(step);
     for (id, known) in step.registry.agents.iter() {
         let phase = match known.unreachable_ms {
             Some(since) => Phase::Unreachable {
@@ -54,10 +57,23 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
             // It counts in what the cluster has, so that shares do not change with every agent that comes back.
             market::describe_agent(cluster, slot);
             in_use::refresh(cluster, slot);
-            let at = step.now.plus(step.config.agent_reregister_timeout);
-            cluster.timers.set(Timer::AgentAway(slot), at);
+            timeout::expect(cluster, step, slot, recorded.get(id).copied());
         }
         drain::resume(cluster, step, slot);
+    }
+}
+
+/// An attached agent reports on its disk. Nothing of it is offered while that is full.
+pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, is_full: bool) {
+    if cluster.agents[slot].disk_full == is_full {
+        return;
+    }
+    cluster.agents[slot].disk_full = is_full;
+    if is_full {
+        market::agent_left(cluster, step, slot);
+    } else {
+        market::agent_came_back(cluster, slot);
+        cluster.gangs.touch(slot);
     }
 }
 

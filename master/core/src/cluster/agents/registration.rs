@@ -4,7 +4,7 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::resources::Resources;
 use proffer_proto::{Rejection, ids, link, registry as wire, v1};
 
-use super::{absence, callers, credentials, removal};
+use super::{absence, callers, credentials, removal, timeout};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, drain, executors, layout, maintenance, tasks};
@@ -279,7 +279,6 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
         from,
     } = registration;
     cluster.connections.insert(connection, Some(slot));
-    cluster.timers.cancel(Timer::AgentAway(slot));
     let ping_at = step.now.plus(step.config.ping_interval);
     cluster.timers.set(Timer::Ping(slot), ping_at);
     let agent = &mut cluster.agents[slot];
@@ -308,6 +307,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     market::describe_agent(cluster, slot);
     quota::heard(cluster, slot);
     tell_registered(step, connection, cluster.agents[slot].id.clone());
+    timeout::attached(cluster, step, slot);
     // Before anything is launched that strangers must not reach.
     callers::tell(cluster, step, slot, &[]);
     layout::send(cluster, step, slot);

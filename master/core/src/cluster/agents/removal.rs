@@ -113,6 +113,9 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
     inverse_offers::rescind_agent(cluster, step, slot, About::Recall);
     tasks::end_all(cluster, step, slot, end);
     executors::forget(cluster, slot);
+    if cluster.agents[slot].connection().is_some() {
+        super::timeout::detached(cluster);
+    }
     cluster.timers.cancel(Timer::Ping(slot));
     cluster.timers.cancel(Timer::AgentAway(slot));
     cluster.timers.cancel(Timer::Drain(slot));

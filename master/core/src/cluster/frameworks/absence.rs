@@ -4,8 +4,8 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 
 use super::{StreamState, removal};
-use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, RETRY, Removal, propose};
+use crate::cluster::{Cluster, RECONNECT};
 use crate::ground::changes::Noted;
 use crate::ground::config::PlantedBug;
 use crate::ground::framework::Phase;
@@ -44,18 +44,31 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
 
 /// A framework without a stream: the registry has to know until when it may come back.
 pub(super) fn propose_away(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
-    let at_once = step.config.plants(PlantedBug::RemovedAtOnce);
-    if at_once || cluster.frameworks[slot].failover_timeout().is_zero() {
+    let timeout = cluster.frameworks[slot].failover_timeout();
+    let deadline = step.now.plus(timeout).max(cluster.timeouts_resume);
+    if step.config.plants(PlantedBug::RemovedAtOnce) || deadline == step.now {
         removal::remove(cluster, step, slot, Removal::Timeout);
     } else {
-        propose_deadline(cluster, step, slot, step.now);
+        propose_deadline(cluster, step, slot, deadline);
     }
 }
 
-pub(super) fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, earliest: Timestamp) {
+/// Starts the failover timeout of a framework of the registry at an election. One that was away before keeps its deadline.
+pub(super) fn expect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+    let resubscribe = step.config.framework_resubscribe_timeout;
+    let latest = step
+        .now
+        .plus(cluster.frameworks[slot].failover_timeout().max(resubscribe));
+    // A deadline in the past fell into an outage of the masters, or is by a wrong clock.
+    let earlier = deadline(cluster, step, slot).filter(|deadline| *deadline > step.now);
+    let earliest = step.now.plus(resubscribe.min(RECONNECT));
+    let deadline = earlier.map_or(latest, |deadline| deadline.clamp(earliest, latest));
+    propose_deadline(cluster, step, slot, deadline);
+}
+
+fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, deadline: Timestamp) {
     let framework = &mut cluster.frameworks[slot];
     framework.in_flight = true;
-    let deadline = step.now.plus(framework.failover_timeout()).max(earliest);
     let change = wire::FrameworkDisconnected {
         framework_id: framework.id.clone(),
         deadline_ms: deadline.as_millis_i64(),
@@ -94,17 +107,14 @@ pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
         return;
     }
     let recovered = framework.phase == Phase::Away { recovered: true };
-    match deadline(cluster, step, slot) {
+    let deadline = deadline(cluster, step, slot);
+    if recovered && deadline.is_none_or(|deadline| deadline < cluster.elected) {
+        // The log refused the deadline that was proposed at the election.
+        return expect(cluster, step, slot);
+    }
+    match deadline.map(|deadline| deadline.max(cluster.timeouts_resume)) {
         None => propose_away(cluster, step, slot),
-        Some(deadline) => {
-            // A framework that lost its master is given time to find the new one.
-            let grace = cluster.elected.plus(step.config.framework_resubscribe_timeout);
-            let at = if recovered { deadline.max(grace) } else { deadline };
-            if at <= step.now {
-                removal::remove(cluster, step, slot, Removal::Timeout);
-            } else {
-                cluster.timers.set(Timer::FrameworkAway(slot), at);
-            }
-        }
+        Some(at) if at <= step.now => removal::remove(cluster, step, slot, Removal::Timeout),
+        Some(at) => cluster.timers.set(Timer::FrameworkAway(slot), at),
     }
 }

@@ -63,10 +63,8 @@ impl Deferred {
     }
 }
 
-/// Takes the frameworks over from the registry at an election. None is removed before it could come back. The time of those that were
-/// away counts anew: their deadlines were set by the clock of another master.
+/// Takes the frameworks over from the registry at an election. None is removed before it could come back.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
-    let grace = step.now.plus(step.config.framework_resubscribe_timeout);
     for (id, known) in step.registry.frameworks.iter() {
         let registered = Timestamp::from_millis_i64(known.registered_ms);
         let framework = Framework {
@@ -75,7 +73,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         };
         let slot = market::add_framework(cluster, framework);
         claims::describe(cluster, slot, known.info.clone(), Terms::default());
-        absence::propose_deadline(cluster, step, slot, grace);
+        absence::expect(cluster, step, slot);
     }
 }
 
