@@ -208,6 +208,7 @@ fn held(leading: &Leading, slot: ClaimSlot, at: AgentSlot, reason: &Reason, deta
         .map(lent)
         .take(usize::from(!behind.is_empty()))
         .collect();
+    let mut with_offers = None;
     for (kind, holders) in [(Kind::Held, holders), (Kind::Gang, of_gangs), (Kind::Lent, lent)] {
         let mut with_them = detail.resources.clone();
         for holder in &holders {
@@ -219,6 +220,14 @@ fn held(leading: &Leading, slot: ClaimSlot, at: AgentSlot, reason: &Reason, deta
             detail.holders = holders;
             return kind;
         }
+        if kind == Kind::Held && !holders.is_empty() {
+            with_offers = Some(with_them);
+        }
+    }
+    // What is on offer to others is not in use.
+    if let (Some(resources), Reason::NothingFree | Reason::TooSmall) = (with_offers, reason) {
+        detail.resources = resources;
+        return Kind::TooSmall;
     }
     match reason {
         Reason::NothingFree => Kind::InUse,
@@ -235,7 +244,7 @@ fn why_agent(agent: &Agent) -> Kind {
         Phase::Unreachable { .. } => Kind::AgentUnreachable,
         Phase::Disconnected => Kind::AgentDisconnected,
         Phase::Attached(_) if agent.standing.drain.is_some() => Kind::AgentDraining,
-        Phase::Attached(_) if !agent.is_offered() => Kind::AgentDeactivated,
+        Phase::Attached(_) if !agent.takes_tasks() => Kind::AgentDeactivated,
         Phase::Attached(_) => Kind::AgentLeaving,
     }
 }
