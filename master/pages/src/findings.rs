@@ -28,11 +28,14 @@ pub enum Severity {
 }
 
 /// Every kind of finding. The alert rules have the same names.
-pub const KINDS: [(&str, Severity); 15] = [
+pub const KINDS: [(&str, Severity); 19] = [
     ("no-leader", Severity::Bad),
     ("no-spare-master", Severity::Bad),
+    ("master-away", Severity::Warn),
     ("agents-returning", Severity::Warn),
     ("agent-away", Severity::Bad),
+    ("agent-disk-full", Severity::Bad),
+    ("network-failed", Severity::Bad),
     ("drain-slow", Severity::Warn),
     ("framework-away", Severity::Bad),
     ("role-starved", Severity::Warn),
@@ -41,6 +44,7 @@ pub const KINDS: [(&str, Severity); 15] = [
     ("space-low", Severity::Warn),
     ("service-short", Severity::Warn),
     ("service-failing", Severity::Bad),
+    ("service-restarts", Severity::Warn),
     ("job-failed", Severity::Bad),
     ("job-behind", Severity::Bad),
     ("job-restarts", Severity::Warn),
@@ -195,7 +199,6 @@ pub struct Headline {
 
 /// Says in words how the cluster is.
 pub fn headline(model: &Model, findings: &Findings) -> Headline {
-    use crate::model::AgentState;
     use crate::text::{count, things};
     if model.leader.is_none() {
         return Headline {
@@ -203,13 +206,13 @@ pub fn headline(model: &Model, findings: &Findings) -> Headline {
             line: "Tasks run on. Nothing new starts until most masters are back.".to_owned(),
         };
     }
+    let (all, silent) = (model.agents.len() as u64, model.silent_agents());
     let title = match findings.to_look_at() {
+        _ if all > 0 && silent == all => "No agent answers".to_owned(),
         0 => "All is well".to_owned(),
         1 => "The cluster works, with one thing to look at".to_owned(),
         several => format!("The cluster works, with {several} things to look at"),
     };
-    let all = model.agents.len() as u64;
-    let silent = model.agents_that(AgentState::NoAnswer) + model.agents_that(AgentState::NotBack);
     let agents = match (all, silent) {
         (0, _) => "There is no agent yet".to_owned(),
         (1, 0) => "The agent answers".to_owned(),

@@ -118,10 +118,10 @@ const LEVELS: [&str; 5] = ["l0", "l1", "l2", "l3", "l4"];
 /// The class of a tile.
 fn class(agent: &Agent, kind: &str) -> &'static str {
     match agent.state {
-        AgentState::NoAnswer => "lbad",
-        AgentState::Draining | AgentState::Drained => "lwarn",
+        AgentState::NoAnswer | AgentState::Disconnected => "lbad",
+        AgentState::Draining | AgentState::Drained | AgentState::DiskFull => "lwarn",
         AgentState::Deactivated => "loff",
-        AgentState::NotBack | AgentState::Disconnected => "lpale",
+        AgentState::NotBack => "lpale",
         AgentState::Works => level(share(agent.allocated.get(kind), agent.total.get(kind))),
     }
 }
@@ -225,7 +225,7 @@ fn marks(model: &Model) -> Vec<Mark> {
     let of = |states: &[AgentState]| states.iter().map(|state| model.agents_that(*state)).sum::<u64>();
     let marks = [
         (
-            of(&[AgentState::NoAnswer]),
+            of(&[AgentState::NoAnswer, AgentState::Disconnected]),
             Shape::Bad,
             ["does not answer", "do not answer"],
             "/ui/agents?state=silent",
@@ -363,7 +363,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
         });
         let level = level(share(allocated, total));
         *narrow.entry(level).or_default() += &shape(level, at, side);
-        let mark = if is_any(AgentState::NoAnswer) {
+        let mark = if is_any(AgentState::NoAnswer) || is_any(AgentState::Disconnected) {
             "lbad"
         } else if is_any(AgentState::Draining) {
             "lwarn"
@@ -392,7 +392,7 @@ impl<F: Fn(&Agent) -> bool> Drawing<'_, F> {
     fn rack_title(&self, rack: &str, agents: &[&Agent]) -> String {
         let silent = agents
             .iter()
-            .filter(|agent| agent.state == AgentState::NoAnswer)
+            .filter(|agent| matches!(agent.state, AgentState::NoAnswer | AgentState::Disconnected))
             .count() as u64;
         let silent = match silent {
             0 => String::new(),

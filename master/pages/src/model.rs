@@ -158,10 +158,12 @@ pub struct Master {
 pub enum AgentState {
     /// Unreachable.
     NoAnswer,
+    /// It does not answer, and is not yet unreachable.
+    Disconnected,
+    /// It starts no tasks, because its disk is full.
+    DiskFull,
     /// Its tasks are being ended.
     Draining,
-    /// Its connection broke a moment ago.
-    Disconnected,
     /// Not heard of since the election.
     NotBack,
     /// Its tasks have ended, and it is not offered.
@@ -188,6 +190,8 @@ pub struct Agent {
     pub state: AgentState,
     /// Since when it does not answer, or is being drained.
     pub since: Option<Millis>,
+    /// Whether its disk is full, whatever its state is.
+    pub disk_full: bool,
     /// How long its tasks have to end while it is being drained, where the operator said so.
     pub grace: Option<Millis>,
     /// When it registered.
@@ -454,6 +458,12 @@ impl Model {
     /// How many agents stand there.
     pub fn agents_that(&self, state: AgentState) -> u64 {
         self.agents.iter().filter(|agent| agent.state == state).count() as u64
+    }
+
+    /// How many agents do not answer, however briefly.
+    pub fn silent_agents(&self) -> u64 {
+        let states = [AgentState::NoAnswer, AgentState::Disconnected, AgentState::NotBack];
+        states.map(|state| self.agents_that(state)).iter().sum()
     }
 
     /// The number of tasks that run.

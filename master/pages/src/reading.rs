@@ -20,6 +20,11 @@ use crate::model::{
 use crate::roles;
 use crate::task_source::{Active, TaskSource, role_of};
 
+/// The masters cache their metrics for a second, and an answer takes some time.
+const METRICS_AGE_MAX: Millis = 2_000;
+
+type Metrics<'a> = HashMap<&'a str, Millis>;
+
 /// What a master says beside GET_STATE.
 #[derive(Debug, Clone, Default)]
 pub struct Answers {
@@ -50,6 +55,11 @@ pub mod metric {
     /// The most that they may keep.
     pub const STATE_BYTES_MAX: &str = "proffer/state_bytes_max";
 
+    /// When the metrics were taken, in milliseconds since 1970 by the leader's clock; 0 on other masters.
+    pub const TIME: &str = "proffer/time_ms";
+
+    const SILENT_SINCE: (&str, &str) = ("proffer/agents/", "/silent_since_ms");
+    const DISK_FULL: (&str, &str) = ("proffer/agents/", "/disk_full");
     const WAITING: (&str, &str) = ("proffer/roles/", "/waiting");
     const HELD_BACK: (&str, &str) = ("proffer/frameworks/", "/held_back");
 
@@ -61,6 +71,16 @@ pub mod metric {
     /// 1 for a framework that is offered less because it held offers that others waited for, or reads too slowly.
     pub fn held_back(framework_id: &str) -> String {
         format!("{}{framework_id}{}", HELD_BACK.0, HELD_BACK.1)
+    }
+
+    /// Since when an agent that is not yet unreachable does not answer.
+    pub fn silent_since(agent_id: &str) -> String {
+        format!("{}{agent_id}{}", SILENT_SINCE.0, SILENT_SINCE.1)
+    }
+
+    /// 1 for an agent whose disk is full.
+    pub fn disk_full(agent_id: &str) -> String {
+        format!("{}{agent_id}{}", DISK_FULL.0, DISK_FULL.1)
     }
 
     fn between<'a>(name: &'a str, (begin, end): (&str, &str)) -> Option<&'a str> {
@@ -92,6 +112,14 @@ impl Model {
 
     /// What a leader answered at that time. The tasks of `state` are not looked at.
     pub fn read(now: Millis, state: &GetState, tasks: impl TaskSource, answers: &Answers) -> Self {
+        let metrics: Metrics<'_> = answers
+            .metrics
+            .iter()
+            .map(|metric| (metric.name.as_str(), metric.value.unwrap_or_default() as Millis))
+            .collect();
+        // All times in the answers are by the leader's clock, from which the reader's may differ.
+        let taken = metrics.get(metric::TIME).copied().filter(|taken| *taken > 0);
+        let now = taken.map_or(now, |taken| now.clamp(taken, taken + METRICS_AGE_MAX));
         let elected = answers.master.elected_time.map(of_seconds);
         let mut model = Self {
             elected,
@@ -108,6 +136,7 @@ impl Model {
             }
         }
         read_agents(&mut model, state);
+        read_health(&mut model.agents, &metrics, taken);
         read_frameworks(&mut model, state, &answers.metrics);
         read_roles(&mut model, answers);
         read_tasks(&mut model, tasks);
@@ -203,6 +232,23 @@ fn read_agents(model: &mut Model, state: &GetState) {
         since: model.elected,
         ..described(info)
     }));
+}
+
+/// Adds what only the metrics have. `taken` is their time, which older masters do not give.
+fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, taken: Option<Millis>) {
+    for agent in agents.iter_mut().filter(|agent| agent.state != AgentState::NoAnswer) {
+        let silent_since = metrics.get(&*metric::silent_since(&agent.id)).copied();
+        if agent.state == AgentState::NotBack {
+            agent.since = silent_since.or(agent.since);
+        } else if agent.state == AgentState::Disconnected || silent_since.is_some() {
+            (agent.state, agent.since) = (AgentState::Disconnected, silent_since.or(taken));
+        } else if metrics.contains_key(&*metric::disk_full(&agent.id)) {
+            agent.disk_full = true;
+            if agent.state == AgentState::Works {
+                agent.state = AgentState::DiskFull;
+            }
+        }
+    }
 }
 
 /// What an agent says of itself.
@@ -307,11 +353,13 @@ fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
         if known.connected && held_back.contains(&framework.id.as_str()) {
             framework.state = FrameworkState::HeldBack;
         }
-        if framework.state == FrameworkState::Away {
-            let mut events = model.events.iter().rev();
-            let left = events
-                .find(|event| event.kind == "framework-away" && event.framework_id.as_ref() == Some(&framework.id));
-            framework.since = left.map(|event| event.at);
+        if matches!(framework.state, FrameworkState::Away | FrameworkState::NotBack) {
+            let latest = model.events.iter().rfind(|event| {
+                event.kind.starts_with("framework-") && event.framework_id.as_ref() == Some(&framework.id)
+            });
+            framework.since = latest
+                .filter(|event| event.kind == "framework-away")
+                .map(|event| event.at);
         }
         let place = model.frameworks.len();
         model.offers.extend(known.offers.iter().map(|offer| {
@@ -602,6 +650,60 @@ mod tests {
     use proffer_proto::v1::resource::AllocationInfo;
 
     use super::*;
+
+    #[test]
+    fn silence_counts_by_the_clock_of_the_leader_also_for_deactivated_agents() {
+        let agent = |id: &str, active, deactivated| get_agents::Agent {
+            agent_info: v1::AgentInfo {
+                id: Some(id.into()),
+                hostname: id.to_owned(),
+                ..v1::AgentInfo::default()
+            },
+            active,
+            deactivated: Some(deactivated),
+            ..get_agents::Agent::default()
+        };
+        let agents = vec![
+            agent("dead", false, false),
+            agent("deactivated-dead", false, true),
+            agent("deactivated", false, true),
+            agent("restarting", false, false),
+            agent("full", true, false),
+        ];
+        let state = GetState {
+            get_agents: Some(GetAgents {
+                agents,
+                ..GetAgents::default()
+            }),
+            ..GetState::default()
+        };
+        let metrics = [
+            (metric::TIME.to_owned(), 500_000.0),
+            (metric::silent_since("dead"), 490_000.0),
+            (metric::silent_since("deactivated-dead"), 490_000.0),
+            (metric::disk_full("full"), 1.0),
+        ];
+        let metric = |(name, value)| Metric {
+            name,
+            value: Some(value),
+        };
+        let answers = Answers {
+            metrics: metrics.map(metric).into(),
+            ..Answers::default()
+        };
+        for readers_time in [0, 500_100, 900_000] {
+            let mut model = Model::read(
+                readers_time,
+                &state,
+                v1::master::response::GetTasks::default(),
+                &answers,
+            );
+            model.leader = Some(String::new());
+            let findings = crate::findings::findings(&model, model.at);
+            let names: Vec<String> = findings.iter().map(|finding| finding.names.join(" ")).collect();
+            assert_eq!(names, ["dead deactivated-dead", "full"], "at {readers_time}");
+        }
+    }
 
     #[test]
     fn roles_have_what_agents_say_of_them() {

@@ -69,7 +69,7 @@ pub fn detail(reason: &Reason, now: Millis) -> String {
         Kind::Demand => "nothing that it asked for (REQUEST) fits",
         Kind::DemandMet => "all that it asked for (REQUEST) was launched",
         Kind::AgentDraining => "they are being drained, or were",
-        Kind::AgentDeactivated => "they are deactivated",
+        Kind::AgentDeactivated => "they are deactivated, or their disks are full",
         Kind::AgentDisconnected => "their connection is broken",
         Kind::AgentUnreachable => "they are unreachable",
         Kind::AgentNotBack => "they have not come back since the master was elected",

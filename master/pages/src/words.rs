@@ -50,7 +50,8 @@ pub(crate) fn agent(state: AgentState) -> (Shape, &'static str) {
     match state {
         AgentState::NoAnswer => (Shape::Bad, "no answer"),
         AgentState::Draining => (Shape::Busy, "draining"),
-        AgentState::Disconnected => (Shape::Warn, "disconnected"),
+        AgentState::Disconnected => (Shape::Bad, "disconnected"),
+        AgentState::DiskFull => (Shape::Bad, "out of disk space"),
         AgentState::NotBack => (Shape::Away, "not back yet"),
         AgentState::Drained => (Shape::Away, "drained"),
         AgentState::Deactivated => (Shape::Away, "deactivated"),

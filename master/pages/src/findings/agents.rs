@@ -1,4 +1,4 @@
-//! Agents that do not answer, are not back since an election, or are drained for too long.
+//! Agents that do not answer, are not back since an election, have a full disk or a broken network, or are drained for too long.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,18 @@ use crate::text::{count, short_clock, span, things};
 
 /// Agents register again within seconds of an election.
 const RETURNING: Millis = 5_000;
+/// An agent that is restarted is back by then. The masters may have needed 10 s to notice that it left.
+const DISCONNECTED: Millis = 3_000;
+/// An agent has noticed by then that its leader is gone, and has found the new one.
+const NOT_BACK: Millis = 10_000;
 /// Tasks that were killed may take so much longer than their grace.
 const DRAIN_LATE: Millis = 60_000;
 
 pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
     returning(model, now, ignoring, list);
     away(model, now, ignoring, list);
+    disk_full(model, ignoring, list);
+    network_failed(model, ignoring, list);
     drained_slowly(model, now, ignoring, list);
 }
 
@@ -44,7 +50,12 @@ fn returning(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut
 }
 
 fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
-    let silent = model.agents.iter().filter(|agent| agent.state == AgentState::NoAnswer);
+    let silent = model.agents.iter().filter(|agent| match agent.state {
+        AgentState::NoAnswer => true,
+        AgentState::Disconnected => has_held(agent.since, now, DISCONNECTED),
+        AgentState::NotBack => has_held(agent.since.or(model.elected), now, NOT_BACK),
+        _ => false,
+    });
     let silent: Vec<&Agent> = silent
         .filter(|agent| ignoring.tells("agent-away", &agent.host))
         .collect();
@@ -79,7 +90,8 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
         _ => format!("The first since {}.", short_clock(first, now)),
     };
     let tasks = match tasks {
-        0 => " No task was there.".to_owned(),
+        // After an election their tasks are not known.
+        0 => String::new(),
         1 => format!(" {theirs} task is unreachable."),
         tasks => format!(" {theirs} {} tasks are unreachable.", count(tasks)),
     };
@@ -89,6 +101,7 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
         since: Some(first),
         page: match &silent[..] {
             [one] => crate::links::agent(&one.id),
+            several if several.iter().any(|agent| agent.state == AgentState::NotBack) => "/ui/agents".to_owned(),
             _ => "/ui/agents?state=silent".to_owned(),
         },
         link: if silent.len() == 1 {
@@ -99,6 +112,55 @@ fn away(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<
         command: "proffer agents".to_owned(),
         ..Finding::new("agent-away", sentence)
     });
+}
+
+fn disk_full(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+    let full = model.agents.iter().filter(|agent| agent.disk_full);
+    let reason = "No task starts there, and output may be lost. Free space on the disk of the work directory.";
+    let describe = |hosts: &str, _: &Agent| (format!("The disk is full on {hosts}."), reason.to_owned());
+    list.extend(shared("agent-disk-full", full, ignoring, describe));
+}
+
+fn network_failed(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
+    let failed = model
+        .agents
+        .iter()
+        .filter(|agent| agent.state != AgentState::NoAnswer && agent.attributes.contains_key("default-network-failed"));
+    let describe = |hosts: &str, first: &Agent| {
+        let reason = first.attributes.get("no-default-network").cloned();
+        (
+            format!("The default network is broken on {hosts}."),
+            reason.unwrap_or_default(),
+        )
+    };
+    list.extend(shared("network-failed", failed, ignoring, describe));
+}
+
+/// One finding for all agents with the same fault. `describe` makes its sentence and reason of their hosts, and of the first agent.
+fn shared<'a>(
+    kind: &'static str,
+    agents: impl Iterator<Item = &'a Agent>,
+    ignoring: &mut Ignoring<'_>,
+    describe: impl Fn(&str, &Agent) -> (String, String),
+) -> Option<Finding> {
+    let agents: Vec<&Agent> = agents.filter(|agent| ignoring.tells(kind, &agent.host)).collect();
+    let (first, others) = agents.split_first()?;
+    let (hosts, page, link) = match others.len() as u64 {
+        0 => (first.host.clone(), crate::links::agent(&first.id), "Show the agent"),
+        others => {
+            let hosts = format!("{} and {}", first.host, things(others, "other agent"));
+            (hosts, "/ui/agents".to_owned(), "Show the agents")
+        }
+    };
+    let (sentence, reason) = describe(&hosts, first);
+    Some(Finding {
+        reason,
+        names: agents.iter().map(|agent| agent.host.clone()).collect(),
+        page,
+        link,
+        command: "proffer agents".to_owned(),
+        ..Finding::new(kind, sentence)
+    })
 }
 
 /// The rack, or else the zone, that half of these agents or more share, and how many do.

@@ -5,8 +5,10 @@ use crate::links;
 use crate::model::{FrameworkState, Millis, Model};
 use crate::text::{count, span};
 
-/// A scheduler that is started anew is back by then.
-const AWAY: Millis = 10_000;
+/// A scheduler that is restarted is back by then. The masters may have needed 10 s to notice that it left.
+const AWAY: Millis = 3_000;
+/// A scheduler has found a new leader by then.
+const NOT_BACK: Millis = 10_000;
 const HELD: Millis = 10_000;
 
 pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
@@ -17,7 +19,8 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
         let since = framework
             .since
             .or(model.elected.filter(|_| framework.state == FrameworkState::NotBack));
-        if is_away && framework.tasks > 0 && has_held(since, now, AWAY) && ignoring.tells("framework-away", name) {
+        let least = if framework.since.is_some() { AWAY } else { NOT_BACK };
+        if is_away && framework.tasks > 0 && has_held(since, now, least) && ignoring.tells("framework-away", name) {
             let ends = match since.map(|since| since + framework.failover_timeout - now) {
                 Some(left) if left > 0 => format!("are killed in {}", span(left)),
                 _ => format!("are killed {} after it left", span(framework.failover_timeout)),

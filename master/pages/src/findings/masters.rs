@@ -24,10 +24,13 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
     let away: Vec<&&Master> = voters.iter().filter(|master| master.answers == Some(false)).collect();
     let first = away.iter().filter_map(|master| master.away_since).min();
     let survives_no_loss = voters.len() - away.len() <= voters.len() / 2 + 1;
+    let (kind, consequence) = match survives_no_loss {
+        true => ("no-spare-master", ": the group survives no further loss"),
+        false => ("master-away", ""),
+    };
     if let Some(one) = away.first()
-        && survives_no_loss
         && has_held(first, now, AWAY)
-        && ignoring.tells("no-spare-master", &one.address)
+        && ignoring.tells(kind, &one.address)
     {
         let names: Vec<String> = away.iter().map(|master| master.address.clone()).collect();
         let are = if names.len() == 1 { "is" } else { "are" };
@@ -37,13 +40,8 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
             page: "/ui/masters".to_owned(),
             link: "Show the masters",
             command: "proffer masters ls".to_owned(),
-            ..Finding::new(
-                "no-spare-master",
-                format!(
-                    "{} {are} away: the group survives no further loss.",
-                    names.join(" and ")
-                ),
-            )
+            names: names.clone(),
+            ..Finding::new(kind, format!("{} {are} away{consequence}.", names.join(" and ")))
         });
     }
     if let Some((used, all)) = model.state_bytes

@@ -6,9 +6,10 @@ use crate::model::{JOB, Millis, Model, Subject};
 use crate::text::{count, name};
 
 /// The findings that schedulers may name, how long each has to hold, and what several are called.
-const KNOWN: [(&str, Millis, &str); 5] = [
+const KNOWN: [(&str, Millis, &str); 6] = [
     ("service-failing", 0, "services fail, or their roll-outs did"),
     ("service-short", 60_000, "services have too few instances"),
+    ("service-restarts", 0, "services restart frequently"),
     ("job-failed", 0, "jobs have failed"),
     ("job-behind", 60_000, "jobs are behind, or do not run"),
     (
@@ -18,14 +19,21 @@ const KNOWN: [(&str, Millis, &str); 5] = [
     ),
 ];
 
+/// A job that waits does not run at all, so it is reported sooner than one that is behind.
+const JOB_WAITS: Millis = 10_000;
+
 /// More of a kind share a line.
 const APART: usize = 3;
 
 pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list: &mut Vec<Finding>) {
     for (kind, held, several) in KNOWN {
         let found = model.subjects.iter().filter(|subject| subject.finding == kind);
+        let held = |subject: &Subject| match subject.kind == JOB && subject.state == "waits" {
+            true => JOB_WAITS,
+            false => held,
+        };
         let found: Vec<&Subject> = found
-            .filter(|subject| has_held(subject.since, now, held) && ignoring.tells(kind, &subject.name))
+            .filter(|subject| has_held(subject.since, now, held(subject)) && ignoring.tells(kind, &subject.name))
             .collect();
         match found.len() {
             ..=APART => list.extend(found.into_iter().map(|subject| one(kind, subject))),

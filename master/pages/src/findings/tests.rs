@@ -1,5 +1,7 @@
 //! Each kind of finding appears with its condition, and ends with it.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::model::{AgentState, FrameworkState};
 use crate::sample::{NOW, healthy, troubled};
@@ -113,6 +115,42 @@ fn conditions_count_when_they_have_held() {
 }
 
 #[test]
+fn agents_are_away_long_before_they_are_unreachable() {
+    for (state, least) in [(AgentState::Disconnected, 3_000), (AgentState::NotBack, 10_000)] {
+        let mut model = healthy(2, 0);
+        model.elected = Some(NOW - 1_000);
+        (model.agents[0].state, model.agents[0].since) = (state, Some(NOW - least + 1));
+        assert_eq!(kinds(&model), [""; 0]);
+        model.agents[0].since = Some(NOW - least);
+        assert_eq!(kinds(&model), ["agent-away"]);
+        model.agents[1].state = state;
+        let said = headline(&model, &look(&model, NOW, &[]));
+        assert_eq!(said.title, "No agent answers");
+        assert!(said.line.starts_with("0 of 2 agents answer"), "{said:?}");
+    }
+}
+
+#[test]
+fn a_broken_default_network_is_a_finding_but_one_that_was_never_used_is_not() {
+    let mut model = healthy(2, 0);
+    let attributes = &mut model.agents[0].attributes;
+    attributes.insert("no-default-network".to_owned(), "the firewall drops it".to_owned());
+    assert_eq!(kinds(&model), [""; 0]);
+    let attributes = &mut model.agents[0].attributes;
+    attributes.insert("default-network-failed".to_owned(), "true".to_owned());
+    assert_eq!(kinds(&model), ["network-failed"]);
+    assert_eq!(findings(&model, NOW)[0].reason, "the firewall drops it");
+}
+
+#[test]
+fn a_master_that_a_larger_group_can_spare_is_a_warning() {
+    let mut model = healthy(2, 0);
+    model.masters.extend_from_within(1..);
+    model.masters[2].answers = Some(false);
+    assert_eq!(sentence(&model, "master-away"), "10.0.0.3:5050 is away.");
+}
+
+#[test]
 fn services_and_jobs_are_told_of_when_it_has_lasted() {
     let mut model = healthy(10, 100);
     let service = &mut model.subjects[0];
@@ -170,5 +208,6 @@ fn what_is_known_is_left_out_and_counted() {
 fn alert_rules_have_the_names_of_findings() {
     let rules = include_str!("../../../../packaging/monitoring/alerts.yml");
     let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    assert_eq!(names.collect::<Vec<_>>(), KINDS.map(|(kind, _)| kind));
+    let names: BTreeSet<&str> = names.filter(|name| *name != "target-down").collect();
+    assert_eq!(names, KINDS.map(|(kind, _)| kind).into());
 }

@@ -13,14 +13,11 @@ use crate::text::{self, clock, count, name, share, span, things};
 use crate::{usage, words};
 
 /// The filters of states, by their names in addresses.
-const STATES: [(&str, &str, &[AgentState]); 5] = [
-    ("silent", "No answer", &[AgentState::NoAnswer]),
+const STATES: [(&str, &str, &[AgentState]); 6] = [
+    ("silent", "No answer", &[AgentState::NoAnswer, AgentState::Disconnected]),
+    ("disk-full", "Disk full", &[AgentState::DiskFull]),
     ("draining", "Drained", &[AgentState::Draining, AgentState::Drained]),
-    (
-        "returning",
-        "Not back yet",
-        &[AgentState::NotBack, AgentState::Disconnected],
-    ),
+    ("returning", "Not back yet", &[AgentState::NotBack]),
     ("deactivated", "Deactivated", &[AgentState::Deactivated]),
     ("works", "Working", &[AgentState::Works]),
 ];
@@ -72,7 +69,7 @@ pub(super) fn list(view: &View<'_>) -> Shown {
         sections.push(Section::new("map", "Map", Body::Map(map)).note("by allocated cpus"));
     }
     sections.push(Section::new("list", "", Body::Table(table)));
-    let silent = model.agents_that(AgentState::NoAnswer);
+    let silent = model.silent_agents();
     let title = match (all, silent) {
         (0, _) => "There is no agent yet".to_owned(),
         (1, 0) => "The agent answers".to_owned(),
@@ -281,7 +278,7 @@ fn answer(view: &View<'_>, agent: &Agent, shape: words::Shape, word: &str) -> An
                 parts::shown("cpus", agent.total.cpus)
             )
         }
-        AgentState::NoAnswer => format!("{host} does not answer{for_long}"),
+        AgentState::NoAnswer | AgentState::Disconnected => format!("{host} does not answer{for_long}"),
         AgentState::Draining => format!(
             "{host} is being drained{for_long}: {} left",
             things(agent.tasks, "task")

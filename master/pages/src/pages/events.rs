@@ -78,6 +78,7 @@ fn words(event: &Event) -> (Option<Shape>, String) {
         "master-joined" => (None, "joined the group of masters"),
         "master-left" => (None, "left the group of masters"),
         "agent-joined" => (None, "joined the cluster"),
+        "agent-away" => (Some(Shape::Warn), "does not answer"),
         "agent-unreachable" => (Some(Shape::Bad), "was lost"),
         "agent-back" => (None, "is back"),
         "agent-left" => (None, "left the cluster"),

@@ -73,6 +73,12 @@ fn masters(page: &mut Page, context: &Context, group: &MastersList) {
         "Number of masters that can be lost before the group stops; only the leader has it",
     )
     .is(spare(&group.masters));
+    let is_away = |master: &&Master| master.role() == Role::Voter && !master.reachable();
+    page.gauge(
+        "proffer_master_members_away",
+        "Number of voting masters that were not heard for two seconds; only the leader has it",
+    )
+    .is(group.masters.iter().filter(is_away).count());
     let mut behind = page.gauge(
         "proffer_master_member_behind_entries",
         "Number of log entries that a master lacks, by the master's address; only the leader has it",
@@ -142,6 +148,21 @@ fn agents(page: &mut Page, cluster: &Cluster) {
     .by([("state", "disconnected")], agents.disconnected)
     .by([("state", "recovered")], agents.recovered)
     .by([("state", "unreachable")], agents.unreachable);
+    page.gauge(
+        "proffer_master_agents_silent",
+        "Number of agents that do not answer, whether or not they are unreachable yet",
+    )
+    .is(cluster.silent.len() as u64 + agents.unreachable);
+    page.gauge(
+        "proffer_master_agents_disk_full",
+        "Number of agents that start no tasks because their disks are full",
+    )
+    .is(cluster.disk_full.len());
+    page.gauge(
+        "proffer_master_agents_network_failed",
+        "Number of agents whose default network is broken",
+    )
+    .is(agents.network_failed);
     page.gauge(
         "proffer_master_agents_deactivated",
         "Number of agents of which an operator lets nothing be offered",

@@ -69,11 +69,20 @@ fn beside(cluster: &Cluster) -> Vec<Named> {
     let waiting = cluster.roles.iter().filter(|(_, known)| known.waiting > 0);
     let waiting = waiting.map(|(role, known)| (metric::waiting(role), known.waiting as f64));
     let held_back = cluster.held_back.iter().map(|id| (metric::held_back(&id.value), 1.0));
+    let silent = cluster.silent.iter();
+    let silent = silent.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
+    let disk_full = cluster.disk_full.iter().map(|id| (metric::disk_full(&id.value), 1.0));
     let state = [
+        (metric::TIME.to_owned(), cluster.at.0 as f64),
         (metric::STATE_BYTES.to_owned(), cluster.state_bytes as f64),
         (metric::STATE_BYTES_MAX.to_owned(), cluster.state_bytes_max as f64),
     ];
-    waiting.chain(held_back).chain(state).collect()
+    waiting
+        .chain(held_back)
+        .chain(silent)
+        .chain(disk_full)
+        .chain(state)
+        .collect()
 }
 
 fn resources(cluster: &Cluster) -> Vec<Named> {
