@@ -132,3 +132,34 @@ async fn an_agent_with_a_full_disk_waits_for_room_and_loses_nothing() -> anyhow:
     agent.work = agent.path("work");
     Ok(())
 }
+
+#[tokio::test]
+async fn launches_wait_while_the_disk_is_full_though_the_journal_has_room() -> anyhow::Result<()> {
+    if !can_contain()? {
+        return Ok(());
+    }
+    let master = FakeMaster::start().await?;
+    let mut agent = AgentProcess::prepare(&master.address)?;
+    agent.work = agent.path("disk").join("work");
+    let Some(disk) = SmallDisk::new(agent.path("disk"))? else {
+        return Ok(());
+    };
+    agent.restart()?;
+    master.registered(1).await?;
+    disk.fill()?;
+    said(&agent.path("log"), "no task is started until there is free space", 1).await?;
+    for id in ["waits", "killed"] {
+        master.launch(shell(id, "echo hi")).await?;
+    }
+    master.kill("killed", Duration::ZERO).await?;
+    master.update("killed", TaskKilled).await?;
+    let has_run = |status: &proffer_proto::v1::TaskStatus| [TaskRunning, TaskFinished].contains(&status.state());
+    ensure!(!master.look(|state| state.updates.iter().any(|update| has_run(&update.status))));
+
+    disk.empty()?;
+    master.update("waits", TaskFinished).await?;
+    agent.signal(rustix::process::Signal::USR1)?;
+    ensure!(agent.ended().await?.success(), "the agent did not leave in order");
+    agent.work = agent.path("work");
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! Compares `proffer status` with the truth, twice a second.
+//!
+//! What a report says of a master, of an agent and of the leadership must have been true at some time in the last 15 s. So a
+//! failure must be reported by then, a repair too, and nothing may be reported that did not happen.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use super::centre::Centre;
+use crate::{proffer, until};
+
+const LAG_MAX: Duration = Duration::from_secs(15);
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Stands among the processes that are down while no master leads.
+const LEADER: &str = "leader";
+
+type Down = BTreeSet<&'static str>;
+
+/// One run of the command.
+struct Report {
+    began: Instant,
+    ended: Instant,
+    down: Down,
+    exit: Option<i32>,
+    text: String,
+}
+
+pub(super) struct Status {
+    /// The masters and agents, by their names in findings.
+    names: BTreeMap<String, &'static str>,
+    /// What was down from when on.
+    truth: Vec<(Instant, Down)>,
+    reports: Arc<Mutex<Vec<Report>>>,
+    polling: tokio::task::JoinHandle<anyhow::Result<()>>,
+}
+
+impl Status {
+    /// Begins with a healthy cluster.
+    pub(super) fn start(centre: &Centre) -> Self {
+        let masters = centre.layout.all('m').map(|name| (centre.address(name, 5050), name));
+        let agents = centre.layout.all('a').map(|name| (centre.ip(name), name));
+        let names: BTreeMap<String, &str> = masters.chain(agents).collect();
+        let reports: Arc<Mutex<Vec<Report>>> = Arc::default();
+        Self {
+            truth: vec![(Instant::now(), Down::new())],
+            polling: tokio::spawn(poll(centre.masters.clone(), names.clone(), reports.clone())),
+            names,
+            reports,
+        }
+    }
+
+    /// Records that these processes are down from now on, and no others.
+    pub(super) fn expect(&mut self, processes: &[&str]) {
+        let known = self.names.values().copied();
+        let mut down: Down = known.clone().filter(|name| processes.contains(name)).collect();
+        let masters = |names: &Down| -> Down { names.iter().copied().filter(|name| name.starts_with('m')).collect() };
+        if masters(&down).len() * 2 >= masters(&known.collect()).len() {
+            down.insert(LEADER);
+        } else if masters(&down) != masters(self.down()) {
+            // There may be an election.
+            self.truth.push((Instant::now(), &down | &Down::from([LEADER])));
+        }
+        self.truth.push((Instant::now(), down));
+    }
+
+    fn down(&self) -> &Down {
+        &self.truth.last().expect("the truth has a beginning").1
+    }
+
+    /// Waits for a report that agrees with the truth.
+    pub(super) async fn agrees(&self) -> anyhow::Result<()> {
+        let (since, down) = self.truth.last().expect("the truth has a beginning");
+        let agrees = |report: &Report| {
+            let is_same = report.down == *down || report.down.contains(LEADER) && down.contains(LEADER);
+            report.began > *since && is_same
+        };
+        let waited = until("`proffer status`", async || {
+            Ok(lock(&self.reports).last().is_some_and(agrees))
+        })
+        .await;
+        println!("status agrees with {down:?} after {:?}", since.elapsed());
+        self.check().and(waited)
+    }
+
+    /// Stops, and judges all reports.
+    pub(super) async fn finish(mut self) -> anyhow::Result<()> {
+        self.agrees().await?;
+        self.polling.abort();
+        (&mut self.polling).await.unwrap_or(Ok(()))
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        for report in lock(&self.reports).iter() {
+            let Report { down, exit, text, .. } = report;
+            let first = self.truth.iter().rposition(|(at, _)| *at + LAG_MAX <= report.began);
+            let recent = self.truth[first.unwrap_or(0)..].iter();
+            let recent: Vec<&Down> = recent
+                .filter(|(at, _)| *at <= report.ended)
+                .map(|(_, down)| down)
+                .collect();
+            // Without a leader nothing else is known.
+            let others = self.names.values().copied().filter(|_| !down.contains(LEADER));
+            for name in others.chain([LEADER]) {
+                let was_true = recent.iter().any(|truth| truth.contains(name) == down.contains(name));
+                ensure!(was_true, "status is wrong about {name}; down were {recent:?}:\n{text}");
+            }
+            let was_healthy = recent.iter().all(|truth| truth.is_empty());
+            ensure!(!was_healthy || *exit == Some(0), "a false alarm:\n{text}");
+            let is_calm = *exit == Some(0) || text.contains("All is well");
+            ensure!(down.is_empty() || !is_calm, "a failure without an alarm:\n{text}");
+        }
+        Ok(())
+    }
+}
+
+fn lock(reports: &Mutex<Vec<Report>>) -> MutexGuard<'_, Vec<Report>> {
+    reports.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn poll(
+    masters: String,
+    names: BTreeMap<String, &'static str>,
+    reports: Arc<Mutex<Vec<Report>>>,
+) -> anyhow::Result<()> {
+    loop {
+        let began = Instant::now();
+        let output = proffer(&masters, &["status", "--json"]).await?;
+        let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let mut down = Down::new();
+        if json.is_null() {
+            down.insert(LEADER);
+        }
+        for finding in json["findings"].as_array().into_iter().flatten() {
+            let named = finding["names"].as_array().into_iter().flatten();
+            match finding["kind"].as_str() {
+                Some("no-leader") => down.extend([LEADER]),
+                Some("agent-away" | "no-spare-master") => {
+                    down.extend(named.filter_map(|name| names.get(name.as_str()?)))
+                }
+                _ => {}
+            }
+        }
+        lock(&reports).push(Report {
+            began,
+            ended: Instant::now(),
+            down,
+            exit: output.status.code(),
+            text: String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        });
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
