@@ -347,6 +347,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
             stream,
             watch,
         } => state::watch(leading, step, request, (&caller, stream), *watch),
+        Input::Resumed => leading.resumed(step.now),
         Input::WatchEnded { stream } => state::ended(leading, stream),
         Input::Readable { read } => state::readable(leading, step, read),
         Input::Unreadable { read } => state::unreadable(leading, step, read),

@@ -19,6 +19,8 @@ const TAKEN_AT_ONCE: usize = 512;
 const STEPS_TOGETHER: u32 = 128;
 /// How long a leader that stops waits for another to lead, or for what was proposed.
 const STOP_MAX: Duration = Duration::from_secs(2);
+/// A timer that is so late shows that this master was paused.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Where everything comes from.
 pub(super) struct Inbox {
@@ -79,6 +81,9 @@ impl Driver {
             }
             self.tick();
             self.follow_clock();
+            if self.wake.is_some_and(|at| self.clock.now().since(at) >= PAUSE_MIN) {
+                self.inputs.push_back(Input::Resumed);
+            }
             for request in taken.drain(..) {
                 self.accept(request);
             }

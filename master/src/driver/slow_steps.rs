@@ -52,6 +52,7 @@ fn kind(input: &Input) -> &'static str {
         Input::State { .. } => "state",
         Input::Watch { .. } => "watch",
         Input::WatchEnded { .. } => "watch ended",
+        Input::Resumed => "resumed",
         Input::Readable { .. } => "readable",
         Input::Unreadable { .. } => "unreadable",
         Input::ClockSet => "clock set",

@@ -220,6 +220,8 @@ pub enum Input {
         /// Which question has no answer.
         read: ReadId,
     },
+    /// This master runs again after a pause. Agents and schedulers get time to reconnect before any of them times out.
+    Resumed,
     /// The clock by which steps are timed was set ahead or back. A leader lets everyone come anew, as after an election: what it
     /// waits for would come at a wrong time.
     ClockSet,

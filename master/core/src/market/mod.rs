@@ -160,7 +160,7 @@ pub(crate) fn agent_left(market: &mut Market, step: &mut Step<'_>, slot: AgentSl
 
 /// An agent is there again: what is free of it is offered, if its operators let it be.
 pub(crate) fn agent_came_back(market: &mut Market, slot: AgentSlot) {
-    let offered = market.agents[slot].is_offered();
+    let offered = market.agents[slot].takes_tasks();
     market.allocator.set_agent_active(slot, offered);
 }
 

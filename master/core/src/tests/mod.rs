@@ -477,6 +477,7 @@ impl World {
         match who {
             "tick" => return Some(Input::Tick),
             "probe" => return Some(Input::Probe),
+            "resumed" => return Some(Input::Resumed),
             "clock" => return Some(Input::ClockSet),
             "commit" => return self.commit(),
             "commit-dropped" => {
@@ -603,6 +604,11 @@ impl World {
                 framework_id: self.id(words.words[0]).into(),
                 executor_id: words.words[1].into(),
                 status: 9,
+            }),
+            "disk" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
+                framework_id: "".into(),
+                executor_id: "disk".into(),
+                data: words.words[0].into(),
             }),
             "says" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
                 framework_id: self.id(words.words[0]).into(),
