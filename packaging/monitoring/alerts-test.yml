@@ -111,6 +111,19 @@ tests:
             exp_annotations:
               summary: '2 agents have a full disk, and start no tasks'
               description: '`proffer status` shows which ones.'
+  - name: 'network-failed'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_master_agents_network_failed{instance="n1:5050",job="proffer-master"}', values: 0x20 2x20}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: network-failed, exp_alerts: []}
+      - eval_time: 35m
+        alertname: network-failed
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: 'n1:5050', job: proffer-master}
+            exp_annotations:
+              summary: 'The default network of 2 agents has stopped working'
+              description: '`proffer status` shows which ones, and how to repair them.'
   - name: 'drain-slow'
     interval: 1m
     input_series:
@@ -247,6 +260,20 @@ tests:
     input_series:
       - {series: 'proffer_services_restarts_total{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x14 1x5 2+1x20}
       - {series: 'proffer_services_instances_wanted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 1x41}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: service-restarts, exp_alerts: []}
+      - eval_time: 35m
+        alertname: service-restarts
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: 'n1:8090', job: proffer-schedulers, service: web}
+            exp_annotations:
+              summary: 'Instances of service web restart frequently'
+              description: '`proffer service show web` tells why.'
+  - name: 'service-restarts: a large service loses an agent, and then crashes'
+    interval: 1m
+    input_series:
+      - {series: 'proffer_services_restarts_total{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 0x14 5x5 20+20x20}
+      - {series: 'proffer_services_instances_wanted{instance="n1:8090",job="proffer-schedulers",service="web"}', values: 100x41}
     alert_rule_test:
       - {eval_time: 19m, alertname: service-restarts, exp_alerts: []}
       - eval_time: 35m

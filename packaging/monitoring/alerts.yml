@@ -63,6 +63,14 @@ groups:
           summary: '{{ $value }} agents have a full disk, and start no tasks'
           description: '`proffer status` shows which ones.'
 
+      - alert: network-failed
+        expr: proffer_master_agents_network_failed > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The default network of {{ $value }} agents has stopped working
+          description: '`proffer status` shows which ones, and how to repair them.'
+
       - alert: drain-slow
         expr: proffer_master_agents_draining_late > 0
         labels:
@@ -141,7 +149,8 @@ groups:
           description: '`proffer service show {{ $labels.service }}` tells why.'
 
       - alert: service-restarts
-        expr: increase(proffer_services_restarts_total[10m]) >= 5
+        # Three restarts in ten minutes. The loss of one agent does not reach half of the instances of a large service.
+        expr: increase(proffer_services_restarts_total[10m]) >= clamp_min(proffer_services_instances_wanted / 2, 3)
         labels:
           severity: warning
         annotations:
