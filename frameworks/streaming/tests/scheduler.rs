@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use proffer_sdk::State;
 use proffer_sdk::program;
 use proffer_sdk::proto::v1::scheduler::call;
-use proffer_sdk::proto::v1::{TaskInfo, TaskState};
+use proffer_sdk::proto::v1::{Offer, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
 use proffer_streaming::assignment::{ASSIGNMENT_VARIABLE, Assignment, Current, Ended, Savepoint, Total, snapshot_key};
 use proffer_streaming::report::{LastWords, Phase, Status, Stop, StopRequest, last_words_key};
@@ -183,6 +183,24 @@ impl Cluster {
         accept.gang.unwrap().members
     }
 
+    /// The same after an offer that is repeated whenever it is declined, as a master does.
+    async fn launched_on(&mut self, offer: Offer) -> Vec<TaskInfo> {
+        self.master.offers(vec![offer.clone()]);
+        let launched = async {
+            loop {
+                if let Ok(members) = tokio::time::timeout(Duration::from_millis(50), self.launched()).await {
+                    return members;
+                }
+                let declines = self.master.calls_so_far(call::Type::Decline).into_iter();
+                let mut declined = declines.filter_map(|call| call.decline);
+                if declined.any(|decline| decline.offer_ids.contains(&offer.id)) {
+                    self.master.offers(vec![offer.clone()]);
+                }
+            }
+        };
+        tokio::time::timeout(PATIENCE, launched).await.expect("a launch")
+    }
+
     fn update(&self, task: &TaskInfo, state: TaskState, message: &str) {
         let mut status = testing::status(&task.task_id, HOST, state);
         status.message = Some(message.to_owned());
@@ -313,8 +331,9 @@ async fn a_lost_agent_is_replaced_by_what_is_offered_with_fewer_workers_where_th
         .await;
     cluster.until_running(&first, 1).await;
     cluster.update(&first[0], TaskState::TaskUnreachable, "");
-    cluster.offer(1).await;
-    let second = cluster.launched().await;
+    cluster.master.call(call::Type::Revive).await;
+    let one = testing::offer("one", HOST, 0.5, 256.0, cluster.port..=cluster.port);
+    let second = cluster.launched_on(one).await;
     assert_eq!((second.len(), assignment(&second[0]).attempt), (1, 2));
     let job = cluster.until_running(&second, 2).await;
     assert_eq!((job.workers(), job.workers_wanted), (1, 2));
@@ -351,8 +370,7 @@ async fn a_launch_of_which_nothing_is_heard_goes_to_another_agent() {
     let unreachable = testing::status(&second[0].task_id, "127.0.0.2", TaskState::TaskUnreachable);
     cluster.master.update(unreachable);
     cluster.master.call(call::Type::Revive).await;
-    cluster.master.offers(vec![lost("o4")]);
-    assert_eq!(cluster.launched().await[0].agent_id.value, HOST);
+    assert_eq!(cluster.launched_on(lost("o4")).await[0].agent_id.value, HOST);
 }
 
 #[tokio::test]
@@ -365,6 +383,9 @@ async fn a_job_that_waits_says_what_stands_in_the_way() {
     let job = cluster.wait("a reason", |job| job.shortfall.is_some()).await;
     let expected = "3 workers: 1 agent, 1 has less than 6 cpus free (largest 4)";
     assert_eq!(job.shortfall.as_deref(), Some(expected));
+    // It returns the offer, and wants it again soon.
+    let filters = cluster.master.decline().await.filters.unwrap();
+    assert_eq!(filters.refuse_seconds, Some(0.4));
 }
 
 #[tokio::test]
