@@ -33,9 +33,10 @@ const ZSH: &str = r#"    local -a names
 const FISH: &str = r#"function __fish_proffer_names
     set -l words (commandline -opc)
     set -l current (commandline -ct)
-    $words[1] completions fish --names $words "$current" 2>/dev/null
+    set -g __fish_proffer_found ($words[1] completions fish --names $words "$current" 2>/dev/null)
+    set -q __fish_proffer_found[1]
 end
-complete -c proffer -a '(__fish_proffer_names)'
+complete -c proffer -n __fish_proffer_names -f -a '$__fish_proffer_found'
 "#;
 
 #[derive(Debug, clap::Args)]
