@@ -77,6 +77,8 @@ struct Instance<'a> {
     /// The string also names a crash loop.
     state: Dual<String>,
     crash_looping: bool,
+    /// Whether its agent does not answer.
+    silent: bool,
     ready: bool,
     version: Count,
     host: OptionalText,
@@ -96,13 +98,17 @@ impl Row for Instance<'_> {
         "INDEX", "STATE", "READY", "VERSION", "HOST", "PORTS", "TASK", "LAST END",
     ];
     fn cells(&self) -> Vec<String> {
+        let state = match self.silent {
+            true => "silent".to_owned(),
+            false => self.state.to_string(),
+        };
         let ended = match self.last_end_ago.to_string().as_str() {
             "" => self.last_end.to_string(),
             ago => format!("{ago}: {}", self.last_end),
         };
         vec![
             self.index.to_string(),
-            self.state.to_string(),
+            state,
             if self.ready { "yes" } else { "no" }.to_owned(),
             self.version.to_string(),
             self.host.to_string(),
@@ -120,17 +126,13 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         let numbers = ports.clone().map(|port| (text(&port["name"]), port["port"].as_u64()));
         let ports = ports.map(|port| format!("{}:{}", text(&port["name"]), port["port"]));
         let state = text(&instance["state"]);
-        // One that runs for long enough is over it, although its failures are still counted.
-        let stable = service["spec"]["backoff"]["reset_after_seconds"]
-            .as_f64()
-            .unwrap_or_default();
-        let is_stable = seconds_since(&instance["running_since_ms"]).is_some_and(|seconds| seconds >= stable);
-        let crashes = instance["crash_looping"].as_bool() == Some(true) && !is_stable;
+        let (crashes, silent) = (instance["crash_looping"] == true, instance["silent"] == true);
         let last_end_ago = seconds_since(&instance["last_end_ms"]);
         Instance {
             index: instance["index"].as_u64().into(),
             state: Dual::new(state.clone(), state + if crashes { " (crash loop)" } else { "" }),
             crash_looping: crashes,
+            silent,
             ready: instance["ready"].as_bool() == Some(true),
             version: instance["version"].as_u64().into(),
             host: optional(text(&instance["host"])),
