@@ -150,6 +150,7 @@ pub fn refusal(error: &io::Error, host: &str, setting: &str) -> Option<String> {
         }
         (_, Some(cause)) => cause.to_string(),
         (CertificateError::UnknownIssuer, _) => format!("its issuer is unknown; name its CA in {setting}"),
+        (CertificateError::Expired, _) => "it expired before it became valid".to_owned(),
         (CertificateError::BadSignature, _) => {
             format!("a trusted CA has the name of its issuer, but another key; name its CA in {setting}")
         }
@@ -281,6 +282,10 @@ mod tests {
             params.not_after = rcgen::date_time_ymd(2001, 1, 1);
         });
         assert!(check(&expired, &[&expired], "a.test").contains("expired"));
+        let never = issue("own", &["a.test"], None, |params| {
+            params.not_after = rcgen::date_time_ymd(1974, 1, 1);
+        });
+        assert!(check(&never, &[&never], "a.test").contains("expired"));
         let early = issue("own", &["a.test"], Some(&own), |params| {
             params.not_before = rcgen::date_time_ymd(4000, 1, 1);
         });

@@ -294,7 +294,7 @@ impl Connections {
         let stream = in_time(CONNECT_TIMEOUT, TlsConnector::from(trust).connect(name, stream)).await;
         let stream = stream.map_err(|error| {
             if let Some(refusal) = trust::refusal(&error, &origin.to_string(), CA_SETTINGS) {
-                return Error::Untrusted(format!("TLS: {refusal}"));
+                return Error::Untrusted(refusal);
             }
             let text = format!("TLS: {error}");
             let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
