@@ -8,6 +8,8 @@
 //! block: key group u16 (4096: common) · length u32 · bytes        all little-endian
 //! ```
 
+#[cfg(feature = "s3")]
+mod ca_bundle;
 pub mod codec;
 pub mod manifest;
 pub mod place;

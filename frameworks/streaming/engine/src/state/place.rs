@@ -69,11 +69,14 @@ fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_stor
         retry_timeout: std::time::Duration::from_secs(5),
         ..object_store::RetryConfig::default()
     };
-    let bucket = AmazonS3Builder::from_env()
+    let mut bucket = AmazonS3Builder::from_env()
         .with_bucket_name(name)
         .with_retry(retry)
         // Not every store that speaks this protocol can remove several objects by one request.
         .with_disable_bulk_delete(true);
+    if let Some(file) = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()) {
+        bucket = bucket.with_http_connector(super::ca_bundle::CaBundle(file.into()));
+    }
     Ok(Arc::new(PrefixStore::new(bucket.build()?, prefix.clone())))
 }
 

@@ -1,12 +1,18 @@
 //! Which Kafka, and how one gets in: the options that sources and sinks have in common.
 
-use std::fmt;
-use std::fs;
+use std::error::Error;
+use std::ops::Deref;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use krafka::auth::{AuthConfig, TlsConfig};
-use krafka::{Kafka, KrafkaError};
+use krafka::{Kafka, KafkaBuilder, KrafkaError};
+use proffer_identity::trust::{self, Trust};
+use rustls::ClientConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::tunnel::Tunnel;
 use crate::connect::{ConnectError, OptionError, Options};
 
 /// How long a connection may take, and an answer.
@@ -43,6 +49,20 @@ struct Tls {
     certificate: Option<(String, String)>,
 }
 
+/// A connected client. It must outlive the consumers and producers that are made from it.
+pub(super) struct Client {
+    kafka: Kafka,
+    _tunnel: Option<Tunnel>,
+}
+
+impl Deref for Client {
+    type Target = Kafka;
+
+    fn deref(&self) -> &Kafka {
+        &self.kafka
+    }
+}
+
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster")
@@ -77,21 +97,55 @@ impl Cluster {
     }
 
     /// Connects to one of the brokers, and learns of the others.
-    pub(super) async fn connect(&self) -> Result<Kafka, ConnectError> {
+    pub(super) async fn connect(&self) -> Result<Client, ConnectError> {
+        let error = match self.builder(self.tls.as_ref().map(Tls::config))?.connect().await {
+            Ok(kafka) => return Ok(Client { kafka, _tunnel: None }),
+            Err(error) => error,
+        };
+        match &self.tls {
+            // The library accepts fewer certificates than other Kafka clients do.
+            Some(tls @ Tls { ca: Some(_), .. }) if refusal(&error).is_some() => self.connect_through_tunnel(tls).await,
+            _ => Err(self.not_connected(error)),
+        }
+    }
+
+    async fn connect_through_tunnel(&self, tls: &Tls) -> Result<Client, ConnectError> {
+        let config = tls.tunnel_config();
+        let config = config.map_err(|error| ConnectError::lost("cannot read the files of `tls`", error))?;
+        let tunnel = Tunnel::open(config, CONNECT_WITHIN).await;
+        let tunnel = tunnel.map_err(|error| ConnectError::again("cannot listen on loopback", error))?;
+        match self.builder(None)?.proxy(tunnel.proxy.clone()).connect().await {
+            Ok(kafka) => Ok(Client {
+                kafka,
+                _tunnel: Some(tunnel),
+            }),
+            Err(error) => {
+                let cause = tunnel.take_failure().filter(|_| error.is_retriable());
+                Err(self.not_connected(cause.map_or(error, KrafkaError::from)))
+            }
+        }
+    }
+
+    fn not_connected(&self, error: KrafkaError) -> ConnectError {
+        let what = format!("cannot connect to Kafka at {}", self.brokers);
+        match refusal(&error) {
+            Some(refusal) => ConnectError::lost(what, refusal),
+            None => failed(what, error),
+        }
+    }
+
+    fn builder(&self, tls: Option<TlsConfig>) -> Result<KafkaBuilder, ConnectError> {
         let builder = Kafka::builder(&*self.brokers)
             .client_id(&*self.client_id)
             .connect_timeout(CONNECT_WITHIN)
             .request_timeout(ANSWER_WITHIN);
-        let builder = match self.security()? {
+        Ok(match self.security(tls)? {
             Some(security) => builder.security(security),
             None => builder,
-        };
-        let connected = builder.connect().await;
-        connected.map_err(|error| failed(format!("cannot connect to Kafka at {}", self.brokers), error))
+        })
     }
 
-    fn security(&self) -> Result<Option<AuthConfig>, ConnectError> {
-        let tls = self.tls.as_ref().map(Tls::config);
+    fn security(&self, tls: Option<TlsConfig>) -> Result<Option<AuthConfig>, ConnectError> {
         let Some((login, user, secret)) = &self.sasl else {
             return Ok(tls.map(AuthConfig::ssl));
         };
@@ -147,6 +201,26 @@ impl Tls {
         }
         config
     }
+
+    fn tunnel_config(&self) -> Result<ClientConfig, Box<dyn Error + Send + Sync>> {
+        let builder = Trust::read(&self.ca)?.client();
+        let Some((certificate, key)) = &self.certificate else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let chain = CertificateDer::pem_file_iter(certificate)?.collect::<Result<_, _>>()?;
+        Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(key)?)?)
+    }
+}
+
+/// Why a broker's certificate was refused, if that is the cause of the error.
+fn refusal(error: &KrafkaError) -> Option<String> {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.find_map(|cause| {
+        let shared = cause
+            .downcast_ref::<std::sync::Arc<io::Error>>()
+            .map(|shared| &**shared);
+        trust::refusal(shared.or(cause.downcast_ref())?, "a broker", "tls.ca")
+    })
 }
 
 fn sasl(options: &mut Options) -> Result<Option<(Login, String, Secret)>, OptionError> {

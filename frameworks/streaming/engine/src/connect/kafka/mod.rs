@@ -17,6 +17,7 @@ mod reader;
 mod sink;
 mod source;
 mod transactions;
+mod tunnel;
 mod writer;
 
 pub(super) use self::sink::SinkConfig;

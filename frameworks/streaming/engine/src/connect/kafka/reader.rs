@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::append_times::{Known, times_of};
-use super::cluster::{Cluster, failed};
+use super::cluster::{Client, Cluster, failed};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
@@ -347,6 +347,7 @@ struct Reader {
     shared: Arc<Shared>,
     admin: AdminClient,
     consumer: Consumer,
+    _client: Client,
     /// The topic's id by split, as it was seen last.
     known: BTreeMap<String, TopicId>,
     assigned: BTreeMap<String, Vec<i32>>,
@@ -384,6 +385,7 @@ impl Reader {
         let mut reader = Reader {
             consumer: consumer.map_err(|error| failed("cannot read from Kafka", error))?,
             admin: kafka.admin(),
+            _client: kafka,
             known: BTreeMap::new(),
             assigned: BTreeMap::new(),
             appended: BTreeMap::new(),

@@ -27,11 +27,11 @@ use krafka::error::ErrorCode;
 use krafka::producer::{
     DeliveryHandle, Producer, ProducerBuilder, TransactionState, TransactionVersion, TransactionalProducer,
 };
-use krafka::{Compression, Kafka, KrafkaError, Record};
+use krafka::{Compression, KrafkaError, Record};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self as orders, error::TrySendError};
 
-use super::cluster::{Cluster, failed};
+use super::cluster::{Client, Cluster, failed};
 use super::transactions::{self, Committed, Name, Prepared};
 use crate::connect::ConnectError;
 
@@ -299,7 +299,7 @@ struct Slot {
 
 struct Writer {
     settings: Settings,
-    kafka: Kafka,
+    kafka: Client,
     /// Without transactions.
     plain: Option<Producer>,
     slots: Vec<Slot>,

@@ -25,14 +25,14 @@ fn broker() -> Kafka {
 }
 
 /// Puts a port before the broker that speaks TLS and wants a certificate, and lets the broker name that as its own. Writes `ca` and `client`.
-fn behind_tls(kafka: &Kafka, directory: &Path) -> String {
+/// The port shows the certificate and key `own`, or else a certificate issued by `ca`.
+fn behind_tls(kafka: &Kafka, directory: &Path, own: Option<String>) -> String {
     let authority = Authority::generate();
     let client = authority.equip(&Machine::new_agent(authority.pin()));
     std::fs::write(directory.join("ca"), authority.certificate_pem()).unwrap();
     std::fs::write(directory.join("client"), client.to_pem()).unwrap();
-    let own = authority
-        .equip_host(&["127.0.0.1".to_owned()], SystemTime::now())
-        .to_pem();
+    let issued = || authority.equip_host(&["127.0.0.1".to_owned()], SystemTime::now());
+    let own = own.unwrap_or_else(|| issued().to_pem());
     let chain = CertificateDer::pem_slice_iter(own.as_bytes()).map(Result::unwrap);
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.certificate().clone()).unwrap();
@@ -97,7 +97,7 @@ fn a_password_logs_in_and_a_wrong_one_is_told_but_not_shown() {
 #[test]
 fn both_ends_show_certificates_and_a_broker_of_another_authority_is_refused() {
     let (kafka, directory) = (broker(), tempfile::tempdir().unwrap());
-    let brokers = behind_tls(&kafka, directory.path());
+    let brokers = behind_tls(&kafka, directory.path(), None);
     let [ca, other, client, password] =
         ["ca", "other", "client", "password"].map(|name| directory.path().join(name).display().to_string());
     std::fs::write(&other, Authority::generate().certificate_pem()).unwrap();
@@ -116,6 +116,60 @@ fn both_ends_show_certificates_and_a_broker_of_another_authority_is_refused() {
         ]
     };
     let said = refusal(&kafka, &trusting(&other));
-    assert!(said.contains("certificate"), "{said}");
+    assert!(
+        said.contains("certificate") && said.contains("name its CA in tls.ca"),
+        "{said}"
+    );
     check_copied(&kafka, &trusting(&ca));
+}
+
+#[test]
+fn certificates_of_openssl_are_trusted_if_self_signed_or_with_a_common_name_only() {
+    let request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    let signed = "-CA root.crt -CAkey root.key -addext basicConstraints=CA:FALSE";
+    for (options, trusted, refused) in [
+        ("-subj /CN=broker -addext subjectAltName=IP:127.0.0.1", "own.crt", None),
+        (&*format!("-subj /CN=127.0.0.1 {signed}"), "root.crt", None),
+        (
+            &*format!("-subj /CN=other.test {signed}"),
+            "root.crt",
+            Some("only valid for other.test"),
+        ),
+        (
+            "-subj /CN=127.0.0.1",
+            "root.crt",
+            Some("name the certificate itself in tls.ca"),
+        ),
+    ] {
+        let (kafka, directory) = (broker(), tempfile::tempdir().unwrap());
+        let script = format!(
+            "{request} -subj /CN=root -keyout root.key -out root.crt && {request} {options} -keyout own.key -out own.crt && cat own.*"
+        );
+        let mut shell = std::process::Command::new("sh");
+        let made = shell.args(["-c", &script]).current_dir(&directory).output().unwrap();
+        if !made.status.success() {
+            proffer_skip::skip!("no openssl 3");
+            return;
+        }
+        let brokers = behind_tls(&kafka, directory.path(), String::from_utf8(made.stdout).ok());
+        let [trusted, client] = [trusted, "client"].map(|name| directory.path().join(name).display().to_string());
+        kafka.broker.require_sasl_plain("ada", "swordfish");
+        let options = [
+            ("brokers", &*brokers),
+            ("tls", "true"),
+            ("tls.ca", &trusted),
+            ("tls.certificate", &client),
+            ("tls.key", &client),
+            ("sasl", "plain"),
+            ("sasl.user", "ada"),
+            ("sasl.password", "swordfish"),
+        ];
+        match refused {
+            None => check_copied(&kafka, &options),
+            Some(reason) => {
+                let said = refusal(&kafka, &options);
+                assert!(said.contains(reason), "{said}");
+            }
+        }
+    }
 }
