@@ -2,9 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use proffer_images::Reclaim;
 use proffer_network::Networks;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,14 +25,63 @@ const NETWORKS_INTERVAL: Duration = Duration::from_secs(15);
 /// Looking through directories takes no more than one part in so many of the time.
 const BUSY_SHARE: u32 = 10;
 
-/// Removes old sandboxes, the sooner the fuller the disk, for as long as the agent runs.
+/// Removes the sandboxes of finished containers: periodically, and when a pull needs their space.
+#[derive(Debug, Clone)]
+struct Sandboxes {
+    /// Weak, because the launcher's image store holds this.
+    launcher: Weak<Launcher>,
+    events: mpsc::WeakSender<Event>,
+    /// One removal at a time.
+    removing: Arc<Mutex<()>>,
+}
+
+impl Sandboxes {
+    /// Removes those that are too old for a disk with this share `used`, until `is_enough`. Blocks.
+    fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
+        let _alone = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (answer, answered) = oneshot::channel();
+        let look = Event::Inspect(Box::new(move |core: &Core| {
+            let tasks = core
+                .tasks()
+                .map(|(_, task)| task.container.pod().unwrap_or_else(|| task.container.clone()));
+            let executors = core.executors().map(|(_, executor)| executor.container.clone());
+            let live: HashSet<String> = tasks.chain(executors).map(|container| container.0).collect();
+            let _ = answer.send(live);
+        }));
+        self.events.upgrade()?.blocking_send(look).ok()?;
+        let live = answered.blocking_recv().ok()?;
+        let launcher = self.launcher.upgrade()?;
+        let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
+        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, is_enough);
+        if removed > 0 {
+            tracing::info!(removed, "old sandboxes removed");
+        }
+        Some(removed)
+    }
+}
+
+impl Reclaim for Sandboxes {
+    fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64 {
+        self.remove(1.0, has_space).unwrap_or(0)
+    }
+}
+
+/// Removes old sandboxes and unused images, the sooner the fuller the disk, for as long as the agent runs.
 pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
+    let sandboxes = Sandboxes {
+        launcher: Arc::downgrade(&launcher),
+        events: events.downgrade(),
+        removing: Arc::default(),
+    };
+    launcher.images.store().reclaim_from(Box::new(sandboxes.clone()));
     let gc_interval = GC_INTERVAL.min(launcher.config.gc_delay).max(Duration::from_secs(1));
     let mut gc = tokio::time::interval(gc_interval);
     let mut was_full = false;
     loop {
         gc.tick().await;
-        let used = collect(&launcher, &events).await;
+        let (owner, sandboxes) = (Arc::clone(&launcher), sandboxes.clone());
+        let used = tokio::task::spawn_blocking(move || collect(&owner, &sandboxes));
+        let used = used.await.ok().flatten();
         let is_full = used.is_some_and(|used| used + launcher.config.gc_headroom >= 1.0);
         if is_full != was_full {
             say_full(launcher.layout.work_dir(), is_full);
@@ -55,39 +105,20 @@ fn say_full(work_dir: &Path, is_full: bool) {
     }
 }
 
-/// Removes old sandboxes; how much of the disk was used before.
-async fn collect(launcher: &Arc<Launcher>, events: &mpsc::Sender<Event>) -> Option<f64> {
-    let (answer, answered) = oneshot::channel();
-    let look = Event::Inspect(Box::new(move |core: &Core| {
-        let tasks = core
-            .tasks()
-            .map(|(_, task)| task.container.pod().unwrap_or_else(|| task.container.clone()));
-        let executors = core.executors().map(|(_, executor)| executor.container.clone());
-        let live: HashSet<String> = tasks.chain(executors).map(|container| container.0).collect();
-        let _ = answer.send(live);
-    }));
-    events.send(look).await.ok()?;
-    let live = answered.await.ok()?;
-    let launcher = Arc::clone(launcher);
-    let removed = tokio::task::spawn_blocking(move || {
-        let config = &launcher.config;
-        launcher.persistent.reserve_all(&launcher.layout);
-        // Of a disk that cannot be looked at nothing is removed early.
-        let used = gc::used(launcher.layout.work_dir()).ok();
-        let age_max = gc::age_max(config.gc_delay, config.gc_headroom, used.unwrap_or(0.0));
-        match launcher.images.remove_old(age_max) {
-            Ok(0) => {}
-            Ok(images) => tracing::info!(images, "unused images removed"),
-            Err(error) => tracing::warn!(%error, "unused images cannot be removed"),
-        }
-        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max);
-        (removed, used)
-    });
-    let (removed, used) = removed.await.ok()?;
-    if removed > 0 {
-        tracing::info!(removed, "old sandboxes removed");
+/// Removes old images and sandboxes, and returns the share of the disk that was used before.
+fn collect(launcher: &Launcher, sandboxes: &Sandboxes) -> Option<f64> {
+    launcher.persistent.reserve_all(&launcher.layout);
+    let measured = gc::used(launcher.layout.work_dir()).ok();
+    // Nothing is removed early from a disk that cannot be measured.
+    let used = measured.unwrap_or(0.0);
+    let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
+    match launcher.images.remove_old(age_max) {
+        Ok(0) => {}
+        Ok(images) => tracing::info!(images, "unused images removed"),
+        Err(error) => tracing::warn!(%error, "unused images cannot be removed"),
     }
-    used
+    sandboxes.remove(used, &|| false)?;
+    measured
 }
 
 /// Looks now and then whether somebody has changed what containers need of the host's network, for as long as the agent runs.
@@ -140,7 +171,8 @@ pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Ev
             tracing::info!(container_id = %container, used_bytes, "a task holds more than its disk");
             let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
         }
-        pause = INTERVAL.max(began.elapsed() * BUSY_SHARE);
+        // The time may include a pause of the agent or of the disk.
+        pause = (began.elapsed() * BUSY_SHARE).clamp(INTERVAL, 20 * INTERVAL);
     }
 }
 

@@ -58,27 +58,36 @@ pub(crate) fn room(directory: &Path) -> std::io::Result<Room> {
 }
 
 /// Removes the sandboxes that were not changed for `delay`, except those of `live` containers; returns how many.
-pub(crate) fn remove_old(layout: &Layout, disk: &Disk, live: &HashSet<String>, delay: Duration) -> usize {
+///
+/// It begins with the oldest, and stops when `is_enough`.
+pub(crate) fn remove_old(
+    layout: &Layout,
+    disk: &Disk,
+    live: &HashSet<String>,
+    delay: Duration,
+    is_enough: &dyn Fn() -> bool,
+) -> u64 {
+    let frameworks = entries(&layout.sandboxes());
+    let tasks: Vec<PathBuf> = frameworks.iter().flat_map(|framework| entries(framework)).collect();
+    let is_live = |run: &PathBuf| {
+        let name = run.file_name().unwrap_or_default();
+        live.contains(name.to_string_lossy().as_ref())
+    };
+    let ended = tasks.iter().flat_map(|task| entries(task)).filter(|run| !is_live(run));
+    let aged = ended.filter_map(|run| Some((age(&run).filter(|age| *age >= delay)?, run)));
+    let mut old: Vec<(Duration, PathBuf)> = aged.collect();
+    old.sort_unstable();
     let mut removed = 0;
-    for framework in entries(&layout.sandboxes()) {
-        for task in entries(&framework) {
-            for run in entries(&task) {
-                let is_live = run
-                    .file_name()
-                    .is_some_and(|name| live.contains(name.to_string_lossy().as_ref()));
-                if is_live || !is_older(&run, delay) {
-                    continue;
-                }
-                faults::SANDBOX_BEFORE_REMOVAL.pass();
-                match remove(disk, &run) {
-                    Ok(()) => removed += 1,
-                    Err(error) => tracing::warn!(sandbox = %run.display(), %error, "an old sandbox cannot be removed"),
-                }
-                faults::SANDBOX_REMOVED.pass();
-            }
-            remove_empty(&task, delay);
+    for (_, run) in old.iter().rev().take_while(|_| !is_enough()) {
+        faults::SANDBOX_BEFORE_REMOVAL.pass();
+        match remove(disk, run) {
+            Ok(()) => removed += 1,
+            Err(error) => tracing::warn!(sandbox = %run.display(), %error, "an old sandbox cannot be removed"),
         }
-        remove_empty(&framework, delay);
+        faults::SANDBOX_REMOVED.pass();
+    }
+    for directory in tasks.iter().chain(&frameworks) {
+        remove_empty(directory, delay);
     }
     removed
 }
@@ -99,14 +108,13 @@ fn remove(disk: &Disk, run: &Path) -> std::io::Result<()> {
 
 /// A directory that was changed lately may be about to get a sandbox.
 fn remove_empty(directory: &Path, delay: Duration) {
-    if is_older(directory, delay.max(Duration::from_secs(60))) {
+    if age(directory).is_some_and(|age| age >= delay.max(Duration::from_secs(60))) {
         let _ = std::fs::remove_dir(directory);
     }
 }
 
-fn is_older(path: &Path, delay: Duration) -> bool {
-    let modified = std::fs::symlink_metadata(path).and_then(|metadata| metadata.modified());
-    modified.is_ok_and(|modified| modified.elapsed().is_ok_and(|age| age >= delay))
+fn age(path: &Path) -> Option<Duration> {
+    std::fs::symlink_metadata(path).ok()?.modified().ok()?.elapsed().ok()
 }
 
 fn entries(directory: &Path) -> Vec<PathBuf> {
@@ -150,9 +158,28 @@ mod tests {
             std::fs::create_dir_all(layout.sandbox("f", task, run).unwrap().join("deep/er")).unwrap();
         }
         let live = HashSet::from(["live".to_owned()]);
-        assert_eq!(remove_old(&layout, &disk, &live, Duration::from_secs(3600)), 0);
-        assert_eq!(remove_old(&layout, &disk, &live, Duration::ZERO), 2);
+        assert_eq!(
+            remove_old(&layout, &disk, &live, Duration::from_secs(3600), &|| false),
+            0
+        );
+        assert_eq!(remove_old(&layout, &disk, &live, Duration::ZERO, &|| false), 2);
         assert!(layout.sandbox("f", "a", "live").unwrap().exists());
         assert!(!layout.sandbox("f", "b", "dead-2").unwrap().exists());
+    }
+
+    #[test]
+    fn the_oldest_sandboxes_go_first_and_no_more_than_needed() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path());
+        let disk = Disk::open(&layout.sandboxes(), layout.images(), Choice::None).unwrap();
+        let runs = [("a", 2), ("b", 3), ("c", 1)].map(|(task, hours)| {
+            let run = layout.sandbox("f", task, "run").unwrap();
+            std::fs::create_dir_all(&run).unwrap();
+            let ended = SystemTime::now() - Duration::from_secs(3600 * hours);
+            std::fs::File::open(&run).unwrap().set_modified(ended).unwrap();
+            run
+        });
+        remove_old(&layout, &disk, &HashSet::new(), AGE_MIN, &|| !runs[1].exists());
+        assert_eq!(runs.map(|run| run.exists()), [true, false, true]);
     }
 }
