@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use proffer_images::Reclaim;
-use proffer_network::Networks;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::checkpoint::layout::{Layout, SHARED};
@@ -20,8 +19,6 @@ use crate::task_container;
 
 /// How often old sandboxes are looked for.
 const GC_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the host's network is compared with what containers need.
-const NETWORKS_INTERVAL: Duration = Duration::from_secs(15);
 /// Looking through directories takes no more than one part in so many of the time.
 const BUSY_SHARE: u32 = 10;
 
@@ -119,15 +116,6 @@ fn collect(launcher: &Launcher, sandboxes: &Sandboxes) -> Option<f64> {
     }
     sandboxes.remove(used, &|| false)?;
     measured
-}
-
-/// Looks now and then whether somebody has changed what containers need of the host's network, for as long as the agent runs.
-pub(crate) async fn look_after_networks(networks: Networks) {
-    loop {
-        tokio::time::sleep(NETWORKS_INTERVAL).await;
-        let networks = networks.clone();
-        let _ = tokio::task::spawn_blocking(move || networks.look_after()).await;
-    }
 }
 
 /// Looks through the sandboxes and volumes that no kernel limits, for as long as the agent runs.
