@@ -4,6 +4,8 @@
 //! order in which the core decided. Only launches begin at once, up to the point where the program would start: what they make
 //! until then is removed by recovery, should the checkpoint never have come to disk.
 
+mod full_disk;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,12 +19,15 @@ use tokio::sync::{mpsc, oneshot};
 use crate::checkpoint::{Checkpoint, Need, journal};
 use crate::checks;
 use crate::container::{ContainerId, Exit};
-use crate::core::{Core, Effect, ExecutorCall, Ids, Input, LaunchOrder, Refusal, Timestamp};
+use crate::core::{
+    Core, Effect, ExecutorCall, FailureKind, Ids, Input, LaunchFailure, LaunchOrder, Refusal, Timestamp,
+};
 use crate::event::{Event, Stream};
 use crate::faults;
 use crate::launcher::queues::{Ended, Layouts, Releases, Resizes};
 use crate::launcher::{self, Launcher};
 use crate::usage::{Meter, Sandbox};
+use full_disk::FullDisk;
 
 const SIGTERM: i32 = 15;
 /// Events that are taken in one go.
@@ -59,6 +64,7 @@ pub(crate) struct Driver {
     layouts: Layouts,
     executors: Executors,
     meter: Meter,
+    full_disk: FullDisk,
     stopped: bool,
     /// Whether the agent left the cluster, with nothing to come back to.
     left: bool,
@@ -104,6 +110,7 @@ impl Driver {
             layouts,
             executors: Executors::default(),
             meter: Meter::default(),
+            full_disk: FullDisk::default(),
             stopped: false,
             left: false,
         }
@@ -125,6 +132,9 @@ impl Driver {
         mut durable: mpsc::UnboundedReceiver<Result<u64, journal::Error>>,
         first: Vec<Effect>,
     ) -> Result<Option<oneshot::Sender<()>>, journal::Error> {
+        let work_dir = self.launcher.layout.work_dir().to_owned();
+        let (changes, mut disk_full) = mpsc::channel(1);
+        tokio::spawn(full_disk::watch(work_dir, changes));
         self.route(first);
         while !self.stopped {
             let mut wake = self.clock.instant(self.core.wake());
@@ -133,6 +143,7 @@ impl Driver {
             }
             tokio::select! {
                 Some(ticket) = durable.recv() => self.release(ticket?),
+                Some(is_full) = disk_full.recv() => self.disk_changed(is_full),
                 event = inbox.recv() => {
                     let Some(event) = event else { break };
                     self.event(event);
@@ -174,7 +185,13 @@ impl Driver {
                 if let Input::Launched(container, result) = &input {
                     self.launcher.launches.end(container, result.is_ok());
                 }
+                // Repeated at every ping, because a message may be dropped.
+                let reports = matches!(&input, Input::Message(_, message)
+                    if matches!(message.body, Some(Body::Registered(_) | Body::Ping(_))));
                 self.step(input);
+                if reports {
+                    self.report_disk();
+                }
             }
             Event::Attached(stream) => {
                 let session = stream.session;
@@ -209,6 +226,33 @@ impl Driver {
             Event::Inspect(look) => look(&self.core),
             Event::Stop => self.stopped = true,
         }
+    }
+
+    fn disk_changed(&mut self, is_full: bool) {
+        for (order, gate) in self.full_disk.set(is_full) {
+            self.launch(order, gate);
+        }
+        self.report_disk();
+    }
+
+    fn report_disk(&mut self) {
+        let stream = self.stream.as_ref().filter(|_| self.core.is_registered());
+        if let Some((session, report)) = stream.map(|stream| stream.session).zip(self.full_disk.report()) {
+            self.send(session, report);
+        }
+    }
+
+    /// Stops a launch, whether it has begun or waits for disk space.
+    fn abandon(&mut self, container: ContainerId) {
+        if !self.full_disk.cancel(&container) {
+            return self.launcher.abandon(&container);
+        }
+        let failure = LaunchFailure {
+            kind: FailureKind::Failed,
+            message: "the disk of the agent is full".to_owned(),
+        };
+        let (events, launched) = (self.events.clone(), Input::Launched(container, Err(failure)));
+        tokio::spawn(async move { drop(events.send(Event::Input(launched)).await) });
     }
 
     fn step(&mut self, input: Input) {
@@ -292,7 +336,7 @@ impl Driver {
                 }
             }
             Effect::Check(order) => checks::run(&self.launcher, order, &self.events),
-            Effect::Abandon(container) => self.launcher.abandon(&container),
+            Effect::Abandon(container) => self.abandon(container),
             Effect::Release(container) => {
                 let sandbox = self.sandboxes.remove(&container).map(|sandbox| sandbox.path);
                 self.releases.push(Ended::Container(container), sandbox);
@@ -350,6 +394,9 @@ impl Driver {
 
     /// Begins a launch, whose program is started when the gate opens.
     fn launch(&mut self, order: Box<LaunchOrder>, gate: oneshot::Receiver<()>) {
+        let Some((order, gate)) = self.full_disk.admit((order, gate)) else {
+            return;
+        };
         let framework = order.framework.id.as_ref().map_or("", |id| &id.value);
         let layout = &self.launcher.layout;
         let parts = order.executor.iter().flat_map(|executor| &executor.size.parts);

@@ -1,0 +1,91 @@
+//! Detection of a full disk under the work directory, and the launches that wait for free space.
+//!
+//! The journal cannot tell: it writes into space that it allocated earlier.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use proffer_proto::link::{AgentMessage, ExecutorMessage, agent_message};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::container::ContainerId;
+use crate::core::LaunchOrder;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A disk with less free space, or fewer free inodes, is full. It stays so until it has twice as much.
+const FREE_BYTES_MIN: u64 = 1 << 20;
+const FREE_INODES_MIN: u64 = 32;
+
+/// A launch, and the gate before its program.
+pub(super) type Launch = (Box<LaunchOrder>, oneshot::Receiver<()>);
+
+/// The driver's view of the disk.
+#[derive(Default)]
+pub(super) struct FullDisk {
+    /// None until it has been full.
+    is_full: Option<bool>,
+    held: Vec<Launch>,
+}
+
+impl FullDisk {
+    /// Takes a change, and returns the launches that may begin now.
+    pub(super) fn set(&mut self, is_full: bool) -> Vec<Launch> {
+        self.is_full = Some(is_full);
+        self.held.extract_if(.., |_| !is_full).collect()
+    }
+
+    /// Returns the launch, unless it has to wait.
+    pub(super) fn admit(&mut self, launch: Launch) -> Option<Launch> {
+        if self.is_full != Some(true) {
+            return Some(launch);
+        }
+        self.held.push(launch);
+        None
+    }
+
+    /// Drops the waiting launch of a container, and returns whether there was one.
+    pub(super) fn cancel(&mut self, container: &ContainerId) -> bool {
+        let before = self.held.len();
+        self.held.retain(|(order, _)| order.container != *container);
+        self.held.len() < before
+    }
+
+    /// The report for the master, which takes a message for no framework as a condition of the agent. Older masters drop it.
+    pub(super) fn report(&self) -> Option<AgentMessage> {
+        let message = ExecutorMessage {
+            framework_id: "".into(),
+            executor_id: "disk".into(),
+            data: if self.is_full? { "full" } else { "ok" }.into(),
+        };
+        let body = Some(agent_message::Body::ExecutorMessage(message));
+        Some(AgentMessage { body })
+    }
+}
+
+/// Sends whether the disk is full at every change, until the driver is gone.
+pub(super) async fn watch(work_dir: PathBuf, changes: mpsc::Sender<bool>) {
+    let mut was_full = false;
+    while !changes.is_closed() {
+        let directory = work_dir.clone();
+        let polled = tokio::task::spawn_blocking(move || is_full(&directory, was_full)).await;
+        if let Some(is_full) = polled.ok().flatten().filter(|is_full| *is_full != was_full) {
+            let disk = work_dir.display();
+            match is_full {
+                true => tracing::error!(%disk, "the disk is full: no task is started until there is free space"),
+                false => tracing::warn!(%disk, "the disk has room again: tasks are started"),
+            }
+            was_full = is_full;
+            let _ = changes.send(is_full).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// For tasks, which cannot use the reserve of root. A file system that has no limit reports a total of 0.
+fn is_full(directory: &Path, was_full: bool) -> Option<bool> {
+    let status = rustix::fs::statvfs(directory).ok()?;
+    let factor = if was_full { 2 } else { 1 };
+    let lacks_space = status.f_blocks > 0 && status.f_bavail.saturating_mul(status.f_frsize) < FREE_BYTES_MIN * factor;
+    let lacks_inodes = status.f_files > 0 && status.f_favail < FREE_INODES_MIN * factor;
+    Some(lacks_space || lacks_inodes)
+}
