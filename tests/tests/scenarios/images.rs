@@ -9,6 +9,7 @@ use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{proffer, until};
 
+mod nginx;
 mod stopping;
 mod users;
 
@@ -97,7 +98,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
                 "--",
                 "sh",
                 "-c",
-                "echo $$; sh -c 'echo logged >/proc/1/fd/1' >/dev/null",
+                "echo $$; (echo logged >/proc/1/fd/1) >/dev/null & wait",
             ],
         ),
         ("syslog", &[], &[], &["--", "sh", "-c", SYSLOG]),
