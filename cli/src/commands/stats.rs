@@ -107,7 +107,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         let id = agent.agent_info.id.as_ref();
         wanted.as_ref().is_none_or(|task| id == Some(&task.agent_id))
     };
-    let mut rows = Vec::new();
+    let (mut rows, mut problems) = (Vec::new(), Vec::new());
     for agent in all.agents.iter().filter(of_task) {
         let address = agents::address(agent);
         let passes = match &wanted {
@@ -116,10 +116,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         };
         match containers(&address, passes, interval).await {
             Ok((before, now)) => rows.extend(now.iter().map(|now| row(now, &before))),
-            Err(problem) => eprintln!(
+            Err(problem) => problems.push(format!(
                 "agent {} does not answer at {address}: {problem}",
                 agent.agent_info.hostname
-            ),
+            )),
         }
     }
     if let Some(task) = &wanted {
@@ -128,14 +128,18 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
         let is_listed = rows.iter().any(|row| row.task_id == task.task_id.value);
         let container = if is_listed { &task.task_id.value } else { executor };
         rows.retain(|row| row.task_id == *container);
-        if rows.is_empty() {
+        if rows.is_empty() && problems.is_empty() {
             let text = format!("task {} is not running", task.task_id);
             return Err(Failure::new(FailureKind::NotFound, text));
         }
     } else if let Some(framework) = &args.framework {
         rows.retain(|row| row.framework_id == *framework);
     }
-    Ok(output::print(output.output, &rows)?)
+    output::print(output.output, &rows)?;
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(FailureKind::Unreachable, problems.join("\n"))),
+    }
 }
 
 /// Twice, an interval apart.

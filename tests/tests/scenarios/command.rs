@@ -139,3 +139,20 @@ async fn without_root_the_demo_says_what_is_missing() -> anyhow::Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stats_fails_if_an_agent_does_not_answer() -> anyhow::Result<()> {
+    require_isolation!();
+    let mut cluster = Cluster::builder("stats-incomplete").start().await?;
+    let masters = cluster.masters().to_string();
+    crate::succeed(&masters, &["stats", "--interval=0"]).await?;
+    cluster.agent(0).kill();
+    let output = crate::proffer(&masters, &["stats", "--interval=0"]).await?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.code() == Some(3) && message.contains("does not answer"),
+        "{output:?}"
+    );
+    cluster.restart_agent(0).await?;
+    cluster.stop().await
+}
