@@ -137,7 +137,7 @@ impl RunArgs {
         }
     }
 
-    /// A network that no agent lists is no constraint: an agent may have got it after its start, and otherwise reports why it has not.
+    /// A network that no agent lists is no constraint: an agent may have got it a moment ago, and otherwise reports why it lacks it.
     async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network

@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use tokio::sync::mpsc;
 
 use crate::exit::{Failure, FailureKind};
+use crate::output::printable;
 
 /// The exit code after the reader closed the pipe, as a shell reports SIGPIPE.
 pub(crate) const BROKEN_PIPE_CODE: u8 = 141;
@@ -59,6 +60,7 @@ impl fmt::Display for Stream {
 
 /// Prints a message of this command. Unlike `eprintln!` it does not panic when standard error fails.
 pub(crate) fn warn(message: impl fmt::Display) {
+    let message = printable(&message.to_string());
     let _ = tokio::task::block_in_place(|| writeln!(io::stderr(), "proffer: {message}"));
 }
 

@@ -101,10 +101,14 @@ async fn a_small_disk_of_the_agent_loses_nothing_and_a_full_one_is_reported() ->
     until_blocked(&cluster).await?;
     expect_all_lines(child).await?;
 
-    let fill = format!("{RUN} --name full -- sh -c 'cat /dev/zero >filler 2>/dev/null; echo hi'");
-    for line in [&fill, "$P logs full"] {
-        expect(start(&cluster, line)?, 1, "3 bytes of output were lost").await?;
-    }
+    let fill = format!("{RUN} -- sh -c 'cat /dev/zero >filler 2>/dev/null; echo hi'");
+    expect(start(&cluster, &fill)?, 1, "3 bytes of output were lost").await?;
+    let mut framework = cluster.framework("unattached").await?;
+    let offer = framework.next_offer_of(0.1, 32.0).await?;
+    let task = framework.launch(offer, shell("echo hi").with_id("full")).await?;
+    let status = framework.wait_for(&task, TaskState::TaskFinished).await?;
+    ensure!(status.message().contains("3 bytes of output were lost"), "{status:?}");
+    expect(start(&cluster, "$P logs full")?, 1, "3 bytes of output were lost").await?;
     drop(disk);
     cluster.stop().await
 }
