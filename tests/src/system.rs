@@ -22,7 +22,7 @@ const START_SSH: &str = "
     install -m 600 /mnt/id_ed25519.pub /root/.ssh/authorized_keys
     printf 'StrictHostKeyChecking no\\nLogLevel ERROR\\n' > /root/.ssh/config
     dropbearkey -t ed25519 -f /run/host-key
-    systemd-run --unit dropbear dropbear -F -r /run/host-key";
+    systemd-run --unit dropbear dropbear -F -W 1000000 -r /run/host-key";
 
 /// Running hosts on a network of their own.
 #[derive(Debug)]

@@ -116,7 +116,9 @@ async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() ->
         let path = directory.join(name);
         std::fs::write(&path, text).map(|()| path.display().to_string())
     };
-    let service = |id: &str| format!("{{id: {id}, command: exec sleep 1000, cpus: 0.1, mem: 32}}");
+    let service = |id: &str| {
+        format!("{{id: {id}, command: exec sleep 1000, cpus: 0.1, mem: 32, update: {{min_ready_seconds: 0}}}}")
+    };
     let (early, late) = (
         file("early.yaml", &service("early"))?,
         file("late.yaml", &service("late"))?,

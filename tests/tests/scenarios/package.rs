@@ -82,10 +82,10 @@ fn start_as_released(systems: &Systems) -> anyhow::Result<()> {
          proffer-streaming /usr/bin/proffer streaming root /usr/bin/proffer agent"
     );
     systems.until(HOST, "proffer service ls")?;
-    run(&format!(
-        "echo '{SERVICE}' > web.yaml; proffer service run web.yaml --wait 60"
-    ))?;
-    run(&format!("grep '^0::/proffer/' /proc/$({TASK})/cgroup")).map(drop)
+    run(&format!("echo '{SERVICE}' > web.yaml; proffer service run web.yaml"))?;
+    systems
+        .until(HOST, &format!("grep '^0::/proffer/' /proc/$({TASK})/cgroup"))
+        .map(drop)
 }
 
 /// The same version again is an upgrade, too.

@@ -2,8 +2,6 @@
 //!
 //! The first line of a block names its hosts: `# On n1 and n2`, perhaps followed by `; repeat until it succeeds`.
 
-use std::time::Instant;
-
 use anyhow::{Context as _, ensure};
 use proffer_tests::system::Systems;
 
@@ -54,7 +52,6 @@ impl<'a> Page<'a> {
             let first = block.script.lines().next().unwrap_or_default();
             let place = first.strip_prefix("# On ");
             let place = place.with_context(|| format!("this block names no host: {first}"))?;
-            let began = Instant::now();
             let script = format!("{SESSION}\n{}", block.script);
             for host in place.trim_end_matches(REPEAT).replace(" and ", ", ").split(", ") {
                 match place.ends_with(REPEAT) {
@@ -62,7 +59,6 @@ impl<'a> Page<'a> {
                     false => self.systems.run(host, &script)?,
                 };
             }
-            println!("{:?}: {:.1?}", block.headings.last(), began.elapsed());
             block.has_run = true;
         }
         Ok(())

@@ -10,7 +10,7 @@ use super::page::Page;
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 
 const DATABASE: &str = "{id: db, command: 'echo kept > data/file; exec sleep 1000', cpus: 0.1, mem: 32, \
-                        volumes: [{persistent: {size: 16}, path: data}]}";
+                        volumes: [{persistent: {size: 16}, path: data}], update: {min_ready_seconds: 0}}";
 const JOB: &str = "CREATE SOURCE numbers (n INT) WITH (connector = 'generator', rate = 10); \
                    CREATE SINK total WITH (connector = 'blackhole') AS SELECT COUNT(*) AS n FROM numbers;";
 /// Files with secrets that others than their owner can read.
