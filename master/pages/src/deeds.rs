@@ -20,7 +20,7 @@ use crate::model::{Agent, Model, SERVICE, Subject};
 use crate::parts::{Field, Question};
 use crate::query::Query;
 use crate::reader::Right;
-use crate::text::{count, encoded, name, things};
+use crate::text::{count, encoded, name, quoted, things};
 
 /// A change that somebody wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -481,13 +481,4 @@ fn amounts(text: Option<&str>) -> Result<BTreeMap<String, Scalar>, String> {
     Ok(amounts
         .map(|(name, amount)| (name.to_owned(), Scalar { value: amount.as_f64() }))
         .collect())
-}
-
-/// A name as a shell takes it.
-fn quoted(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:@".contains(letter);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", crate::text::plain(text).replace('\'', r"'\''")),
-    }
 }

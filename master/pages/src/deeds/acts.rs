@@ -4,11 +4,11 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::{self, Type};
 use serde_json::{Value, json};
 
-use super::{quoted, whole};
+use super::whole;
 use crate::model::{JOB, SERVICE, Subject};
 use crate::parts::{Field, Question};
 use crate::query::Query;
-use crate::text::{count, name, things};
+use crate::text::{count, name, quoted, things};
 
 /// A change of a service or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

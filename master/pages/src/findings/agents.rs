@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Ignoring, has_held};
 use crate::model::{Agent, AgentState, Millis, Model};
-use crate::text::{count, short_clock, span, things};
+use crate::text::{count, quoted, short_clock, span, things};
 
 /// Agents register again within seconds of an election.
 const RETURNING: Millis = 5_000;
@@ -210,7 +210,7 @@ fn drained_slowly(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list:
         since: first,
         page,
         link: "Show what is left",
-        command: "proffer tasks --agent ".to_owned() + &late[0].host,
+        command: format!("proffer tasks --agent {}", quoted(&late[0].host)),
         ..Finding::new("drain-slow", sentence)
     });
 }

@@ -3,7 +3,7 @@
 use super::{Finding, Ignoring, has_held};
 use crate::links;
 use crate::model::{FrameworkState, Millis, Model};
-use crate::text::{count, span};
+use crate::text::{count, quoted, span};
 
 /// A scheduler that is restarted is back by then. The masters may have needed 10 s to notice that it left.
 const AWAY: Millis = 3_000;
@@ -47,7 +47,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
                 since: framework.since,
                 page: links::framework(&framework.id),
                 link: "Show the framework",
-                command: format!("proffer why {name}"),
+                command: format!("proffer why {}", quoted(name)),
                 ..Finding::new(
                     "offers-held",
                     format!("{name} holds offers that others wait for, or reads too slowly."),

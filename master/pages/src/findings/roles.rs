@@ -4,7 +4,7 @@ use super::{Finding, Ignoring, has_held};
 use crate::links;
 use crate::model::{Millis, Model};
 use crate::roles::{Wants, free, tree, wants, words};
-use crate::text::{amount, space};
+use crate::text::{amount, quoted, space};
 
 /// Offers are made and answered all the time; who waits for so long lacks something.
 const WAITS: Millis = 60_000;
@@ -31,7 +31,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
             since,
             page: links::role(name),
             link: "Show the role",
-            command: format!("proffer why {name}"),
+            command: format!("proffer why {}", quoted(name)),
             ..Finding::new("role-starved", String::new())
         };
         if let Some((resource, guarantee)) = lacking {

@@ -3,7 +3,7 @@
 use super::{Finding, Ignoring, Severity, has_held};
 use crate::links;
 use crate::model::{JOB, Millis, Model, Subject};
-use crate::text::{count, name};
+use crate::text::{count, name, quoted};
 
 /// The findings that schedulers may name, how long each has to hold, and what several are called.
 const KNOWN: [(&str, Millis, &str); 6] = [
@@ -52,7 +52,7 @@ fn one(kind: &'static str, subject: &Subject) -> Finding {
         since: subject.since,
         page: links::subject(subject),
         link: "Show it",
-        command: format!("proffer {command} show {}", subject.name),
+        command: format!("proffer {command} show {}", quoted(&subject.name)),
         ..finding
     }
 }

@@ -143,6 +143,13 @@ fn a_broken_default_network_is_a_finding_but_one_that_was_never_used_is_not() {
 }
 
 #[test]
+fn names_in_advised_commands_are_quoted() {
+    let mut model = healthy(2, 0);
+    (model.frameworks[0].state, model.frameworks[0].name) = (FrameworkState::HeldBack, "*".to_owned());
+    assert_eq!(findings(&model, NOW)[0].command, "proffer why '*'");
+}
+
+#[test]
 fn a_master_that_a_larger_group_can_spare_is_a_warning() {
     let mut model = healthy(2, 0);
     model.masters.extend_from_within(1..);

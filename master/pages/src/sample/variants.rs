@@ -18,6 +18,15 @@ pub fn with_every_finding() -> Vec<Model> {
         with(|model| model.leader = None),
         with(|model| model.masters[1].answers = Some(false)),
         with(|model| model.agents[3].state = AgentState::NotBack),
+        with(|model| {
+            model.masters.extend_from_within(1..);
+            model.masters[1].answers = Some(false);
+        }),
+        with(|model| (model.agents[3].state, model.agents[3].disk_full) = (AgentState::DiskFull, true)),
+        with(|model| {
+            let attributes = &mut model.agents[3].attributes;
+            attributes.insert("default-network-failed".to_owned(), "true".to_owned());
+        }),
         with(|model| model.frameworks[1].state = FrameworkState::HeldBack),
         with(|model| model.state_bytes = Some((250, 256))),
         with(|model| {
@@ -29,6 +38,7 @@ pub fn with_every_finding() -> Vec<Model> {
     for kind in [
         "service-short",
         "service-failing",
+        "service-restarts",
         "job-failed",
         "job-behind",
         "job-restarts",
