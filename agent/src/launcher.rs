@@ -189,7 +189,7 @@ impl Launcher {
     /// What the container is made from; its volumes are mounted then, and its pod is there.
     fn specify(&self, order: &LaunchOrder) -> Result<ContainerSpec, LaunchFailure> {
         self.use_image(order)?;
-        self.join_networks(joining::wanted(order)?)?;
+        self.join_networks(joining::wanted(order, &self.images)?)?;
         self.describe_with_volumes(order)
     }
 

@@ -1,7 +1,9 @@
 //! What an image says about how it is run: the part of its configuration that counts here.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 /// How an image wants to be run.
@@ -21,6 +23,9 @@ pub struct Config {
     pub stop_signal: Option<String>,
     /// Whether it has a health check, which is not made.
     pub has_health_check: bool,
+    /// Whether it declares a port with `EXPOSE`. False in records that were stored without this field.
+    #[serde(default)]
+    pub exposes_ports: bool,
 }
 
 impl Config {
@@ -50,6 +55,7 @@ struct Run {
     working_dir: Option<String>,
     stop_signal: Option<String>,
     healthcheck: Option<Check>,
+    exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -85,6 +91,19 @@ impl Document {
             directory: run.working_dir.unwrap_or_default(),
             stop_signal: run.stop_signal.filter(|signal| !signal.is_empty()),
             has_health_check: test.first().is_some_and(|kind| kind != "NONE"),
+            exposes_ports: run.exposed_ports.is_some_and(|ports| !ports.is_empty()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_configuration_without_ports_opens() {
+        let stored = r#"{"user":"","environment":[],"entrypoint":[],"command":["nginx"],"directory":"","stop_signal":null,"has_health_check":false}"#;
+        let config: Config = serde_json::from_str(stored).unwrap();
+        assert!(config.command == ["nginx"] && !config.exposes_ports);
     }
 }

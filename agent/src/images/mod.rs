@@ -71,6 +71,11 @@ impl Running {
         }
     }
 
+    /// Whether the image declares a port at which it listens.
+    pub(crate) fn exposes_ports(&self) -> bool {
+        self.run.config.exposes_ports
+    }
+
     /// The program and its arguments.
     pub(crate) fn argv(&self, command: &v1::CommandInfo) -> Result<Vec<String>, String> {
         let argv = command::argv(command, &self.run.config);

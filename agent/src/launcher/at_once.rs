@@ -18,7 +18,7 @@ impl Launcher {
         order: &Arc<LaunchOrder>,
     ) -> Result<(Arc<ContainerSpec>, Begun), LaunchFailure> {
         self.use_image(order)?;
-        let networks = joining::wanted(order)?;
+        let networks = joining::wanted(order, &self.images)?;
         // Neither cgroups nor files depend on the network.
         let early = Arc::new(self.describe_with_volumes(order)?);
         let of_thread = Arc::clone(order);

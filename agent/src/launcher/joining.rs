@@ -5,22 +5,26 @@ use proffer_proto::causes::with_causes;
 use tokio::sync::mpsc;
 
 use super::{Launcher, failed, invalid};
-use crate::container::ContainerId;
+use crate::container::{ContainerId, IF_EXPOSED_LABEL};
 use crate::core::{Input, LaunchFailure, LaunchOrder, Start};
 use crate::event::Event;
+use crate::images::Images;
 use crate::networks;
 
 /// Who is to be connected, and to what. It is empty in the host's network.
 pub(super) type Wanted<'a> = Vec<(&'a ContainerId, Request)>;
 
-pub(super) fn wanted(order: &LaunchOrder) -> Result<Wanted<'_>, LaunchFailure> {
+/// The image of the task, if it has one, has to be in use already.
+pub(super) fn wanted<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Wanted<'a>, LaunchFailure> {
     let mut wanted = Vec::new();
     if let Some(executor) = &order.executor {
         let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
         let request = networks::of_group(executor.info.container.as_deref(), &resources).map_err(invalid)?;
         wanted.extend(request.map(|request| (&executor.size.container, request)));
     }
-    if !matches!(&order.executor, Some(executor) if executor.start != Start::Task) {
+    let is_executor = matches!(&order.executor, Some(executor) if executor.start != Start::Task);
+    let exposes_ports = || images.of(&order.container).is_some_and(|image| image.exposes_ports());
+    if !is_executor && (!is_conditional(order) || exposes_ports()) {
         let request = networks::of_task(order.task.container.as_deref(), &order.task.resources);
         wanted.extend(request.map_err(invalid)?.map(|request| (&order.container, request)));
     }
@@ -33,6 +37,16 @@ pub(super) fn wanted(order: &LaunchOrder) -> Result<Wanted<'_>, LaunchFailure> {
         request.is_kept = **container != order.container;
     }
     Ok(wanted)
+}
+
+fn is_conditional(order: &LaunchOrder) -> bool {
+    let infos = order
+        .task
+        .container
+        .iter()
+        .flat_map(|container| &container.network_infos);
+    let mut labels = infos.flat_map(|info| &info.labels).flat_map(|labels| &labels.labels);
+    labels.any(|label| label.key == IF_EXPOSED_LABEL)
 }
 
 /// Whether programs connect the container or its pod.

@@ -62,6 +62,7 @@ fn round(agents: u32, ruled: bool) -> Times {
         instance_version: 1,
         reverts: None,
         base: 0,
+        is_stable: false,
     };
     plan.step(0, Input::Put(Box::new(put)), &mut effects);
 

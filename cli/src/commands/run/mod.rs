@@ -80,8 +80,8 @@ pub(crate) struct RunArgs {
     /// Run only on agents with this attribute; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     attribute: Vec<(String, String)>,
-    /// Network of the command: `default` for an address of its own, one of a CNI plugin, or `host`. Without it the image's own
-    /// command gets `default` where the agent has that, and any other command `host`.
+    /// Network of the command: `default` for an address of its own, one of a CNI plugin, or `host`. The default is `host`, but
+    /// `default` for the entry point of an image that exposes a port.
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
     /// Port at which the command listens in a network of its own, and which the host has too; can be repeated.

@@ -1,6 +1,7 @@
 //! The network of the command: `--network` and `--publish`.
 
-use proffer_proto::v1::{Attribute, ContainerInfo, NetworkInfo, container_info, network_info};
+use proffer_agent::container::IF_EXPOSED_LABEL;
+use proffer_proto::v1::{Attribute, ContainerInfo, Label, Labels, NetworkInfo, container_info, network_info};
 
 use super::constraints::has_network;
 
@@ -52,7 +53,7 @@ pub(super) struct Network {
     /// From `--network`.
     pub(super) name: Option<String>,
     pub(super) published: Vec<Published>,
-    /// Whether it joins the default network where the agent has one, so that the server of an image can listen at any port.
+    /// Whether it joins the default network where the agent has one and the image exposes a port, so that its server can listen.
     pub(super) prefers_default: bool,
 }
 
@@ -65,8 +66,19 @@ impl Network {
 
     /// The request for an agent with these attributes and host ports; empty for the host's network.
     pub(super) fn infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
-        let preferred = (self.prefers_default && has_network(attributes, DEFAULT)).then_some(DEFAULT);
-        infos(self.name.as_deref().or(preferred), &self.published, ports)
+        let is_chosen = self.name.is_some() || !self.published.is_empty();
+        if is_chosen || !self.prefers_default || !has_network(attributes, DEFAULT) {
+            return infos(self.name.as_deref(), &self.published, ports);
+        }
+        let label = Label {
+            key: IF_EXPOSED_LABEL.to_owned(),
+            value: None,
+        };
+        vec![NetworkInfo {
+            name: Some(DEFAULT.to_owned()),
+            labels: Some(Labels { labels: vec![label] }),
+            ..NetworkInfo::default()
+        }]
     }
 }
 

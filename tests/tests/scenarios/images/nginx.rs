@@ -22,7 +22,8 @@ const LAYER: &str = r#"
     echo 'server { listen 80; return 200 stock; }' >nginx/etc/nginx/conf.d/default.conf
     tar -C nginx -cf nginx.tar .
 "#;
-const CONFIGURATION: [&str; 4] = [
+const CONFIGURATION: [&str; 5] = [
+    "--config.exposedports=80/tcp",
     "--config.cmd=/nginx",
     "--config.cmd=-g",
     "--config.cmd=daemon off;",
@@ -40,6 +41,9 @@ fn the_documented_examples_work() -> anyhow::Result<()> {
     workshop.image_with("nginx", &["nginx.tar"], &CONFIGURATION)?;
     std::fs::create_dir(workshop.path("images"))?;
     workshop.tool("skopeo", &["copy", "oci:oci:nginx", "oci:images/nginx:1.27"])?;
+    let client = ["busybox", "readlink", "/proc/self/ns/net"].map(|word| format!("--config.cmd={word}"));
+    workshop.image_with("client", &[], &client.each_ref().map(String::as_str))?;
+    workshop.tool("skopeo", &["copy", "oci:oci:client", "oci:images/client:1"])?;
     std::fs::create_dir(workshop.path("hosts"))?;
     let hosts = Hosts::new(&workshop.path("hosts"), &["cluster"])?;
     let run = || {
@@ -87,6 +91,11 @@ async fn run_examples(workshop: &Workshop) -> anyhow::Result<()> {
         log.contains("GET / HTTP") && log.matches("(SIGQUIT) received").count() == 1,
         "{log}"
     );
+
+    // An image that exposes no port stays in the host's network.
+    let (namespace, _) = crate::succeed(&master, &["run", "--image", "client:1"]).await?;
+    let of_host = std::fs::read_link("/proc/thread-self/ns/net")?;
+    ensure!(of_host.as_os_str() == namespace.trim(), "{namespace} {of_host:?}");
 
     let services = Services::start(&mut cluster).await?;
     let yaml = PAGE.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
