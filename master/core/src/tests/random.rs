@@ -324,7 +324,16 @@ fn lending_line(framework: &str, offer: &str, verb: u8, what: u16) -> String {
     }
 }
 
-fn run(steps: &[(u8, u8, u16)]) -> String {
+/// A start in which `f2` has borrowed what `f1` waits for. Random steps alone almost never get there.
+const LOAN: [&str; 5] = [
+    "0ms f2 subscribes can=REVOCABLE_RESOURCES",
+    "0ms operator quotas a=cpus,2/ force=yes",
+    "0ms a1 registers cpus:4;mem:1024",
+    "0ms f2 accepts o1 o2 launch=l1:cpus,2;mem,500+l2:cpus~,2;mem,500 refuse=1000",
+    "0ms f1 subscribes roles=a",
+];
+
+fn run(start: &[&str], steps: &[(u8, u8, u16)]) -> String {
     let mut world = World::new(Config {
         completed_frameworks_max: 3,
         gone_agents_max: 2,
@@ -339,6 +348,14 @@ fn run(steps: &[(u8, u8, u16)]) -> String {
     let mut twin = Twin::default();
     let mut observer = Observer::default();
     let mut album = Album::default();
+    for line in start {
+        world.line(line);
+        look(&mut world, &mut observer, &mut twin);
+        while world.proposals() > 0 {
+            world.line("0ms commit");
+            look(&mut world, &mut observer, &mut twin);
+        }
+    }
     let mut now = 0;
     for step in steps {
         now += u64::from(step.2 % 13) * [1, 1, 10, 10, 100, 3000][usize::from(step.1 / 9 % 6)];
@@ -387,7 +404,7 @@ proptest! {
     fn any_sequence_of_inputs_keeps_the_invariants(
         steps in proptest::collection::vec((0u8..119, any::<u8>(), any::<u16>()), 1..200),
     ) {
-        run(&steps);
+        run(&[], &steps);
     }
 }
 
@@ -414,13 +431,19 @@ fn random_inputs_reach_what_they_should() {
         (state >> 33) as u32
     };
     let mut out = String::new();
-    // Without operations, with them, and with all else.
-    for (runs, length, verbs) in [(90, 200, 80), (40, 260, 106), (60, 260, 119)] {
+    // Without operations, with them, with all else, and after a loan.
+    let kinds: [(&[&str], _, _, _); 4] = [
+        (&[], 90, 200, 80),
+        (&[], 40, 260, 106),
+        (&[], 60, 260, 119),
+        (&LOAN, 100, 10, 119),
+    ];
+    for (start, runs, length, verbs) in kinds {
         for _ in 0..runs {
             let steps: Vec<_> = (0..length)
                 .map(|_| ((next() % verbs) as u8, next() as u8, next() as u16))
                 .collect();
-            out += &run(&steps);
+            out += &run(start, &steps);
         }
     }
     let states = ["FINISHED", "FAILED", "ERROR", "DROPPED", "PENDING", "UNKNOWN"];
