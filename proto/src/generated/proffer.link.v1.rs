@@ -470,6 +470,7 @@ impl ::prost::Name for Freed {
     }
 }
 /// An executor's message to its framework; at most once.
+/// With an empty framework id and the executor id `disk`, the agent reports its own disk as `full` or `ok`. Older masters drop that.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecutorMessage {
     #[prost(message, required, tag = "1")]

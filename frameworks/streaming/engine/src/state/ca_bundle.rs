@@ -10,7 +10,7 @@ use proffer_identity::trust::Trust;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A PEM file. The default client of `object_store` takes no verifier, so this one replaces it, with the same timeouts.
+/// A PEM file. The default client of `object_store` takes no verifier, so this one replaces it, with the default timeouts and the same proxy.
 #[derive(Debug)]
 pub(super) struct CaBundle(pub(super) PathBuf);
 
@@ -23,12 +23,17 @@ impl HttpConnector for CaBundle {
         let trust = Trust::read([&self.0]).map_err(|error| failed(&error))?;
         let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let allow_http = allow_http.unwrap_or_default().to_ascii_lowercase();
-        let client = reqwest::Client::builder()
+        let mut client = reqwest::Client::builder()
             .tls_backend_preconfigured(trust.client().with_no_client_auth())
             .https_only(!["1", "true", "on", "yes", "y"].contains(&allow_http.as_str()))
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(REQUEST_TIMEOUT);
+        if let Some(url) = options.get_config_value(&ClientConfigKey::ProxyUrl) {
+            let excluded = options.get_config_value(&ClientConfigKey::ProxyExcludes);
+            let proxy = reqwest::Proxy::all(url).map_err(|error| failed(&error))?;
+            client = client.proxy(proxy.no_proxy(excluded.and_then(|list| reqwest::NoProxy::from_string(&list))));
+        }
         Ok(HttpClient::new(client.build().map_err(|error| failed(&error))?))
     }
 }
