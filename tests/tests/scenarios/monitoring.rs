@@ -251,7 +251,7 @@ impl Site {
         ])
         .await?;
         self.administer(&["service", "run", &service]).await?;
-        self.administer(&["stream", "run", &script]).await?;
+        self.administer(&["stream", "run", "--detach", &script]).await?;
         Ok(())
     }
 
