@@ -17,14 +17,15 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// How many networks of hosts this process has made: tests have theirs at the same time.
 static COUNT: AtomicU32 = AtomicU32::new(0);
-/// What all addresses begin with; the host's number follows.
-const NETWORK: &str = "10.76.5";
 
 /// Some hosts that reach each other, and nobody else.
 #[derive(Debug)]
 pub struct Hosts {
     /// What the names of the namespaces begin with.
     prefix: String,
+    /// The first three bytes of each address. Concurrent tests need different ones, because commands find the administrator's token by
+    /// the address of a master.
+    subnet: String,
     names: Vec<String>,
     directory: PathBuf,
 }
@@ -46,8 +47,10 @@ impl Hosts {
     /// # Errors
     /// A namespace or a link cannot be made.
     pub fn new(directory: &Path, names: &[&str]) -> anyhow::Result<Self> {
+        let number = COUNT.fetch_add(1, Relaxed);
         let hosts = Self {
-            prefix: format!("proffer-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed)),
+            prefix: format!("proffer-{}-{number}", std::process::id()),
+            subnet: format!("10.76.{}", number % 256),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             directory: directory.to_owned(),
         };
@@ -85,7 +88,7 @@ impl Hosts {
     /// There is no such host.
     pub fn address(&self, name: &str) -> String {
         let number = self.names.iter().position(|known| known == name);
-        format!("{NETWORK}.{}", number.expect("a host of that name") + 1)
+        format!("{}.{}", self.subnet, number.expect("a host of that name") + 1)
     }
 
     /// Starts a process on a host; `process` is its name there.
