@@ -239,7 +239,8 @@ impl Site {
         std::fs::write(&service, "{id: broken, command: exit 1}")?;
         let sql = format!(
             "CREATE SOURCE bids (auction BIGINT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'generator', kind = 'bids', rate = 10);
-             CREATE SINK sink WITH (connector = 'files', path = '{root}/data/out', format = 'json') AS SELECT auction FROM bids;"
+             CREATE SINK sink WITH (connector = 'files', path = '{root}/data/out', format = 'json') AS
+             SELECT window_start, COUNT(*) AS bids FROM TUMBLE(bids, ts, INTERVAL '1' SECOND) GROUP BY window_start, window_end;"
         );
         std::fs::write(&script, sql)?;
         self.administer(&[
@@ -269,14 +270,13 @@ impl Site {
         let intervals = "global: {scrape_interval: 2s, evaluation_interval: 1s}\n";
         std::fs::write(format!("{root}/prometheus.yml"), format!("{intervals}{configuration}"))?;
         std::fs::write(format!("{root}/alerts.yml"), RULES)?;
-        let arguments = [
-            format!("--config.file={root}/prometheus.yml"),
-            format!("--storage.tsdb.path={root}/tsdb"),
-            format!("--web.listen-address={PROMETHEUS}"),
-        ];
+        // The shell ignores the arguments that `start` appends.
+        let line = format!(
+            "exec prometheus --config.file={root}/prometheus.yml --storage.tsdb.path={root}/tsdb --web.listen-address={PROMETHEUS}"
+        );
         let process = self
             .hosts
-            .start("monitor", "prometheus", Path::new("prometheus"), &arguments)?;
+            .start("monitor", "prometheus", Path::new("sh"), &["-c".to_owned(), line])?;
         self.processes.insert("prometheus".to_owned(), process);
         Ok(())
     }
