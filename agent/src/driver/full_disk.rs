@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::link::{AgentMessage, ExecutorMessage, agent_message};
+use proffer_proto::link::{AgentMessage, Conditions, agent_message};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::container::ContainerId;
@@ -50,14 +50,10 @@ impl FullDisk {
         self.held.len() < before
     }
 
-    /// The report for the master, which takes a message for no framework as a condition of the agent. Older masters drop it.
+    /// The report for the master; none if the disk has never been full.
     pub(super) fn report(&self) -> Option<AgentMessage> {
-        let message = ExecutorMessage {
-            framework_id: "".into(),
-            executor_id: "disk".into(),
-            data: if self.is_full? { "full" } else { "ok" }.into(),
-        };
-        let body = Some(agent_message::Body::ExecutorMessage(message));
+        let disk_full = Some(self.is_full?);
+        let body = Some(agent_message::Body::Conditions(Conditions { disk_full }));
         Some(AgentMessage { body })
     }
 }

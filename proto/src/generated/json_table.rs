@@ -1596,6 +1596,7 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(14, "estimated_drain_start_time", Message(148), Optional),
         field(1000, "unreachable_time", Message(148), Optional),
         field(1001, "resources_in_use", Message(115), Repeated),
+        field(1002, "disk_full", Bool, Optional),
     ] },
     Message { name: "mesos.v1.master.Response.GetEvents", fields: &[
         field(1, "events", Message(272), Repeated),
@@ -1639,8 +1640,9 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(9, "allocated_resources", Message(115), Repeated),
         field(10, "offered_resources", Message(115), Repeated),
         field(11, "recovered", Bool, Required),
-        field(12, "offer_constraints", Message(359), Optional),
+        field(12, "offer_constraints", Message(360), Optional),
         field(1000, "takes_requests", Bool, Optional),
+        field(1001, "served_roles", Text, Repeated),
     ] },
     Message { name: "mesos.v1.master.Response.GetHealth", fields: &[
         field(1, "healthy", Bool, Required),
@@ -1715,7 +1717,7 @@ pub(crate) static MESSAGES: &[Message] = &[
     Message { name: "mesos.v1.master.Response.GetSubjects.Published", fields: &[
         field(1, "framework_id", Message(56), Required),
         field(2, "framework_name", Text, Required),
-        field(3, "subject", Message(365), Required),
+        field(3, "subject", Message(366), Required),
         field(4, "time", Message(148), Required),
     ] },
     Message { name: "mesos.v1.master.Response.GetTasks", fields: &[
@@ -1801,7 +1803,7 @@ pub(crate) static MESSAGES: &[Message] = &[
     ] },
     Message { name: "mesos.v1.scheduler.APIResult", fields: &[
         field(1, "status_code", Uint32, Required),
-        field(2, "response", Message(363), Optional),
+        field(2, "response", Message(364), Optional),
         field(3, "error", Text, Optional),
     ] },
     Message { name: "mesos.v1.scheduler.AttributeConstraint", fields: &[
@@ -1913,7 +1915,7 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(3, "data", Bytes, Required),
     ] },
     Message { name: "mesos.v1.scheduler.Call.Publish", fields: &[
-        field(1, "subjects", Message(365), Repeated),
+        field(1, "subjects", Message(366), Repeated),
         field(2, "removed", Message(335), Repeated),
         field(3, "takes_requests", Bool, Optional),
     ] },
@@ -1953,7 +1955,7 @@ pub(crate) static MESSAGES: &[Message] = &[
     Message { name: "mesos.v1.scheduler.Call.Subscribe", fields: &[
         field(1, "framework_info", Message(57), Required),
         field(2, "suppressed_roles", Text, Repeated),
-        field(3, "offer_constraints", Message(359), Optional),
+        field(3, "offer_constraints", Message(360), Optional),
     ] },
     Message { name: "mesos.v1.scheduler.Call.Suppress", fields: &[
         field(1, "roles", Text, Repeated),
@@ -1961,20 +1963,20 @@ pub(crate) static MESSAGES: &[Message] = &[
     Message { name: "mesos.v1.scheduler.Call.UpdateFramework", fields: &[
         field(1, "framework_info", Message(57), Required),
         field(2, "suppressed_roles", Text, Repeated),
-        field(3, "offer_constraints", Message(359), Optional),
+        field(3, "offer_constraints", Message(360), Optional),
     ] },
     Message { name: "mesos.v1.scheduler.Event", fields: &[
         field(1, "type", Enum(47), Optional),
-        field(2, "subscribed", Message(356), Optional),
-        field(3, "offers", Message(353), Optional),
-        field(4, "rescind", Message(354), Optional),
-        field(5, "update", Message(357), Optional),
-        field(6, "message", Message(352), Optional),
-        field(7, "failure", Message(350), Optional),
-        field(8, "error", Message(349), Optional),
-        field(9, "inverse_offers", Message(351), Optional),
-        field(10, "rescind_inverse_offer", Message(355), Optional),
-        field(11, "update_operation_status", Message(358), Optional),
+        field(2, "subscribed", Message(357), Optional),
+        field(3, "offers", Message(354), Optional),
+        field(4, "rescind", Message(355), Optional),
+        field(5, "update", Message(358), Optional),
+        field(6, "message", Message(353), Optional),
+        field(7, "failure", Message(351), Optional),
+        field(8, "error", Message(350), Optional),
+        field(9, "inverse_offers", Message(352), Optional),
+        field(10, "rescind_inverse_offer", Message(356), Optional),
+        field(11, "update_operation_status", Message(359), Optional),
         field(1000, "ask", Message(348), Optional),
     ] },
     Message { name: "mesos.v1.scheduler.Event.Ask", fields: &[
@@ -1986,6 +1988,12 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(6, "roles", Text, Repeated),
         field(7, "reads", Bool, Optional),
         field(8, "accept_encoding", Text, Optional),
+        field(9, "permissions", Message(349), Optional),
+    ] },
+    Message { name: "mesos.v1.scheduler.Event.Ask.Permissions", fields: &[
+        field(1, "list", Text, Repeated),
+        field(2, "read", Text, Repeated),
+        field(3, "users", Text, Repeated),
     ] },
     Message { name: "mesos.v1.scheduler.Event.Error", fields: &[
         field(1, "message", Text, Required),
@@ -2024,21 +2032,21 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(1, "status", Message(102), Required),
     ] },
     Message { name: "mesos.v1.scheduler.OfferConstraints", fields: &[
-        field(1, "role_constraints", Map(362), Repeated),
+        field(1, "role_constraints", Map(363), Repeated),
     ] },
     Message { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints", fields: &[
-        field(1, "groups", Message(361), Repeated),
+        field(1, "groups", Message(362), Repeated),
     ] },
     Message { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraints.Group", fields: &[
         field(1, "attribute_constraints", Message(314), Repeated),
     ] },
     Message { name: "mesos.v1.scheduler.OfferConstraints.RoleConstraintsEntry", fields: &[
         field(1, "key", Text, Optional),
-        field(2, "value", Message(360), Optional),
+        field(2, "value", Message(361), Optional),
     ] },
     Message { name: "mesos.v1.scheduler.Response", fields: &[
         field(1, "type", Enum(48), Optional),
-        field(2, "reconcile_operations", Message(364), Optional),
+        field(2, "reconcile_operations", Message(365), Optional),
     ] },
     Message { name: "mesos.v1.scheduler.Response.ReconcileOperations", fields: &[
         field(1, "operation_statuses", Message(102), Repeated),
@@ -2051,8 +2059,8 @@ pub(crate) static MESSAGES: &[Message] = &[
         field(5, "state", Text, Optional),
         field(6, "text", Text, Optional),
         field(7, "since", Message(148), Optional),
-        field(8, "figures", Message(366), Repeated),
-        field(9, "parts", Message(367), Repeated),
+        field(8, "figures", Message(367), Repeated),
+        field(9, "parts", Message(368), Repeated),
         field(10, "path", Text, Optional),
         field(11, "details", Text, Optional),
         field(12, "finding", Text, Optional),

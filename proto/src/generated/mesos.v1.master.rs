@@ -950,6 +950,9 @@ pub mod response {
             pub resources_in_use: ::prost::alloc::vec::Vec<
                 super::super::super::Resource,
             >,
+            /// The agent starts no tasks because its disk is full.
+            #[prost(bool, optional, tag = "1002")]
+            pub disk_full: ::core::option::Option<bool>,
         }
         impl ::prost::Name for Agent {
             const NAME: &'static str = "Agent";
@@ -1021,6 +1024,9 @@ pub mod response {
             /// Its scheduler answers requests that come through the masters, by ASK.
             #[prost(bool, optional, tag = "1000")]
             pub takes_requests: ::core::option::Option<bool>,
+            /// For a shared scheduler: the roles in which it may run workloads, with those below them; `all` is every role.
+            #[prost(string, repeated, tag = "1001")]
+            pub served_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
         }
         impl ::prost::Name for Framework {
             const NAME: &'static str = "Framework";

@@ -217,6 +217,35 @@ pub mod event {
         /// `gzip` if the body of the answer may be packed.
         #[prost(string, optional, tag = "8")]
         pub accept_encoding: ::core::option::Option<::prost::alloc::string::String>,
+        /// A shared scheduler checks these against the role and the user of each workload. Older masters leave the field unset.
+        #[prost(message, optional, tag = "9")]
+        pub permissions: ::core::option::Option<ask::Permissions>,
+    }
+    /// Nested message and enum types in `Ask`.
+    pub mod ask {
+        /// A caller's permissions beside `roles`. A role includes the roles below it; `all` is every role.
+        #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+        pub struct Permissions {
+            /// The roles whose workloads the caller may list.
+            #[prost(string, repeated, tag = "1")]
+            pub list: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+            /// The roles whose environments and other contents the caller may read.
+            #[prost(string, repeated, tag = "2")]
+            pub read: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+            /// The Unix users as which the caller's workloads may run; `all` is every user but root. None: `nobody`.
+            #[prost(string, repeated, tag = "3")]
+            pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        }
+        impl ::prost::Name for Permissions {
+            const NAME: &'static str = "Permissions";
+            const PACKAGE: &'static str = "mesos.v1.scheduler";
+            fn full_name() -> ::prost::alloc::string::String {
+                "mesos.v1.scheduler.Event.Ask.Permissions".into()
+            }
+            fn type_url() -> ::prost::alloc::string::String {
+                "/mesos.v1.scheduler.Event.Ask.Permissions".into()
+            }
+        }
     }
     impl ::prost::Name for Ask {
         const NAME: &'static str = "Ask";

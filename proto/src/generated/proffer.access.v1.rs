@@ -579,7 +579,7 @@ impl ::prost::Name for Changes {
         "/proffer.access.v1.Changes".into()
     }
 }
-/// What a grant allows. Each right is of its own: none contains another.
+/// What a grant allows. READ, EXEC and MANAGE include LIST for their roles; no other right includes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Right {

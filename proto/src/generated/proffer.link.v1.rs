@@ -2,7 +2,7 @@
 /// What an agent sends.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "agent_message::Body", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub body: ::core::option::Option<agent_message::Body>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -27,6 +27,8 @@ pub mod agent_message {
         Freed(super::Freed),
         #[prost(message, tag = "9")]
         LayoutApplied(super::LayoutApplied),
+        #[prost(message, tag = "10")]
+        Conditions(super::Conditions),
     }
 }
 impl ::prost::Name for AgentMessage {
@@ -470,7 +472,6 @@ impl ::prost::Name for Freed {
     }
 }
 /// An executor's message to its framework; at most once.
-/// With an empty framework id and the executor id `disk`, the agent reports its own disk as `full` or `ok`. Older masters drop that.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecutorMessage {
     #[prost(message, required, tag = "1")]
@@ -522,6 +523,23 @@ impl ::prost::Name for Unregister {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/proffer.link.v1.Unregister".into()
+    }
+}
+/// The agent's own health. Sent after Registered and after every change. Older masters ignore it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Conditions {
+    /// The disk of the work directory is full, so the agent starts no tasks.
+    #[prost(bool, optional, tag = "1", default = "false")]
+    pub disk_full: ::core::option::Option<bool>,
+}
+impl ::prost::Name for Conditions {
+    const NAME: &'static str = "Conditions";
+    const PACKAGE: &'static str = "proffer.link.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "proffer.link.v1.Conditions".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/proffer.link.v1.Conditions".into()
     }
 }
 /// The agent's total resources changed.

@@ -28,11 +28,8 @@ pub(crate) fn message(
     match body {
         agent_message::Body::StatusUpdate(update) => updates::status_update(leading, step, slot, update),
         agent_message::Body::Freed(task) => updates::freed(leading, slot, &task),
-        // A message for no framework is a condition of the agent itself. Older masters drop it.
-        agent_message::Body::ExecutorMessage(message) if message.framework_id.value.is_empty() => {
-            if message.executor_id.value == "disk" {
-                agents::set_disk_full(leading, step, slot, message.data == b"full");
-            }
+        agent_message::Body::Conditions(conditions) => {
+            agents::set_disk_full(leading, step, slot, conditions.disk_full())
         }
         agent_message::Body::ExecutorMessage(message) => {
             let id = leading.agents[slot].id.clone();

@@ -605,10 +605,8 @@ impl World {
                 executor_id: words.words[1].into(),
                 status: 9,
             }),
-            "disk" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
-                framework_id: "".into(),
-                executor_id: "disk".into(),
-                data: words.words[0].into(),
+            "disk" => link::agent_message::Body::Conditions(link::Conditions {
+                disk_full: Some(words.words[0] == "full"),
             }),
             "says" => link::agent_message::Body::ExecutorMessage(link::ExecutorMessage {
                 framework_id: self.id(words.words[0]).into(),

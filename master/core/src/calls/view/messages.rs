@@ -54,6 +54,7 @@ fn agent_holding(market: &Market, slot: AgentSlot, held: Resources) -> get_agent
         agent_info: (*agent.info).clone(),
         active: agent.connection().is_some() && agent.is_offered(),
         deactivated: Some(agent.standing.deactivated()),
+        disk_full: agent.disk_full.then_some(true),
         drain_info: drain.as_ref().map(|(info, _)| *info),
         estimated_drain_start_time: drain.map(|(_, started)| time(started)),
         version: agent.version.clone(),
