@@ -17,6 +17,7 @@ pub mod domain;
 pub mod ids;
 pub mod json;
 pub mod metadata;
+pub mod permissions;
 pub mod recordio;
 pub mod rejection;
 pub mod required;

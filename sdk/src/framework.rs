@@ -4,7 +4,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use proffer_proto::Rejection;
+use proffer_proto::permissions::SHARED_LABEL;
 use proffer_proto::resources::Resources;
+use proffer_proto::v1::Label;
 use proffer_proto::v1::framework_info::{Capability, capability};
 use proffer_proto::v1::offer_filters::{MinAllocatableResources, ResourceQuantities};
 use proffer_proto::v1::value::Scalar;
@@ -139,6 +141,17 @@ impl Framework {
     /// Is offered what gangs hold while they wait, for tasks that end in time: see [`is_lent`](crate::gang::is_lent).
     pub fn backfill(self) -> Self {
         self.capability(capability::Type::Backfill)
+    }
+
+    /// Declares that the scheduler serves several teams, and authorizes each request itself with its [`Asker`](crate::Asker).
+    ///
+    /// The masters then forward requests from every caller who has `list` or `run` for a role in which this framework may run.
+    pub fn shared(mut self) -> Self {
+        self.info.labels.get_or_insert_default().labels.push(Label {
+            key: SHARED_LABEL.to_owned(),
+            value: Some("true".to_owned()),
+        });
+        self
     }
 
     /// The id that a master gave it earlier.

@@ -87,6 +87,7 @@
 //! }
 //! ```
 
+mod asker;
 mod backoff;
 mod batched_calls;
 mod calls;
@@ -123,6 +124,7 @@ mod tasks;
 pub mod testing;
 pub mod wishes;
 
+pub use asker::{Asker, Forbidden, RunAs};
 pub use calls::{CallError, Calls, STREAM_ID_METADATA};
 pub use cluster_channel::Line;
 pub use connection::{Disconnected, Events, SubscribeRejected, connect, connect_with};
@@ -134,7 +136,7 @@ pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreac
 pub use pod::Pod;
 pub use proffer_proto as proto;
 pub use publisher::Publisher;
-pub use requests::{Asker, hide_contents};
+pub use requests::hide_contents;
 pub use scheduler::{Context, Offers, Options, Scheduler, Sender, Stopper};
 pub use state::State;
 pub use task::Task;

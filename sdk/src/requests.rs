@@ -5,12 +5,13 @@ use axum::body::{Body, to_bytes};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::{Request, StatusCode, header};
-use proffer_proto::roles;
+use proffer_proto::access::Grants;
 use proffer_proto::v1::scheduler::{call, event};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
+use crate::asker::Asker;
 use crate::calls::build;
 use crate::packed::{GZIP, WHOLE_BYTES_MAX, pack};
 use crate::scheduler::Outbox;
@@ -19,34 +20,6 @@ use crate::scheduler::Outbox;
 const ANSWER_BYTES_MAX: usize = 15 << 20;
 /// Shorter answers are not packed.
 const PACKED_MIN: usize = 64 << 10;
-const ALL: &str = "all";
-
-/// Who makes a request of a scheduler. Handlers find it among the extensions of requests that came through the masters, or with a credential.
-///
-/// The masters have checked that the caller may make the request: to look, or to change something, in the roles of the framework.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asker {
-    pub(crate) name: Option<String>,
-    pub(crate) roles: Vec<String>,
-    pub(crate) reads: bool,
-}
-
-impl Asker {
-    /// What the caller is called; none without a credential.
-    pub fn name(&self) -> Option<&str> {
-        self.name.as_deref()
-    }
-
-    /// Whether the caller may run something in a role. To be asked where a request names one.
-    pub fn runs_in(&self, role: &str) -> bool {
-        covers(&self.roles, role)
-    }
-
-    /// Whether the caller may see environments and other contents, not only how things are.
-    pub fn reads(&self) -> bool {
-        self.reads
-    }
-}
 
 /// What callers see of contents that they may not read.
 const HIDDEN: &str = "hidden";
@@ -95,12 +68,6 @@ fn blank(value: &mut Value) {
     }
 }
 
-/// Whether a role, or one above it, is granted.
-pub(crate) fn covers(granted: &[String], role: &str) -> bool {
-    let mut granted = granted.iter();
-    granted.any(|granted| granted == ALL || granted == role || roles::is_below(role, granted))
-}
-
 /// Answers requests until the subscription ends with which they came.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -138,16 +105,17 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         content_type: Some("application/json".to_owned()),
         content_encoding: None,
     };
+    let asker = Asker {
+        name: ask.caller.clone(),
+        grants: Grants::read_from(&ask),
+        reads: ask.reads(),
+    };
     let request = Request::builder()
         .method(ask.method.as_str())
         .uri(ask.path)
         .header(header::HOST, "localhost")
         .header(header::CONTENT_TYPE, "application/json")
-        .extension(Asker {
-            name: ask.caller,
-            roles: ask.roles,
-            reads: ask.reads.unwrap_or_default(),
-        })
+        .extension(asker)
         .body(Body::from(ask.body.unwrap_or_default()));
     let request = match request {
         Ok(request) => request,
@@ -203,7 +171,7 @@ mod tests {
             caller: Some("anna".to_owned()),
             roles: vec!["web".to_owned()],
             reads: Some(true),
-            accept_encoding: None,
+            ..event::Ask::default()
         };
         let answered = answer(router.clone(), ask.clone()).await;
         assert_eq!((answered.id, answered.status), (7, 201));

@@ -29,6 +29,8 @@ pub struct Config {
     pub takes_turns: bool,
     /// Whether requests that need no credential on this host need none from other hosts, either: see [`Turn::open`](super::Turn::open).
     pub opens_to_hosts: bool,
+    /// Whether the scheduler authorizes each request itself: see [`Framework::shared`].
+    pub is_shared: bool,
 }
 
 impl Config {
@@ -52,6 +54,7 @@ impl Config {
             control: SocketAddr::from(([127, 0, 0, 1], 0)),
             takes_turns: true,
             opens_to_hosts: false,
+            is_shared: false,
         }
     }
 
@@ -61,6 +64,7 @@ impl Config {
             .role(&self.role)
             .failover_timeout(self.failover_timeout)
             .web_page(format!("http://{}", reachable(control)));
+        let framework = if self.is_shared { framework.shared() } else { framework };
         match &self.user {
             Some(user) => framework.user(user),
             None => framework,

@@ -12,16 +12,17 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use proffer_proto::access::{Me, Right};
+use proffer_proto::access::{Grant, Grants, Me, Right};
+use proffer_proto::permissions::{ALL, Scope, refusal};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::Config;
+use crate::asker::Asker;
 use crate::calls::CallError;
 use crate::credential::Credential;
-use crate::masters::Masters;
 use crate::operator::AccessClient;
-use crate::requests::{Asker, covers};
 
 /// How often the masters are asked whether the cluster is closed.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -40,12 +41,9 @@ pub(super) struct Guard(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    masters: Masters,
-    role: String,
+    config: Config,
     /// Paths that need no credential on this host, with those below them.
     open: Vec<&'static str>,
-    /// Nor from other hosts.
-    opens_to_hosts: bool,
     is_closed: watch::Sender<bool>,
     /// Whether a master has said so once.
     has_heard: AtomicBool,
@@ -54,14 +52,12 @@ struct Shared {
 
 impl Guard {
     /// Asks the masters whether the cluster is closed. Where they do not say it in time, a credential of this process means that it is.
-    pub(super) async fn new(masters: Masters, role: String, open: Vec<&'static str>, opens_to_hosts: bool) -> Self {
+    pub(super) async fn new(config: Config, open: Vec<&'static str>) -> Self {
         let guard = Self(Arc::new(Shared {
-            is_closed: watch::Sender::new(matches!(masters.credential(), Ok(Some(_)))),
+            is_closed: watch::Sender::new(matches!(config.masters.credential(), Ok(Some(_)))),
             has_heard: AtomicBool::new(false),
-            masters,
-            role,
+            config,
             open,
-            opens_to_hosts,
             checked: Mutex::default(),
         }));
         guard.look().await;
@@ -69,7 +65,7 @@ impl Guard {
     }
 
     async fn look(&self) {
-        let mut access = AccessClient::new(self.0.masters.clone()).timeout(ANSWER);
+        let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(ANSWER);
         let is_closed = match access.whoami().await {
             Ok(me) => {
                 self.0.has_heard.store(true, Ordering::Relaxed);
@@ -104,7 +100,7 @@ impl Guard {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let peer = peer.map(|ConnectInfo(address)| *address);
         let is_near = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
-        path == "/health" || (is_near || self.0.opens_to_hosts) && self.0.open.iter().any(is_at)
+        path == "/health" || (is_near || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_at)
     }
 
     /// Whose credential it is.
@@ -121,7 +117,7 @@ impl Guard {
             return Ok(me.clone());
         }
         let credential = Credential::read(token).map_err(|error| refused(error.to_string()))?;
-        let masters = self.0.masters.clone().with_credential(Some(credential));
+        let masters = self.0.config.masters.clone().with_credential(Some(credential));
         let me = AccessClient::new(masters).timeout(ANSWER).whoami().await;
         let me = me.map_err(|error| match error {
             CallError::Rejected(why) => refused(why),
@@ -136,35 +132,50 @@ impl Guard {
     }
 
     fn permit(&self, method: &Method, path: &str, me: Me) -> Result<Asker, (StatusCode, String)> {
-        let role = &self.0.role;
-        let roles = |right: Right| {
-            let grants = me.grants.rights.iter().filter(|grant| grant.right() == right);
-            grants.flat_map(|grant| grant.roles.iter().cloned()).collect::<Vec<_>>()
-        };
-        let runs = roles(Right::Run);
-        let name = me.name.clone().unwrap_or_default();
-        let right = match *method {
-            Method::GET | Method::HEAD => Right::List,
-            _ => Right::Run,
-        };
-        let scrapes = path == "/metrics" && me.grants.rights.iter().any(|grant| grant.right() == Right::Metrics);
-        if !(covers(&runs, role) || right == Right::List && (scrapes || covers(&roles(right), role))) {
-            let right = right.as_str_name().to_ascii_lowercase();
-            let why = format!(
-                "{name} may not {right} the role {role}; an administrator can run \"proffer access grant {name} {right} {role}\""
-            );
-            return Err((StatusCode::FORBIDDEN, why));
+        let Config { role, is_shared, .. } = &self.0.config;
+        let name = me.name.unwrap_or_default();
+        if path == "/metrics" && method.is_safe() && me.grants.has(Right::Metrics) {
+            return Ok(lister(Some(name)));
         }
-        Ok(Asker {
-            reads: covers(&runs, role) || covers(&roles(Right::Read), role),
-            name: Some(name),
-            roles: runs,
-        })
+        let own_role = [role.as_str()];
+        let scope = match is_shared {
+            true => Scope::Shared(&[ALL]),
+            false => Scope::Roles(&own_role),
+        };
+        let admitted = me.grants.admit(method.as_str(), scope);
+        admitted.map_err(|denied| (StatusCode::FORBIDDEN, refusal(&name, denied.right, Some(role))))?;
+        let mut asker = Asker::new(name, me.grants);
+        asker.reads |= !is_shared && asker.reads_in(role);
+        Ok(asker)
+    }
+}
+
+/// The caller of metrics and of open paths, who may list every role and do nothing else.
+fn lister(name: Option<String>) -> Asker {
+    let list_all = Grant {
+        right: Right::List.into(),
+        roles: vec![ALL.to_owned()],
+    };
+    let grants = Grants {
+        rights: vec![list_all],
+        ..Grants::default()
+    };
+    Asker {
+        name,
+        grants,
+        reads: false,
     }
 }
 
 async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
-    if !*guard.0.is_closed.borrow() || guard.is_open(&request) {
+    if !*guard.0.is_closed.borrow() {
+        return next.run(request).await;
+    }
+    if guard.is_open(&request) {
+        // Handlers of other schedulers expect no caller at an open path.
+        if guard.0.config.is_shared {
+            request.extensions_mut().insert(lister(None));
+        }
         return next.run(request).await;
     }
     let refuse = |(status, why): (StatusCode, String)| (status, Json(json!({ "error": why }))).into_response();

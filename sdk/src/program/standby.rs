@@ -100,13 +100,7 @@ impl<P: Program> Seat<P> {
             beside: JoinSet::new(),
         };
         let (mut driver, remote) = self.program.begin(&mut turn).await?;
-        let Config {
-            masters,
-            role,
-            opens_to_hosts,
-            ..
-        } = self.config.clone();
-        let guard = Guard::new(masters, role, turn.open, opens_to_hosts).await;
+        let guard = Guard::new(self.config.clone(), turn.open).await;
         driver.answer(turn.router.clone());
         self.door.enter(guard.before(turn.router));
         turn.beside.spawn(guard.follow());

@@ -1,15 +1,10 @@
 //! What the grants of a caller allow.
 
-use proffer_proto::access::{Grants, Principal, Right};
-use proffer_proto::roles;
+use proffer_proto::access::{Principal, Right};
+pub use proffer_proto::permissions::{ALL, covers};
 
 use crate::ground::caller::{Caller, TaskScope};
-use crate::ground::registry::{Access, ROOT};
-
-/// Stands for every role, every user but root, and every namespace.
-pub const ALL: &str = "all";
-/// The user as whom tasks run where no other is granted.
-pub(super) const USER_DEFAULT: &str = "nobody";
+use crate::ground::registry::Access;
 
 /// What a caller may do at this moment.
 #[derive(Debug, Clone, Copy)]
@@ -22,17 +17,6 @@ pub enum Powers<'a> {
     Task(&'a TaskScope),
     /// Nothing: it is a stranger, or was removed.
     None,
-}
-
-/// Whether what is granted includes a role or a namespace: itself and what is below it.
-pub fn covers(granted: &str, name: &str) -> bool {
-    granted == ALL || granted == name || roles::is_below(name, granted)
-}
-
-/// For which roles a right is granted.
-pub(super) fn roles_of(grants: &Grants, right: Right) -> &[String] {
-    let grant = grants.rights.iter().find(|grant| grant.right() == right);
-    grant.map_or(&[], |grant| &grant.roles)
 }
 
 impl<'a> Powers<'a> {
@@ -55,7 +39,7 @@ impl<'a> Powers<'a> {
     pub fn has(&self, right: Right) -> bool {
         match self {
             Powers::All => true,
-            Powers::Of(principal) => principal.grants.rights.iter().any(|grant| grant.right() == right),
+            Powers::Of(principal) => principal.grants.has(right),
             Powers::Task(_) | Powers::None => false,
         }
     }
@@ -64,10 +48,7 @@ impl<'a> Powers<'a> {
     pub fn may(&self, right: Right, role: &str) -> bool {
         match self {
             Powers::All => true,
-            Powers::Of(principal) => {
-                let roles = roles_of(&principal.grants, right);
-                roles.iter().any(|granted| covers(granted, role))
-            }
+            Powers::Of(principal) => principal.grants.may(right, role),
             Powers::Task(_) | Powers::None => false,
         }
     }
@@ -76,7 +57,7 @@ impl<'a> Powers<'a> {
     pub fn may_all(&self, right: Right) -> bool {
         match self {
             Powers::All => true,
-            Powers::Of(principal) => roles_of(&principal.grants, right).iter().any(|role| role == ALL),
+            Powers::Of(principal) => principal.grants.may_all(right),
             Powers::Task(_) | Powers::None => false,
         }
     }
@@ -103,43 +84,11 @@ impl<'a> Powers<'a> {
     }
 }
 
-/// The users as which the tasks of a principal may run; the first is the default.
-pub(super) fn users(grants: &Grants) -> impl Iterator<Item = &str> {
-    let default = grants.users.is_empty().then_some(USER_DEFAULT);
-    grants.users.iter().map(String::as_str).chain(default)
-}
-
-/// Whether tasks may run as the user. `all` does not include root, under any name that a master can know.
-pub(super) fn may_run_as(grants: &Grants, user: &str) -> bool {
-    let is_root = user == ROOT || user.trim_start_matches(['+', '0']).is_empty() && !user.is_empty();
-    let mut granted = users(grants);
-    match is_root {
-        true => granted.any(|granted| granted == ROOT),
-        false => granted.any(|granted| granted == user || granted == ALL),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use proffer_proto::access::Grant;
+    use proffer_proto::access::{Grant, Grants};
 
     use super::*;
-
-    #[test]
-    fn a_role_includes_those_below_it_and_no_others() {
-        for (granted, role, covered) in [
-            ("web", "web", true),
-            ("web", "web/staging", true),
-            ("web/staging", "web", false),
-            ("web", "web2", false),
-            ("all", "web", true),
-            ("all", "*", true),
-            ("*", "*", true),
-            ("*", "web", false),
-        ] {
-            assert_eq!(covers(granted, role), covered, "{granted} covers {role}");
-        }
-    }
 
     #[test]
     fn a_right_is_that_of_its_own_roles() {
@@ -161,26 +110,5 @@ mod tests {
         assert!(!powers.has(Right::Read) && !powers.may(Right::Read, "web"));
         assert!(powers.owns("anna") && !powers.owns("") && !powers.owns("bert"));
         assert!(!Powers::None.may(Right::List, "*") && Powers::All.may(Right::Admin, "*"));
-    }
-
-    #[test]
-    fn root_is_granted_by_name_only() {
-        let grants = |users: &[&str]| Grants {
-            users: users.iter().map(|user| (*user).to_owned()).collect(),
-            ..Grants::default()
-        };
-        for (users, user, may) in [
-            (&[][..], "nobody", true),
-            (&[], "www-data", false),
-            (&["www-data"], "nobody", false),
-            (&["all"], "anybody", true),
-            (&["all"], "root", false),
-            (&["all"], "0", false),
-            (&["all"], "000", false),
-            (&["all", "root"], "0", true),
-            (&["all"], "100", true),
-        ] {
-            assert_eq!(may_run_as(&grants(users), user), may, "{user} of {users:?}");
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! What a call may need, and what a caller is told who has not got it.
 
 use proffer_proto::access::Right;
+pub(crate) use proffer_proto::permissions::refusal;
 
 /// What a caller is told who needs a credential and shows none.
 pub const WITHOUT_CREDENTIAL: &str = "this call needs a credential: set PROFFER_CREDENTIAL or run \"proffer login\"; an administrator \
@@ -39,17 +40,5 @@ pub enum Need {
 
 /// The right as operators write it.
 pub fn name(right: Right) -> String {
-    right.as_str_name().to_ascii_lowercase()
-}
-
-/// What somebody is told who may not do something: what it is, and which command lets him.
-pub(crate) fn refusal(caller: &str, right: Right, role: Option<&str>) -> String {
-    let right = name(right);
-    let (of_role, argument) = match role {
-        Some(role) => (format!(" the role {role}"), format!(" {role}")),
-        None => (String::new(), String::new()),
-    };
-    format!(
-        "{caller} may not {right}{of_role}; an administrator can run \"proffer access grant {caller} {right}{argument}\""
-    )
+    right.name()
 }

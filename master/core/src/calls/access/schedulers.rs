@@ -1,10 +1,11 @@
 //! What schedulers may subscribe with, and as which users their tasks may run.
 
 use proffer_proto::access::{Principal, Right};
+use proffer_proto::permissions::DEFAULT_USER;
 use proffer_proto::v1::{CommandInfo, ContainerInfo, ExecutorInfo, FrameworkInfo, TaskInfo, scheduler};
 use proffer_proto::{Rejection, roles};
 
-use super::grants::{ALL, Powers, USER_DEFAULT, may_run_as, roles_of, users};
+use super::grants::{ALL, Powers};
 use super::permit;
 use super::rights::Need;
 use crate::calls::Leading;
@@ -28,7 +29,7 @@ pub(crate) fn subscribe(step: &Step<'_>, caller: &Caller, call: &mut scheduler::
 /// Checks how a framework describes itself: its principal, its roles, and the user of its tasks.
 pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInfo) -> Result<(), Rejection> {
     if *caller == Caller::Administrator && info.user.is_empty() {
-        info.user = USER_DEFAULT.to_owned();
+        info.user = DEFAULT_USER.to_owned();
     }
     let (Caller::Principal(name), Powers::Of(principal)) = (caller, Powers::of(&step.registry.access, caller)) else {
         return Ok(());
@@ -48,9 +49,9 @@ pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInf
     // What the framework first subscribed with stays. Each launch is checked.
     if known.is_none() {
         if info.user.is_empty() {
-            info.user = default_user(principal).to_owned();
+            info.user = principal.grants.default_user().to_owned();
         }
-        if !may_run_as(&principal.grants, &info.user) {
+        if !principal.grants.may_run_as(&info.user) {
             return Err(within(not_as(principal, "user", &info.user)));
         }
     }
@@ -69,10 +70,10 @@ fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rej
         Some(index) => format!("roles[{index}]"),
         None => "role".to_owned(),
     };
-    let granted = roles_of(&principal.grants, Right::Run).iter();
+    let granted = principal.grants.roles(Right::Run);
     let granted: Vec<String> = granted
-        .map(|granted| match granted.as_str() {
-            ALL | roles::ANY => granted.clone(),
+        .map(|granted| match granted {
+            ALL | roles::ANY => granted.to_owned(),
             granted => format!("{granted} and below"),
         })
         .collect();
@@ -89,19 +90,8 @@ pub(super) fn may_stay(access: &Access, caller: &Caller, info: &FrameworkInfo) -
     }
 }
 
-fn default_user(principal: &Principal) -> &str {
-    let mut named = users(&principal.grants).filter(|user| *user != ALL);
-    named.next().unwrap_or(USER_DEFAULT)
-}
-
 fn not_as(principal: &Principal, field: &str, user: &str) -> Rejection {
-    let granted: Vec<&str> = users(&principal.grants).collect();
-    let name = &principal.name;
-    let accepted = format!(
-        "for {name}: {}; an administrator can run \"proffer access grant {name} --user {user}\"",
-        granted.join(", ")
-    );
-    Rejection::new(field, format!("is {user:?}"), accepted)
+    principal.grants.user_refusal(&principal.name, field, user)
 }
 
 /// The principal whose grants limit the framework, if there is one.
@@ -154,22 +144,17 @@ pub(crate) fn run_executor_as(
     match &mut info.command {
         Some(command) => check(principal, of_framework, command).map_err(|rejection| rejection.within("command")),
         // The agent's own runs as the framework's user.
-        None if may_run_as(&principal.grants, of_framework) => Ok(()),
+        None if principal.grants.may_run_as(of_framework) => Ok(()),
         None => Err(not_as(principal, "command.user", of_framework)),
     }
 }
 
 fn check(principal: &Principal, of_framework: &str, command: &mut CommandInfo) -> Result<(), Rejection> {
-    let named = command.user.as_deref().filter(|user| !user.is_empty());
-    match named {
-        Some(user) if may_run_as(&principal.grants, user) => Ok(()),
-        Some(user) => Err(not_as(principal, "user", user)),
-        None if may_run_as(&principal.grants, of_framework) => Ok(()),
-        None => {
-            command.user = Some(default_user(principal).to_owned());
-            Ok(())
-        }
+    let named = command.user.as_deref();
+    if let Some(default) = principal.grants.check_user(&principal.name, named, of_framework)? {
+        command.user = Some(default.to_owned());
     }
+    Ok(())
 }
 
 /// The Unix user as whom a task runs that may be launched; none where its image says that.

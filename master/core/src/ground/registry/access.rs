@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use proffer_proto::access::{self, Principal, Right, Token};
 use proffer_proto::link::FiguresToken;
+use proffer_proto::permissions::ROOT;
 use proffer_proto::registry as wire;
 
 use super::SharedMap;
 use crate::ground::caller::Caller;
 
-/// The user that is granted by name only.
-pub(crate) const ROOT: &str = "root";
 /// A join token is remembered for so long after its end: the clocks of masters differ.
 const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1000;
 

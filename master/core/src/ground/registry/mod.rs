@@ -20,7 +20,6 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1;
 
-pub(crate) use access::ROOT;
 pub use access::{Access, is_forgotten, spend};
 pub(crate) use entries::{Entries, Entry, Written, cost};
 pub use image::Image;

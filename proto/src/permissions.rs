@@ -1,0 +1,260 @@
+//! Permission rules that masters and schedulers share.
+//!
+//! A scheduler runs tasks under its own credential, so the masters cannot check a service or a job against the person who
+//! submits it. The scheduler does that, with the same functions that the masters use for frameworks.
+
+use crate::access::{Grant, Grants, Right};
+use crate::roles;
+use crate::v1::scheduler::event::{Ask, ask};
+use crate::v1::{FrameworkInfo, Label};
+
+/// In a grant: every role, every namespace, or every user but root.
+pub const ALL: &str = "all";
+/// The Unix user that only a grant by name allows.
+pub const ROOT: &str = "root";
+/// The Unix user of a principal that has no user granted.
+pub const DEFAULT_USER: &str = "nobody";
+/// The label of a shared scheduler's framework. Such a scheduler authorizes each request by the role of its workload, so the masters
+/// forward requests from callers of any role that it serves.
+pub const SHARED_LABEL: &str = "proffer.shared";
+
+/// Returns whether a granted role or namespace includes `name`: it is the same, above it, or [`ALL`].
+pub fn covers(granted: &str, name: &str) -> bool {
+    granted == ALL || granted == name || roles::is_below(name, granted)
+}
+
+/// Returns whether a framework has the label [`SHARED_LABEL`].
+pub fn is_shared(framework: &FrameworkInfo) -> bool {
+    let mut labels = framework.labels.iter().flat_map(|labels| &labels.labels);
+    labels.any(|label: &Label| label.key == SHARED_LABEL && label.value() == "true")
+}
+
+impl Right {
+    /// The name that commands and files use, such as `list`.
+    pub fn name(self) -> String {
+        self.as_str_name().to_ascii_lowercase()
+    }
+
+    /// Returns whether a grant of this right also allows `other`.
+    pub fn includes(self, other: Right) -> bool {
+        self == other || other == Right::List && matches!(self, Right::Read | Right::Exec | Right::Manage)
+    }
+
+    /// Returns whether the right applies to the whole cluster, and so takes no role.
+    pub fn is_cluster_wide(self) -> bool {
+        matches!(self, Right::Operate | Right::Admin | Right::Metrics)
+    }
+}
+
+impl Grants {
+    /// The administrator's permissions over workloads: every role and every user.
+    pub fn unrestricted() -> Self {
+        let all = || vec![ALL.to_owned()];
+        Self::over_workloads(all(), all(), all(), vec![ALL.to_owned(), ROOT.to_owned()])
+    }
+
+    /// The roles for which a right is granted, directly or through a right that includes it. A role may occur twice.
+    pub fn roles(&self, right: Right) -> impl Iterator<Item = &str> {
+        let grants = self.rights.iter().filter(move |grant| grant.right().includes(right));
+        grants.flat_map(|grant| &grant.roles).map(String::as_str)
+    }
+
+    /// Returns whether the right is granted at all.
+    pub fn has(&self, right: Right) -> bool {
+        self.rights.iter().any(|grant| grant.right().includes(right))
+    }
+
+    /// Returns whether the right is granted for the role.
+    pub fn may(&self, right: Right, role: &str) -> bool {
+        self.roles(right).any(|granted| covers(granted, role))
+    }
+
+    /// Returns whether the right is granted for every role.
+    pub fn may_all(&self, right: Right) -> bool {
+        self.roles(right).any(|granted| granted == ALL)
+    }
+
+    /// The one role for which `run` is granted. `None` if there are several or none, or if it is granted for [`ALL`].
+    pub fn only_role(&self) -> Option<&str> {
+        let mut roles = self.roles(Right::Run);
+        roles.next().filter(|role| *role != ALL && roles.next().is_none())
+    }
+
+    /// The Unix users as which tasks may run.
+    pub fn users(&self) -> impl Iterator<Item = &str> {
+        let default = self.users.is_empty().then_some(DEFAULT_USER);
+        self.users.iter().map(String::as_str).chain(default)
+    }
+
+    /// The Unix user of a task that names none.
+    pub fn default_user(&self) -> &str {
+        self.users().find(|user| *user != ALL).unwrap_or(DEFAULT_USER)
+    }
+
+    /// Returns whether tasks may run as the user. [`ALL`] does not include root, by name or by number.
+    pub fn may_run_as(&self, user: &str) -> bool {
+        let is_root = user == ROOT || user.trim_start_matches(['+', '0']).is_empty() && !user.is_empty();
+        let mut granted = self.users();
+        match is_root {
+            true => granted.any(|granted| granted == ROOT),
+            false => granted.any(|granted| granted == user || granted == ALL),
+        }
+    }
+
+    /// Checks the Unix user of a task without an image. `inherited` is its framework's user, which applies if it names none.
+    ///
+    /// Returns the user to fill in, where the task names none and may not run as the inherited one.
+    ///
+    /// # Errors
+    /// The named user is not granted.
+    pub fn check_user(
+        &self,
+        caller: &str,
+        named: Option<&str>,
+        inherited: &str,
+    ) -> Result<Option<&str>, crate::Rejection> {
+        match named.filter(|user| !user.is_empty()) {
+            Some(user) if self.may_run_as(user) => Ok(None),
+            Some(user) => Err(self.user_refusal(caller, "user", user)),
+            None if self.may_run_as(inherited) => Ok(None),
+            None => Ok(Some(self.default_user())),
+        }
+    }
+
+    /// The refusal of a Unix user that is not granted, with the command that grants it.
+    pub fn user_refusal(&self, caller: &str, field: &str, user: &str) -> crate::Rejection {
+        let granted: Vec<&str> = self.users().collect();
+        let accepted = format!(
+            "for {caller}: {}; an administrator can run \"proffer access grant {caller} --user {}\"",
+            granted.join(", "),
+            shell_word(user)
+        );
+        crate::Rejection::new(field, format!("is {user:?}"), accepted)
+    }
+
+    /// Returns whether a right over the services and jobs of a role is granted. `run` includes `list` and `read` here, because
+    /// whoever can change a workload can see it.
+    pub fn may_on_workload(&self, right: Right, role: &str) -> bool {
+        self.may(right, role) || self.may(Right::Run, role)
+    }
+
+    /// Decides whether a request reaches a scheduler. The masters and the scheduler's control port both use this.
+    ///
+    /// # Errors
+    /// The caller lacks the right that the method needs: `list` for GET and HEAD, else `run`.
+    pub fn admit<'a>(&self, method: &str, scope: Scope<'a>) -> Result<(), Denied<'a>> {
+        let right = match method {
+            "GET" | "HEAD" => Right::List,
+            _ => Right::Run,
+        };
+        match scope {
+            Scope::Roles(roles) => match roles.iter().find(|role| !self.may_on_workload(right, role)) {
+                None => Ok(()),
+                Some(role) => Err(Denied {
+                    right,
+                    role,
+                    is_hidden: !roles.iter().any(|role| self.may_on_workload(Right::List, role)),
+                }),
+            },
+            // The scheduler knows the role of the workload, so its refusal is the more precise one.
+            Scope::Shared(served) if self.overlaps(served) => Ok(()),
+            Scope::Shared(served) => Err(Denied {
+                right,
+                role: served.first().copied().unwrap_or(ALL),
+                is_hidden: true,
+            }),
+        }
+    }
+
+    /// Returns whether the caller may list or run workloads in at least one of these roles, or below one.
+    pub fn overlaps(&self, served: &[&str]) -> bool {
+        let mut own = self.roles(Right::List).chain(self.roles(Right::Run));
+        own.any(|own| served.iter().any(|served| covers(own, served) || covers(served, own)))
+    }
+
+    /// Writes the permissions over workloads into a request for a scheduler.
+    pub fn write_to(&self, ask: &mut Ask) {
+        let roles = |right| self.roles(right).map(str::to_owned).collect();
+        ask.roles = roles(Right::Run);
+        ask.permissions = Some(ask::Permissions {
+            list: roles(Right::List),
+            read: roles(Right::Read),
+            users: self.users.clone(),
+        });
+    }
+
+    /// Reads the permissions over workloads from a request.
+    ///
+    /// An older master sends only the roles for `run`. It has checked `list` for every role of the framework, and it knows no
+    /// limit on users.
+    pub fn read_from(ask: &Ask) -> Self {
+        let all = || vec![ALL.to_owned()];
+        let ask::Permissions { list, read, users } = ask.permissions.clone().unwrap_or_else(|| ask::Permissions {
+            list: all(),
+            read: if ask.reads() { all() } else { Vec::new() },
+            users: Self::unrestricted().users,
+        });
+        Self::over_workloads(list, read, ask.roles.clone(), users)
+    }
+
+    fn over_workloads(list: Vec<String>, read: Vec<String>, run: Vec<String>, users: Vec<String>) -> Self {
+        let rights = [(Right::List, list), (Right::Read, read), (Right::Run, run)];
+        let rights = rights.into_iter().filter(|(_, roles)| !roles.is_empty());
+        let grant = |(right, roles): (Right, Vec<String>)| Grant {
+            right: right.into(),
+            roles,
+        };
+        Self {
+            rights: rights.map(grant).collect(),
+            users,
+            namespaces: Vec::new(),
+        }
+    }
+}
+
+/// The roles that a request to a scheduler concerns.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope<'a> {
+    /// The scheduler does not authorize requests, so the caller needs the right for each of these roles.
+    Roles(&'a [&'a str]),
+    /// A shared scheduler serves these roles. The caller needs `list` or `run` for one of them.
+    Shared(&'a [&'a str]),
+}
+
+/// The reason why a request does not reach a scheduler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Denied<'a> {
+    /// The missing right.
+    pub right: Right,
+    /// A role for which it is missing.
+    pub role: &'a str,
+    /// The caller may not even list the scheduler.
+    pub is_hidden: bool,
+}
+
+/// The message for a caller who lacks a right, with the command that grants it.
+///
+/// Without a role, the command grants a right over roles for [`ALL`].
+pub fn refusal(caller: &str, right: Right, role: Option<&str>) -> String {
+    let name = right.name();
+    let (object, argument) = match role {
+        Some(role) => (format!(" the role {role}"), format!(" {}", shell_word(role))),
+        None if right.is_cluster_wide() => (String::new(), String::new()),
+        None => (String::new(), format!(" {ALL}")),
+    };
+    format!(
+        "{caller} may not {name}{object}; an administrator can run \"proffer access grant {caller} {name}{argument}\""
+    )
+}
+
+/// Quotes a word of a suggested command, so that a POSIX shell passes it on unchanged.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=@,+%".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! The caller of a scheduler's HTTP API, and the permission checks that handlers make.
+
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::extract::FromRequestParts;
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use http::request::Parts;
+use proffer_proto::access::{Grants, Right};
+use proffer_proto::permissions::refusal;
+use serde_json::json;
+
+/// The caller of a request to a scheduler. Handlers take it as an argument, or find it among the request's extensions.
+///
+/// For most schedulers the masters and the control port have checked the request against the framework's roles. A
+/// [shared](crate::Framework::shared) scheduler gets requests from callers of any role, and checks each workload itself.
+///
+/// As an argument it is [`unrestricted`](Asker::unrestricted) in an open cluster, where callers need no credential.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Asker {
+    pub(crate) name: Option<String>,
+    pub(crate) grants: Grants,
+    pub(crate) reads: bool,
+}
+
+// `Grants` holds no floating-point number.
+impl Eq for Asker {}
+
+/// The role and the Unix user of a service or a job, with the defaults filled in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunAs {
+    /// The role.
+    pub role: String,
+    /// The user to store with the workload. `None`: the framework's user, or the image's.
+    pub user: Option<String>,
+}
+
+/// A permission that the caller lacks. As a response it has the status 403.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Forbidden(String);
+
+impl Asker {
+    /// A caller with a name and these permissions.
+    pub fn new(name: impl Into<String>, grants: Grants) -> Self {
+        Self {
+            name: Some(name.into()),
+            reads: grants.may_all(Right::Read) || grants.may_all(Right::Run),
+            grants,
+        }
+    }
+
+    /// A caller who may do everything, such as the administrator.
+    pub fn unrestricted() -> Self {
+        Self {
+            name: None,
+            grants: Grants::unrestricted(),
+            reads: true,
+        }
+    }
+
+    /// The caller's name; none for the administrator, and without a credential.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// Returns whether the caller may list the workloads of a role. Others are answered as if they did not exist.
+    pub fn lists_in(&self, role: &str) -> bool {
+        self.grants.may_on_workload(Right::List, role)
+    }
+
+    /// Returns whether the caller may see environments, output and other contents of a role's workloads.
+    pub fn reads_in(&self, role: &str) -> bool {
+        self.grants.may_on_workload(Right::Read, role)
+    }
+
+    /// Returns whether the caller may create, change and remove workloads in a role.
+    pub fn runs_in(&self, role: &str) -> bool {
+        self.grants.may(Right::Run, role)
+    }
+
+    /// Returns whether the caller may see contents in every role that the request can concern.
+    pub fn reads(&self) -> bool {
+        self.reads
+    }
+
+    /// Checks a right over the workloads of a role. The role [`ALL`](proffer_proto::permissions::ALL) asks for every role.
+    ///
+    /// # Errors
+    /// The right is not granted.
+    pub fn require(&self, right: Right, role: &str) -> Result<(), Forbidden> {
+        match self.grants.may_on_workload(right, role) {
+            true => Ok(()),
+            false => Err(Forbidden(refusal(self.display_name(), right, Some(role)))),
+        }
+    }
+
+    /// The role of a new workload that names none: the caller's only role, else the scheduler's.
+    pub fn default_role<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
+        self.grants.only_role().unwrap_or(of_scheduler)
+    }
+
+    /// Checks that the caller may run a workload in a role and as a Unix user, by the rule that the masters apply to tasks.
+    ///
+    /// `of_scheduler` is the framework's user, which a workload inherits if it names none. It is `None` for a workload with
+    /// an image, whose users are not those of the host.
+    ///
+    /// # Errors
+    /// The role or the user is not granted.
+    pub fn run_as(&self, role: &str, user: Option<&str>, of_scheduler: Option<&str>) -> Result<RunAs, Forbidden> {
+        self.require(Right::Run, role)?;
+        let default = match of_scheduler {
+            Some(inherited) => {
+                let checked = self.grants.check_user(self.display_name(), user, inherited);
+                checked.map_err(|rejection| Forbidden(rejection.to_string()))?
+            }
+            None => None,
+        };
+        Ok(RunAs {
+            role: role.to_owned(),
+            user: default.or(user).map(str::to_owned),
+        })
+    }
+
+    fn display_name(&self) -> &str {
+        self.name().unwrap_or("a caller without a credential")
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Asker {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or_else(Self::unrestricted))
+    }
+}
+
+impl IntoResponse for Forbidden {
+    fn into_response(self) -> Response {
+        (StatusCode::FORBIDDEN, Json(json!({ "error": self.0 }))).into_response()
+    }
+}

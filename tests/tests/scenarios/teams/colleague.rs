@@ -1,0 +1,1 @@
+//! A colleague with one role, on another host.

@@ -1,0 +1,1 @@
+//! Ownership of frameworks, secrets and audit events.

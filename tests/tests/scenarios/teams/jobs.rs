@@ -1,0 +1,1 @@
+//! Streaming jobs of several teams on one scheduler.

@@ -1,0 +1,1 @@
+//! A marker secret appears nowhere that its readers could not already see it.

@@ -1,0 +1,1 @@
+//! Every route, command and page, with every kind of caller.

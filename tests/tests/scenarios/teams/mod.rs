@@ -1,0 +1,9 @@
+//! Several teams on one cluster.
+
+mod colleague;
+mod frameworks;
+mod jobs;
+mod leaks;
+mod matrix;
+mod pages;
+mod services;

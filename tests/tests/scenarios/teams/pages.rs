@@ -1,0 +1,1 @@
+//! The web pages and the state for callers with one role.

@@ -1,0 +1,1 @@
+//! Services of several teams on one scheduler.
