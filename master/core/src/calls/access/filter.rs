@@ -7,7 +7,8 @@ use proffer_proto::v1::master::response::{explain, get_agents, get_frameworks};
 use proffer_proto::v1::master::{Event, Response, response};
 use proffer_proto::v1::{FrameworkId, FrameworkInfo, Resource, Role, Task};
 
-use super::grants::Powers;
+use super::grants::{Powers, covers};
+use crate::ground::registry::Access;
 use crate::market::wishes;
 
 /// What `why` calls a role that the caller may not see.
@@ -25,6 +26,13 @@ impl<'a> Sight<'a> {
     /// Of a caller with these powers.
     pub fn new(powers: Powers<'a>, framework: &'a dyn Fn(&FrameworkId) -> Option<&'a FrameworkInfo>) -> Self {
         Sight { powers, framework }
+    }
+
+    /// The roles that a shared scheduler serves; none for another framework.
+    pub(crate) fn served_roles(access: &Access, info: &FrameworkInfo) -> Vec<String> {
+        let served = super::asking::served_roles(access, info).into_iter();
+        let is_shared = proffer_proto::permissions::is_shared(info);
+        served.filter(|_| is_shared).map(str::to_owned).collect()
     }
 
     /// Whether it sees a role, and what others run there.
@@ -192,7 +200,26 @@ impl<'a> Sight<'a> {
     }
 
     fn framework(&self, framework: &mut get_frameworks::Framework) -> bool {
-        if !self.sees_framework(&framework.framework_info) {
+        if let Powers::Of(principal) = self.powers {
+            let own = || {
+                principal
+                    .grants
+                    .roles(Right::List)
+                    .chain(principal.grants.roles(Right::Run))
+            };
+            let narrower = |served: &String| -> Vec<String> {
+                match own().any(|own| covers(own, served)) {
+                    true => vec![served.clone()],
+                    false => own().filter(|own| covers(served, own)).map(str::to_owned).collect(),
+                }
+            };
+            framework.served_roles = framework.served_roles.iter().flat_map(narrower).collect();
+            framework.served_roles.sort();
+            framework.served_roles.dedup();
+        } else {
+            framework.served_roles.clear();
+        }
+        if !self.sees_framework(&framework.framework_info) && framework.served_roles.is_empty() {
             return false;
         }
         if self.powers.owns(framework.framework_info.principal()) {

@@ -8,6 +8,7 @@ use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
 use super::sums::{self, Sums};
+use crate::calls::access::Sight;
 use crate::cluster::drain;
 use crate::ground::agent::Agent;
 use crate::ground::executor::Executor;
@@ -30,7 +31,9 @@ impl View {
     pub(super) fn framework_message(&self, slot: FrameworkSlot) -> get_frameworks::Framework {
         let claims = self.market.frameworks[slot].claims.values();
         let held = claims.map(|claim| (*claim, &self.tally().of_claim(*claim).held));
-        framework_holding(&self.market, slot, sums::allocated(&self.market, held))
+        let mut message = framework_holding(&self.market, slot, sums::allocated(&self.market, held));
+        message.served_roles = Sight::served_roles(&self.access, &message.framework_info);
+        message
     }
 }
 

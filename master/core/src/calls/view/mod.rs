@@ -28,7 +28,7 @@ use crate::cluster::{maintenance, operation_status};
 use crate::ground::agent::Phase;
 use crate::ground::config::Config;
 use crate::ground::history::History;
-use crate::ground::registry::{Image, Registry};
+use crate::ground::registry::{Access, Image, Registry};
 use crate::ground::slots::TaskSlot;
 use crate::ground::time::Timestamp;
 use crate::market::{Market, revocable};
@@ -46,6 +46,7 @@ pub(crate) struct Known<'a> {
 pub struct View {
     market: Market,
     registry: Image,
+    access: Access,
     version: String,
     master_info: Option<v1::MasterInfo>,
     heartbeat_interval: Duration,
@@ -62,6 +63,7 @@ impl View {
         View {
             market: leading.picture(),
             registry: step.registry.image(),
+            access: Access::clone(&step.registry.access),
             version: config.version.clone(),
             master_info: config.master_info.clone(),
             heartbeat_interval: config.heartbeat_interval,
