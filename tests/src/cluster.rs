@@ -17,7 +17,7 @@ use proffer_sdk::Masters;
 use proffer_sdk::operator::{AgentClient, OperatorClient};
 
 use crate::framework::TestFramework;
-use crate::{credential, faults};
+use crate::{Caller, credential, faults};
 
 /// Each agent of a test process gets this many ports of its own.
 const PORTS_PER_AGENT: u16 = 20;
@@ -252,6 +252,12 @@ impl Cluster {
     pub fn addresses(&self) -> String {
         let local = self.local.as_ref().expect("the cluster is running");
         local.master_addresses().join(",")
+    }
+
+    /// The administrator, with the token that the first master keeps.
+    pub fn administrator(&mut self) -> anyhow::Result<Caller> {
+        let file = self.local().master_work_directory(0).join("admin");
+        Caller::new("admin", &self.addresses(), Some(&format!("@{}", file.display())))
     }
 
     /// What signs the certificates of its machines.

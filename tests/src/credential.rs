@@ -1,9 +1,11 @@
 //! What tests show the masters of their clusters where they do not speak to them by the SDK: the token of the administrator.
 
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use proffer_identity::administrators;
-use proffer_sdk::{Line, Masters};
+use proffer_proto::whole_file::write_secretly;
+use proffer_sdk::{CREDENTIAL_VARIABLE, Line, Masters};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -15,6 +17,29 @@ pub fn token(masters: &str) -> Option<String> {
     let addresses: Vec<String> = masters.split(',').map(str::to_owned).collect();
     let file = administrators::find(&addresses)?;
     Some(std::fs::read_to_string(file).ok()?.trim().to_owned())
+}
+
+/// The name of the principal whose token tests use by default.
+pub const PRINCIPAL: &str = "tester";
+/// The file with its token, in the directory of a cluster.
+const FILE: &str = "tester.token";
+
+/// Stores the default token of the cluster in this directory.
+pub(crate) fn set_default(directory: &Path, token: &str) -> std::io::Result<()> {
+    write_secretly(&directory.join(FILE), format!("{token}\n"))
+}
+
+/// The file with the default token of these masters. A master's work directory is `NAME/work` in the directory of its cluster.
+fn default_file(masters: &str) -> Option<PathBuf> {
+    let addresses: Vec<String> = masters.split(',').map(str::to_owned).collect();
+    let administrator = administrators::find(&addresses)?.canonicalize().ok()?;
+    Some(administrator.ancestors().nth(3)?.join(FILE)).filter(|file| file.exists())
+}
+
+/// The environment in which a program uses the default token of these masters.
+pub fn environment(masters: &str) -> Vec<(String, String)> {
+    let variable = |file: PathBuf| (CREDENTIAL_VARIABLE.to_owned(), format!("@{}", file.display()));
+    default_file(masters).map(variable).into_iter().collect()
 }
 
 /// A connection to a master, for calls that the SDK has no function for.

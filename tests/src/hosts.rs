@@ -96,16 +96,21 @@ impl Hosts {
     /// # Errors
     /// It cannot be started.
     pub fn start(&self, host: &str, process: &str, program: &Path, args: &[String]) -> anyhow::Result<LocalProcess> {
+        Ok(LocalProcess::start(self.spec(host, process, program, args))?)
+    }
+
+    /// Describes such a process without starting it.
+    pub(crate) fn spec(&self, host: &str, process: &str, program: &Path, args: &[String]) -> ProcessSpec {
         let enter = format!("--net={}", self.namespace_file(host).display());
         let program = program.display().to_string();
         let name = format!("{host}-{process}");
-        Ok(LocalProcess::start(ProcessSpec {
+        ProcessSpec {
             program: "/usr/bin/nsenter".into(),
             args: [enter, program].into_iter().chain(args.iter().cloned()).collect(),
             environment: vec![("RUST_BACKTRACE".to_owned(), "1".to_owned())],
             directory: self.directory.join(&name),
             name,
-        })?)
+        }
     }
 
     /// Moves the calling thread to a host: what it connects to from then on, it connects to from there.

@@ -4,6 +4,7 @@
 #![allow(clippy::print_stdout)]
 
 pub mod bench;
+pub mod caller;
 pub mod chaos;
 pub mod cluster;
 pub mod credential;
@@ -19,14 +20,18 @@ pub mod load;
 pub mod pages;
 mod place;
 pub mod sim;
+pub mod site;
 pub mod streams;
 pub mod system;
+pub mod teams;
 pub mod vm;
 
 use std::time::Duration;
 
+pub use caller::Caller;
 pub use cluster::Cluster;
 pub use framework::{TestFramework, place};
+pub use teams::Teams;
 
 /// How long a condition is waited for before a test fails; long, because machines are busy.
 pub const DEADLINE: Duration = Duration::from_secs(60);

@@ -1,18 +1,12 @@
 //! Debian's Prometheus scrapes a closed cluster from another host, configured as `docs/metrics.md` says.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use proffer::local::LocalProcess;
-use proffer_identity::{Authority, JoinToken, Kind};
-use proffer_tests::hosts::{Hosts, can_have_hosts};
-use proffer_tests::{DEADLINE, cluster, require_isolation};
-use rustix::process::Signal;
+use proffer_tests::site::{Layout, SERVICES_PORT, Site};
+use proffer_tests::{DEADLINE, until};
 use serde_json::Value;
-
-use crate::{proffer_as, until};
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
 const PAGE: &str = include_str!("../../../docs/metrics.md");
@@ -20,6 +14,15 @@ const RULES: &str = include_str!("../../../packaging/monitoring/alerts.yml");
 const RULE_TESTS: &str = include_str!("../../../packaging/monitoring/alerts-test.yml");
 const DASHBOARD: &str = include_str!("../../../packaging/monitoring/dashboard.json");
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const LAYOUT: Layout = Layout {
+    name: "monitoring",
+    hosts: &[
+        ("n1", &["m1", "a1", "s1", "j1"]),
+        ("n2", &["m2", "a2", "s2", "j2"]),
+        ("n3", &["m3", "a3"]),
+    ],
+    master_flags: &[],
+};
 const PROMETHEUS: &str = "127.0.0.1:9090";
 
 fn has_prometheus() -> bool {
@@ -51,31 +54,15 @@ fn each_alert_rule_is_tested_firing_and_silent() -> anyhow::Result<()> {
 
 #[test]
 fn prometheus_scrapes_a_closed_cluster_and_its_alerts_fire() -> anyhow::Result<()> {
-    require_isolation!();
-    if !can_have_hosts() || !has_prometheus() {
+    if !has_prometheus() {
         return Ok(());
     }
-    let directory = PathBuf::from(format!("/var/tmp/proffer-test-{}-monitoring", std::process::id()));
-    std::fs::create_dir_all(&directory)?;
-    let hosts = Hosts::new(&directory, &["n1", "n2", "n3", "monitor"])?;
-    let scenario = std::thread::spawn(move || {
-        hosts.enter("monitor")?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            let mut site = Site::new(hosts, directory.clone());
-            let checked = check(&mut site).await;
-            site.stop().await;
-            checked.with_context(|| format!("logs are in {}", directory.display()))?;
-            Ok(std::fs::remove_dir_all(&directory)?)
-        })
-    });
-    scenario.join().expect("the scenario does not panic")
+    LAYOUT.run(check)
 }
 
 async fn check(site: &mut Site) -> anyhow::Result<()> {
-    site.start_cluster().await?;
-    site.start_workloads().await?;
-    site.start_prometheus().await?;
+    start_workloads(site).await?;
+    start_prometheus(site).await?;
     until_series("up == 1", 10).await?;
     until_series(r#"proffer_stream_job_up{exported_job="numbers"} == 1"#, 1).await?;
 
@@ -105,7 +92,7 @@ async fn check(site: &mut Site) -> anyhow::Result<()> {
         0,
     )
     .await?;
-    site.processes.remove("n3-master").context("a master")?.kill();
+    site.process("m3").kill();
     until_series(r#"ALERTS{alertname="no-spare-master"}"#, 1).await?;
     until_series(r#"ALERTS{alertname="target-down",job="proffer-master"}"#, 1).await?;
 
@@ -113,7 +100,7 @@ async fn check(site: &mut Site) -> anyhow::Result<()> {
     let token = std::fs::read_to_string(site.directory.join("proffer.token"))?;
     let mut statuses = BTreeSet::new();
     for node in ["n1", "n2"] {
-        let control = format!("{}:8090", site.hosts.address(node));
+        let control = format!("{}:{SERVICES_PORT}", site.hosts.address(node));
         let request = proffer_http::client::Request::get(&control, "/v1/services").within(DEADLINE);
         statuses.insert(request.token(token.trim()).send().await?.status.as_u16());
     }
@@ -145,105 +132,19 @@ fn documented(language: &str) -> anyhow::Result<&'static str> {
     Ok(rest.split_once("```").context("the end of the block")?.0)
 }
 
-/// The hosts and their processes.
-struct Site {
-    processes: BTreeMap<String, LocalProcess>,
-    hosts: Hosts,
-    directory: PathBuf,
-    masters: String,
-    administrator: String,
-}
-
-impl Site {
-    fn new(hosts: Hosts, directory: PathBuf) -> Self {
-        Self {
-            processes: BTreeMap::new(),
-            masters: NODES.map(|node| format!("{}:5050", hosts.address(node))).join(","),
-            administrator: format!("@{}/n1/master/admin", directory.display()),
-            hosts,
-            directory,
-        }
-    }
-
-    /// Starts `proffer KIND ARGUMENTS` on a node, with the token of this kind if there is one. No argument has a space.
-    fn start(&mut self, node: &str, kind: &str, arguments: &str) -> anyhow::Result<()> {
-        let token = self.directory.join(format!("{kind}.token"));
-        let credential = token
-            .exists()
-            .then(|| format!("PROFFER_CREDENTIAL=@{}", token.display()));
-        let command = [
-            cluster::built("proffer-under-test")?.display().to_string(),
-            kind.to_owned(),
-        ];
-        let arguments = arguments.split_whitespace().map(str::to_owned);
-        let words: Vec<String> = credential.into_iter().chain(command).chain(arguments).collect();
-        let process = self.hosts.start(node, kind, Path::new("env"), &words)?;
-        self.processes.insert(format!("{node}-{kind}"), process);
-        Ok(())
-    }
-
-    /// Runs a command as the administrator until it succeeds, and returns its output.
-    async fn administer(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let mut last = None;
-        let waited = until("the command to succeed", async || {
-            let output = proffer_as(&self.masters, &self.administrator, arguments).await?;
-            Ok(last.insert(output).status.success())
-        });
-        waited.await.with_context(|| format!("{arguments:?}: {last:?}"))?;
-        Ok(String::from_utf8(last.context("an output")?.stdout)?)
-    }
-
-    async fn start_cluster(&mut self) -> anyhow::Result<()> {
-        let authority = Authority::generate();
-        let join_token = JoinToken::new(Kind::Agent, None, None).sign(&authority).to_string();
-        let (masters, root) = (self.masters.clone(), self.directory.display().to_string());
-        for node in NODES {
-            let (address, home) = (self.hosts.address(node), format!("{root}/{node}"));
-            std::fs::create_dir_all(format!("{home}/master"))?;
-            std::fs::write(format!("{home}/master/cluster.key"), authority.to_pem())?;
-            let master = format!("--listen={address}:5050 --work-dir={home}/master --peers={masters}");
-            self.start(node, "master", &master)?;
-            let agent = format!(
-                "--master={masters} --listen={address}:5051 --hostname={address} --work-dir={home}/agent --runtime-dir={home}/run \
-                 --cgroup-root=proffer-monitoring-{}-{node} --writable={root}/data --resources=cpus:4;mem:2048;disk:2048 \
-                 --join-token={join_token}",
-                std::process::id()
-            );
-            std::fs::create_dir_all(format!("{root}/data"))?;
-            self.start(node, "agent", &agent)?;
-        }
-        let open = std::os::unix::fs::PermissionsExt::from_mode(0o777);
-        std::fs::set_permissions(format!("{root}/data"), open)?;
-        for kind in ["services", "streaming"] {
-            let token = self
-                .administer(&["access", "add", kind, "--role=web", "--user=nobody"])
-                .await?;
-            std::fs::write(format!("{root}/{kind}.token"), token)?;
-        }
-        self.administer(&["access", "close"]).await?;
-        for node in ["n1", "n2"] {
-            let address = self.hosts.address(node);
-            let common = format!("--master={masters} --role=web --user=nobody");
-            let services = format!("{common} --control={address}:8090");
-            self.start(node, "services", &services)?;
-            let streaming = format!("{common} --control={address}:5053 --store={root}/data/store");
-            self.start(node, "streaming", &streaming)?;
-        }
-        Ok(())
-    }
-
-    /// A quota, a service that crashes, and a streaming job with event time.
-    async fn start_workloads(&self) -> anyhow::Result<()> {
-        let root = self.directory.display();
-        let (service, script) = (format!("{root}/broken.yaml"), format!("{root}/numbers.sql"));
-        std::fs::write(&service, "{id: broken, command: exit 1}")?;
-        let sql = format!(
-            "CREATE SOURCE bids (auction BIGINT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'generator', kind = 'bids', rate = 10);
-             CREATE SINK sink WITH (connector = 'files', path = '{root}/data/out', format = 'json') AS
-             SELECT window_start, COUNT(*) AS bids FROM TUMBLE(bids, ts, INTERVAL '1' SECOND) GROUP BY window_start, window_end;"
-        );
-        std::fs::write(&script, sql)?;
-        self.administer(&[
+/// A quota, a service that crashes, and a streaming job with event time.
+async fn start_workloads(site: &Site) -> anyhow::Result<()> {
+    let root = site.directory.display();
+    let (service, script) = (format!("{root}/broken.yaml"), format!("{root}/numbers.sql"));
+    std::fs::write(&service, "{id: broken, command: exit 1}")?;
+    let sql = format!(
+        "CREATE SOURCE bids (auction BIGINT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'generator', kind = 'bids', rate = 10);
+         CREATE SINK sink WITH (connector = 'files', path = '{root}/data/out', format = 'json') AS
+         SELECT window_start, COUNT(*) AS bids FROM TUMBLE(bids, ts, INTERVAL '1' SECOND) GROUP BY window_start, window_end;"
+    );
+    std::fs::write(&script, sql)?;
+    site.admin
+        .succeed(&[
             "quota",
             "set",
             "web",
@@ -251,42 +152,27 @@ impl Site {
             "--force",
         ])
         .await?;
-        self.administer(&["service", "run", &service]).await?;
-        self.administer(&["stream", "run", "--detach", &script]).await?;
-        Ok(())
-    }
+    site.user.succeed(&["service", "run", &service]).await?;
+    site.user.succeed(&["stream", "run", "--detach", &script]).await?;
+    Ok(())
+}
 
-    async fn start_prometheus(&mut self) -> anyhow::Result<()> {
-        let root = self.directory.display().to_string();
-        for line in documented("sh")?.replace("/etc/prometheus", &root).lines() {
-            let (command, file) = line.split_once(" > ").context("a redirection")?;
-            let arguments: Vec<&str> = command.split_whitespace().skip(1).collect();
-            std::fs::write(file, self.administer(&arguments).await?)?;
-        }
-        let mut configuration = documented("yaml")?.replace("/etc/prometheus", &root);
-        for node in NODES {
-            configuration = configuration.replace(&format!("{node}:"), &format!("{}:", self.hosts.address(node)));
-        }
-        let intervals = "global: {scrape_interval: 2s, evaluation_interval: 1s}\n";
-        std::fs::write(format!("{root}/prometheus.yml"), format!("{intervals}{configuration}"))?;
-        std::fs::write(format!("{root}/alerts.yml"), RULES)?;
-        // The shell ignores the arguments that `start` appends.
-        let line = format!(
-            "exec prometheus --config.file={root}/prometheus.yml --storage.tsdb.path={root}/tsdb --web.listen-address={PROMETHEUS}"
-        );
-        let process = self
-            .hosts
-            .start("monitor", "prometheus", Path::new("sh"), &["-c".to_owned(), line])?;
-        self.processes.insert("prometheus".to_owned(), process);
-        Ok(())
+async fn start_prometheus(site: &mut Site) -> anyhow::Result<()> {
+    let root = site.directory.display().to_string();
+    for line in documented("sh")?.replace("/etc/prometheus", &root).lines() {
+        let (command, file) = line.split_once(" > ").context("a redirection")?;
+        let arguments: Vec<&str> = command.split_whitespace().skip(1).collect();
+        std::fs::write(file, site.admin.succeed(&arguments).await?)?;
     }
-
-    /// Stops the agents so that they remove their containers and cgroups.
-    async fn stop(mut self) {
-        let agents = self.processes.iter_mut().filter(|(name, _)| name.ends_with("-agent"));
-        for (_, agent) in agents {
-            agent.signal(Signal::USR1);
-            agent.wait(DEADLINE).await;
-        }
+    let mut configuration = documented("yaml")?.replace("/etc/prometheus", &root);
+    for node in NODES {
+        configuration = configuration.replace(&format!("{node}:"), &format!("{}:", site.hosts.address(node)));
     }
+    let intervals = "global: {scrape_interval: 2s, evaluation_interval: 1s}\n";
+    std::fs::write(format!("{root}/prometheus.yml"), format!("{intervals}{configuration}"))?;
+    std::fs::write(format!("{root}/alerts.yml"), RULES)?;
+    let line = format!(
+        "exec prometheus --config.file={root}/prometheus.yml --storage.tsdb.path={root}/tsdb --web.listen-address={PROMETHEUS}"
+    );
+    site.shell("client", "prometheus", &line)
 }

@@ -7,20 +7,27 @@
 //! The test command lets masters give up silent agents after some seconds. `PROFFER_OUTAGES=full` leaves them the time that they
 //! have by default, and takes ten minutes.
 
-mod centre;
 mod client;
 mod full_disk;
 mod status;
+mod workloads;
 
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use proffer_tests::http::ask;
+use proffer_tests::site::{Layout, STREAMING_PORT, Site};
 
 use crate::{succeed, until};
-use centre::{Centre, Layout};
 use client::{Client, REQUEST_EVERY, REQUEST_MAX};
 use status::Status;
+use workloads::{deploy, deploy_job, given_up, healed, ready, replaced};
+
+/// Masters mark a silent agent unreachable after 20 s.
+const PING_INTERVAL: &str = "--agent-ping-interval=1s";
+const PING_MISSES: &str = "--agent-ping-misses=20";
+/// The same for an election after which no agent comes back.
+const REREGISTER_TIMEOUT: &str = "--agent-reregister-timeout=20s";
 
 /// A host for each process.
 const SEPARATE: Layout = Layout {
@@ -36,9 +43,9 @@ const SEPARATE: Layout = Layout {
         ("s1", &["s1"]),
         ("s2", &["s2"]),
         ("jobs", &["jobs"]),
+        ("proxy", &[]),
     ],
-    // Also for an election after which no agent comes back.
-    master_flags: &["--agent-reregister-timeout=20s"],
+    master_flags: &[REREGISTER_TIMEOUT],
 };
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const AGENTS: [&str; 4] = ["a1", "a2", "a3", "a4"];
@@ -50,6 +57,7 @@ const SHARED: Layout = Layout {
         ("n1", &["m1", "a1", "s1"]),
         ("n2", &["m2", "a2", "s2"]),
         ("n3", &["m3", "a3", "s3"]),
+        ("proxy", &[]),
     ],
     master_flags: &[],
 };
@@ -59,129 +67,135 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
 #[test]
 fn requests_are_answered_whatever_host_or_link_fails() -> anyhow::Result<()> {
-    SEPARATE.run(separate_hosts)
+    shortened(SEPARATE, &[REREGISTER_TIMEOUT, PING_INTERVAL, PING_MISSES]).run(separate_hosts)
 }
 
 #[test]
 fn a_master_an_agent_and_a_scheduler_fail_together() -> anyhow::Result<()> {
-    SHARED.run(shared_machines)
+    shortened(SHARED, &[PING_INTERVAL, PING_MISSES]).run(shared_machines)
 }
 
-async fn separate_hosts(mut centre: Centre) -> anyhow::Result<()> {
-    let proxy = centre.deploy().await?;
-    centre.deploy_job().await?;
+/// The layout with these master flags, unless `PROFFER_OUTAGES` is set.
+fn shortened(layout: Layout, master_flags: &'static [&'static str]) -> Layout {
+    match std::env::var_os("PROFFER_OUTAGES") {
+        Some(_) => layout,
+        None => Layout { master_flags, ..layout },
+    }
+}
+
+async fn separate_hosts(site: &mut Site) -> anyhow::Result<()> {
+    let proxy = deploy(site).await?;
+    deploy_job(site).await?;
     let client = Client::start(proxy);
     until("the first answers", async || Ok(client.answered() >= 20)).await?;
-    let job = Watch::start(centre.masters.clone(), centre.address("jobs", 7100));
-    let mut status = Status::start(&centre);
+    let job = Watch::start(site.masters.clone(), site.address("jobs", STREAMING_PORT));
+    let mut status = Status::start(site);
 
     status.expect(&["a1"]);
-    client.fault("a1 is cut off", || centre.hosts.cut("a1", &[]))?;
-    centre.given_up(&["a1"]).await?;
+    client.fault("a1 is cut off", || site.hosts.cut("a1", &[]))?;
+    given_up(site, &["a1"]).await?;
     status.expect(&[]);
-    centre.healed(&["a1"]).await?;
+    healed(site, &["a1"]).await?;
 
     status.expect(&["a2"]);
-    client.fault("a2 has no power", || centre.hosts.power_off("a2"))?;
-    centre.given_up(&["a2"]).await?;
-    centre.restart("a2").await?;
+    client.fault("a2 has no power", || site.hosts.power_off("a2"))?;
+    given_up(site, &["a2"]).await?;
+    site.restart("a2").await?;
     status.expect(&[]);
-    centre.healed(&["a2"]).await?;
+    healed(site, &["a2"]).await?;
 
-    let leader = centre.leader().await?;
+    let leader = site.leader().await?;
     status.expect(&[leader]);
-    client.fault("the leader is cut off", || centre.hosts.cut(leader, &[]))?;
-    until("another leader", async || Ok(centre.leader().await? != leader)).await?;
+    client.fault("the leader is cut off", || site.hosts.cut(leader, &[]))?;
+    until("another leader", async || Ok(site.leader().await? != leader)).await?;
     status.expect(&[]);
-    centre.healed(&[leader]).await?;
-    job.finish(&centre).await?;
+    healed(site, &[leader]).await?;
+    job.finish(site).await?;
 
     // Workers write down with the masters which snapshot counts, so the job has to wait for them.
     status.expect(&AGENTS);
     client.fault("masters and agents do not see each other", || {
-        AGENTS.iter().try_for_each(|agent| centre.hosts.cut(agent, &MASTERS))
+        AGENTS.iter().try_for_each(|agent| site.hosts.cut(agent, &MASTERS))
     })?;
     // The next leader knows the agents from the registry alone.
-    let leader = centre.leader().await?;
+    let leader = site.leader().await?;
     status.expect(&[&AGENTS[..], &[leader]].concat());
-    centre.restart(leader).await?;
+    site.restart(leader).await?;
     status.expect(&AGENTS);
-    centre.given_up(&AGENTS).await?;
+    given_up(site, &AGENTS).await?;
     status.expect(&[]);
-    centre.healed(&AGENTS).await?;
+    healed(site, &AGENTS).await?;
 
-    let job = Watch::start(centre.masters.clone(), centre.address("jobs", 7100));
+    let job = Watch::start(site.masters.clone(), site.address("jobs", STREAMING_PORT));
     for process in ["m1", "a1", "s1", "m2", "a2", "jobs", "s2", "m3", "a3", "a4"] {
         status.expect(&[process]);
-        centre.restart(process).await?;
+        site.restart(process).await?;
         status.expect(&[]);
-        centre.ready().await?;
+        ready(site).await?;
     }
-    succeed(&centre.masters, &["agents", "drain", &centre.ip("a3")]).await?;
-    centre.ready().await?;
-    job.finish(&centre).await?;
+    site.admin.succeed(&["agents", "drain", &site.ip("a3")]).await?;
+    ready(site).await?;
+    job.finish(site).await?;
     status.finish().await?;
-    client.finish().await?;
-    centre.stop().await
+    client.finish().await
 }
 
-async fn shared_machines(mut centre: Centre) -> anyhow::Result<()> {
-    let client = Client::start(centre.deploy().await?);
+async fn shared_machines(site: &mut Site) -> anyhow::Result<()> {
+    let client = Client::start(deploy(site).await?);
     until("the first answers", async || Ok(client.answered() >= 20)).await?;
-    let mut status = Status::start(&centre);
+    let mut status = Status::start(site);
 
     // The new leader has never heard its agent, and gives it up after the ordinary timeout all the same.
-    let (machine, processes) = SHARED.machine(centre.leader().await?);
+    let (machine, processes) = SHARED.machine(site.leader().await?);
     status.expect(processes);
-    client.fault("the leader's machine has no power", || centre.hosts.power_off(machine))?;
+    client.fault("the leader's machine has no power", || site.hosts.power_off(machine))?;
     status.agrees().await?;
-    centre.given_up(&[processes[1]]).await?;
-    centre.replaced().await?;
-    power_on(&mut centre, &mut status, &[(machine, processes)]).await?;
+    given_up(site, &[processes[1]]).await?;
+    replaced(site).await?;
+    power_on(site, &mut status, &[(machine, processes)]).await?;
 
-    let leader = centre.leader().await?;
+    let leader = site.leader().await?;
     let follower = MASTERS
         .into_iter()
         .find(|master| *master != leader)
         .expect("a follower");
     let (machine, processes) = SHARED.machine(follower);
     status.expect(processes);
-    client.fault("a follower's machine has no power", || centre.hosts.power_off(machine))?;
+    client.fault("a follower's machine has no power", || site.hosts.power_off(machine))?;
     status.agrees().await?;
     client.finish().await?;
 
     let second = SHARED.machine(leader);
     status.expect(&[processes, second.1].concat());
-    centre.hosts.power_off(second.0)?;
+    site.hosts.power_off(second.0)?;
     status.agrees().await?;
-    power_on(&mut centre, &mut status, &[(machine, processes), second]).await?;
+    power_on(site, &mut status, &[(machine, processes), second]).await?;
 
     let agents: Vec<&str> = SHARED.all('a').collect();
     status.expect(&agents);
     for agent in &agents {
-        centre.process(agent).kill();
+        site.process(agent).kill();
     }
     status.agrees().await?;
     for agent in &agents {
-        centre.restart(agent).await?;
+        site.restart(agent).await?;
     }
     status.expect(&[]);
-    centre.healed(&[]).await?;
-    status.finish().await?;
-    centre.stop().await
+    healed(site, &[]).await?;
+    status.finish().await
 }
 
 /// Starts these machines, which are all that are down, and waits until the cluster is healthy.
-async fn power_on(centre: &mut Centre, status: &mut Status, machines: &[(&str, &[&str])]) -> anyhow::Result<()> {
+async fn power_on(site: &mut Site, status: &mut Status, machines: &[(&str, &[&str])]) -> anyhow::Result<()> {
     for (machine, processes) in machines {
-        centre.hosts.heal(machine)?;
+        site.hosts.heal(machine)?;
         for process in *processes {
-            centre.restart(process).await?;
+            site.restart(process).await?;
         }
     }
     status.expect(&[]);
     status.agrees().await?;
-    centre.ready().await
+    ready(site).await
 }
 
 /// Looks how the job gets on.
@@ -214,10 +228,10 @@ impl Watch {
     }
 
     /// Waits until it has gone on since, and looks for how long it did nothing at most.
-    async fn finish(self, centre: &Centre) -> anyhow::Result<()> {
+    async fn finish(self, site: &Site) -> anyhow::Result<()> {
         let _ = self.end.send(());
         let standstill = self.looking.await?;
-        let told = succeed(&centre.masters, &["stream", "show", "numbers"]).await?.0;
+        let told = succeed(&site.masters, &["stream", "show", "numbers"]).await?.0;
         println!("the job stood still for {standstill:?} at most");
         ensure!(
             standstill <= STANDSTILL_MAX,

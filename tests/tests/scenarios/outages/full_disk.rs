@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
+use proffer_tests::site::{Layout, ROLE, Site};
 
-use super::centre::{Centre, Layout};
 use crate::{proffer, succeed, until};
 
 const ONE_MACHINE: Layout = Layout {
@@ -29,20 +29,20 @@ fn an_agent_with_a_full_disk_is_a_finding_and_gets_no_tasks() -> anyhow::Result<
     ONE_MACHINE.run(scenario)
 }
 
-async fn scenario(mut centre: Centre) -> anyhow::Result<()> {
-    let masters = centre.masters.clone();
-    let disk = Mounted(centre.directory.join("disk"));
+async fn scenario(site: &mut Site) -> anyhow::Result<()> {
+    let masters = site.masters.clone();
+    let disk = Mounted(site.directory.join("disk"));
     std::fs::create_dir(&disk.0)?;
     let mount = ["-t", "tmpfs", "-o", "size=16m,mode=755", "proffer-test"];
     ensure!(Command::new("mount").args(mount).arg(&disk.0).status()?.success());
     // The agent moves there with its identity.
-    centre.process("a1").kill();
-    let work = centre.directory.join("a1/work");
+    site.process("a1").kill();
+    let work = site.directory.join("a1/work");
     ensure!(Command::new("mv").arg(&work).arg(&disk.0).status()?.success());
-    let args = &mut centre.process("a1").spec_mut().args;
+    let args = &mut site.process("a1").spec_mut().args;
     args.retain(|arg| !arg.starts_with("--work-dir"));
     args.push(format!("--work-dir={}/work", disk.0.display()));
-    centre.restart("a1").await?;
+    site.restart("a1").await?;
     ensure!(succeed(&masters, &["run", "--", "echo", "hi"]).await?.0 == "hi\n");
 
     let path = disk.0.join("filler");
@@ -56,11 +56,11 @@ async fn scenario(mut centre: Centre) -> anyhow::Result<()> {
         };
         until(text, has).await
     };
-    status_has(&format!("The disk is full on {}", centre.ip("a1")), 7).await?;
+    status_has(&format!("The disk is full on {}", site.ip("a1")), 7).await?;
 
     let free = async {
         let explained = async || {
-            let output = proffer(&masters, &["why", "*"]).await?;
+            let output = proffer(&masters, &["why", ROLE]).await?;
             Ok(String::from_utf8_lossy(&output.stdout).contains("disks are full"))
         };
         until("the reason why the command waits", explained).await?;
@@ -68,7 +68,5 @@ async fn scenario(mut centre: Centre) -> anyhow::Result<()> {
     };
     let (ran, ()) = tokio::try_join!(succeed(&masters, &["run", "--", "echo", "hi"]), free)?;
     ensure!(ran.0 == "hi\n", "{ran:?}");
-    status_has("All is well", 0).await?;
-    drop(disk);
-    centre.stop().await
+    status_has("All is well", 0).await
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use proffer_tests::site::{MASTER_PORT, Site};
 use serde_json::Value;
 
-use super::centre::Centre;
 use crate::{proffer, until};
 
 const LAG_MAX: Duration = Duration::from_secs(15);
@@ -40,14 +40,14 @@ pub(super) struct Status {
 
 impl Status {
     /// Begins with a healthy cluster.
-    pub(super) fn start(centre: &Centre) -> Self {
-        let masters = centre.layout.all('m').map(|name| (centre.address(name, 5050), name));
-        let agents = centre.layout.all('a').map(|name| (centre.ip(name), name));
+    pub(super) fn start(site: &Site) -> Self {
+        let masters = site.layout.all('m').map(|name| (site.address(name, MASTER_PORT), name));
+        let agents = site.layout.all('a').map(|name| (site.ip(name), name));
         let names: BTreeMap<String, &str> = masters.chain(agents).collect();
         let reports: Arc<Mutex<Vec<Report>>> = Arc::default();
         Self {
             truth: vec![(Instant::now(), Down::new())],
-            polling: tokio::spawn(poll(centre.masters.clone(), names.clone(), reports.clone())),
+            polling: tokio::spawn(poll(site.masters.clone(), names.clone(), reports.clone())),
             names,
             reports,
         }
