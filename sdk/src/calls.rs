@@ -59,6 +59,14 @@ impl CallError {
     }
 }
 
+/// Returns whether the status refuses the caller's credential or permissions.
+pub(crate) fn is_denial(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
+    )
+}
+
 /// Makes calls within one subscription. Cheap to clone.
 ///
 /// An `Ok` means that the master took the call, not that it is carried out: that is told by events. Calls that are made at the same

@@ -1,6 +1,6 @@
 //! A connection to the leading master, shared by calls at the same time, and opened anew where it turns out not to lead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,10 @@ struct Search {
     not_before: Instant,
     /// Why the last attempts failed since a master led, by the addresses.
     why: BTreeMap<String, String>,
+    /// The masters that have refused the credential since one last accepted it.
+    denying: BTreeSet<String>,
+    /// How many masters are configured.
+    configured: usize,
 }
 
 /// A connection to a master that leads, for all that is known.
@@ -51,6 +55,8 @@ impl Leader {
     /// Connects when it is needed.
     pub(crate) fn new(masters: Masters) -> Self {
         Leader(Arc::new(Mutex::new(Search {
+            configured: masters.addresses().len(),
+            denying: BTreeSet::new(),
             finder: Finder::new(masters),
             present: None,
             opened: 0,
@@ -98,6 +104,7 @@ impl Leader {
         let mut search = self.0.lock().await;
         search.finder.found(&connection.address);
         search.why.clear();
+        search.denying.clear();
         if let Some(present) = &mut search.present
             && present.number == connection.number
         {
@@ -117,6 +124,14 @@ impl Leader {
             tracing::debug!(master = connection.address, ?failed, why, "leaving a master");
             search.failed(&connection.address, failed, &why);
         }
+    }
+
+    /// Leaves a master that refuses the credential. Returns whether half of the masters have: a single one may lag behind.
+    pub(crate) async fn denied(&self, connection: &Connection, why: String) -> bool {
+        self.failed(connection, Failed::NotLeading(None), why).await;
+        let mut search = self.0.lock().await;
+        search.denying.insert(connection.address.clone());
+        search.denying.len() * 2 >= search.configured
     }
 
     /// What became of the last attempt at each master.

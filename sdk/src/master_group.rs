@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
+use crate::calls::is_denial;
 use crate::cluster_channel::Line;
 use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
@@ -42,7 +43,7 @@ pub struct GroupClient {
 /// Why the group was not listed or changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The call is wrong: the text says what would be accepted.
+    /// The call is wrong, or the caller may not make it: the text says what would be accepted.
     #[error("rejected: {0}")]
     Rejected(String),
     /// The call is right, but the group does not grant it as things are.
@@ -98,8 +99,8 @@ impl GroupClient {
         loop {
             let (best, why) = ask_all(&self.masters, self.masters.addresses()).await;
             let Some(mut best) = best else {
-                if Instant::now() >= deadline {
-                    return Err(GroupError::Unavailable(why));
+                if matches!(why, GroupError::Rejected(_)) || Instant::now() >= deadline {
+                    return Err(why);
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -182,6 +183,7 @@ impl GroupClient {
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
                     return Err(GroupError::Refused("these masters are too old to give a backup".into()));
                 }
+                Ok(Err(status)) if is_denial(&status) => return Err(GroupError::Rejected(status.message().to_owned())),
                 Ok(Err(status)) => status,
                 Err(_) => {
                     let text = format!("the backup did not come within {} s", self.patience.as_secs());
@@ -204,7 +206,7 @@ impl GroupClient {
                 return Err(GroupError::Unavailable(self.leader.why().await));
             };
             // A master that ends takes connections and answers nothing: what it never had is not uncertain.
-            if let Err(why) = list(&connection.address, connection.line.clone()).await {
+            if let Err(GroupError::Unavailable(why)) = list(&connection.address, connection.line.clone()).await {
                 self.leader.failed(&connection, Failed::NotLeading(None), why).await;
                 continue;
             }
@@ -225,7 +227,9 @@ impl GroupClient {
                     let failed = Failed::NotLeading(leader_of(&status));
                     self.leader.failed(&connection, failed, text).await;
                 }
-                Code::InvalidArgument => return Err(GroupError::Rejected(text)),
+                Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
+                    return Err(GroupError::Rejected(text));
+                }
                 Code::FailedPrecondition => return Err(GroupError::Refused(text)),
                 Code::Unimplemented => {
                     return Err(GroupError::Refused("these masters cannot change their group".into()));
@@ -255,34 +259,36 @@ async fn submit(connection: &Connection, change: Change) -> Result<Response<Grou
     }
 }
 
-/// What the masters at these addresses know of their group, the newest of it; or why none of them said anything.
-async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList>, String) {
+/// What the masters at these addresses know of their group, the newest of it; or why none of them said anything. A refusal counts more
+/// than silence.
+async fn ask_all(masters: &Masters, addresses: &[String]) -> (Option<MastersList>, GroupError) {
     let mut asked: JoinSet<_> = addresses
         .iter()
         .map(|address| ask(masters.clone(), address.clone()))
         .collect();
-    let (mut best, mut why) = (None, "no master answered in time".to_owned());
+    let (mut best, mut why) = (None, GroupError::Unavailable("no master answered in time".to_owned()));
     while let Some(answer) = asked.join_next().await {
         match answer {
             Ok(Ok(list)) => best = Some(newer(best, list)),
-            Ok(Err(text)) => why = text,
-            Err(_) => {}
+            Ok(Err(error)) if !matches!(why, GroupError::Rejected(_)) => why = error,
+            Ok(Err(_)) | Err(_) => {}
         }
     }
     (best, why)
 }
 
-async fn ask(masters: Masters, address: String) -> Result<MastersList, String> {
-    let line = masters.line(&address, LIST_TIMEOUT).await?;
-    list(&address, line).await
+async fn ask(masters: Masters, address: String) -> Result<MastersList, GroupError> {
+    let line = masters.line(&address, LIST_TIMEOUT).await;
+    list(&address, line.map_err(GroupError::Unavailable)?).await
 }
 
-async fn list(address: &str, line: Line) -> Result<MastersList, String> {
+async fn list(address: &str, line: Line) -> Result<MastersList, GroupError> {
     let mut client = MastersClient::new(line);
     match timeout(LIST_TIMEOUT, client.list(ListMasters {})).await {
         Ok(Ok(listed)) => Ok(listed.into_inner()),
-        Ok(Err(status)) => Err(format!("{address}: {}", status.message())),
-        Err(_) => Err(format!("{address} does not answer")),
+        Ok(Err(status)) if is_denial(&status) => Err(GroupError::Rejected(status.message().to_owned())),
+        Ok(Err(status)) => Err(GroupError::Unavailable(format!("{address}: {}", status.message()))),
+        Err(_) => Err(GroupError::Unavailable(format!("{address} does not answer"))),
     }
 }
 

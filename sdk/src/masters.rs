@@ -1,5 +1,6 @@
 //! Where the masters are, and how they are connected to.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -44,6 +45,8 @@ pub struct Masters {
     shown: Shown,
     /// Whether a master has been reached with a credential.
     was_trusted: Arc<AtomicBool>,
+    /// The addresses at which a master with another key than the credential's has answered.
+    foreign: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// What masters are shown.
@@ -167,7 +170,18 @@ impl Masters {
             let channel = opened.map_err(|error| error.why)?;
             return Ok(Line::new(channel, self.cluster.clone(), None));
         }
+        if error.has_other_key {
+            let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+            foreign.insert(address.to_owned());
+        }
         Err(error.why)
+    }
+
+    /// Returns whether the credential is of another cluster, or of an earlier key: no master has matched it, and at least half of them
+    /// have shown another key.
+    pub fn have_other_key(&self) -> bool {
+        let foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        !self.was_trusted.load(Ordering::Relaxed) && foreign.len() * 2 >= self.addresses.len()
     }
 
     fn line_of(&self, channel: Channel, credential: Option<Credential>) -> Line {
@@ -218,6 +232,7 @@ impl FromStr for Masters {
             cluster: Cluster::default(),
             shown: Shown::default(),
             was_trusted: Arc::default(),
+            foreign: Arc::default(),
         })
     }
 }
@@ -229,6 +244,7 @@ impl From<SocketAddr> for Masters {
             cluster: Cluster::default(),
             shown: Shown::default(),
             was_trusted: Arc::default(),
+            foreign: Arc::default(),
         }
     }
 }

@@ -36,7 +36,8 @@ impl OperatorClient {
         let begun = Instant::now();
         loop {
             // Finds out who leads, without doing anything.
-            if !self.leader.connection().await.confirmed {
+            let present = tokio::time::timeout(self.timeout, self.leader.connection()).await;
+            if !present.is_ok_and(|connection| connection.confirmed) {
                 self.get_master().await?;
             }
             let connection = self.leader.connection().await;

@@ -7,6 +7,7 @@ use tonic::{Code, Status};
 
 use super::{State, StateError};
 use crate::batched_calls::Lost;
+use crate::calls::is_denial;
 use crate::connection::MESSAGE_BYTES_MAX;
 use crate::finder::Failed;
 use crate::leader::Connection;
@@ -28,6 +29,8 @@ pub(super) enum Failure {
     Again(Failed, String),
     /// As well; this one has not heard of the call.
     Unsent(Failed, String),
+    /// The master refuses the whole stream of calls to this caller.
+    Denied(String),
 }
 
 /// What came of an attempt that is not final.
@@ -114,6 +117,10 @@ impl State {
                 self.leader.failed(connection, failed, why).await;
                 Ok(Attempt::Unsent)
             }
+            Err(Failure::Denied(why)) => match self.leader.denied(connection, why.clone()).await {
+                true => Err(StateError::Rejected(why)),
+                false => Ok(Attempt::Unanswered),
+            },
         }
     }
 
@@ -145,6 +152,9 @@ async fn answer(connection: &Connection, call: &Call) -> Result<Option<answer::B
     match answered {
         Ok(answer) => return Ok(answer),
         Err(Lost::Refused(status)) => return Err(Failure::from_status(&status)),
+        Err(Lost::Broken(status) | Lost::Unsent(status)) if is_denial(&status) => {
+            return Err(Failure::Denied(status.message().to_owned()));
+        }
         Err(Lost::Broken(status)) => return Err(Failure::Again(Failed::NotLeading(None), status.to_string())),
         Err(Lost::Unsent(status)) => return Err(Failure::Unsent(Failed::NotLeading(None), status.to_string())),
         Err(Lost::Alone) => {}

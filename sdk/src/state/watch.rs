@@ -153,6 +153,7 @@ impl Watch {
                     return Err(error);
                 }
                 Failure::Again(failed, why) | Failure::Unsent(failed, why) => (failed, why),
+                Failure::Denied(why) => return Err(StateError::Rejected(why)),
             },
             Err(_) => (Failed::Silent, format!("{} does not answer", connection.address)),
         };
