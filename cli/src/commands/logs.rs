@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proffer_agent::container::output_labels;
+use proffer_proto::access::Right;
 use proffer_proto::v1::Task;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, OperatorClient, Passes};
@@ -118,11 +119,16 @@ pub(crate) async fn copy(
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
-    let mut agent = agent_of(cluster, &mut operator, task, &session::passes(cluster, task)).await?;
+    let passes = session::passes(cluster, task);
+    let mut agent = agent_of(cluster, &mut operator, task, &passes).await?;
     if let Some(path) = &args.token_file {
         agent = agent
             .token(&session::read_token(path)?)
             .map_err(|error| session::rejected(&error))?;
+    } else {
+        // Later, a refused pass could not be told from a missing file.
+        let pass = passes.token(Right::Read).await;
+        pass.map_err(|error| session::refused(&error))?;
     }
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
     let within = if is_in_pod(task) {

@@ -10,7 +10,7 @@ use proffer_sdk::operator::{GroupClient, GroupError};
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
-use crate::exit::{Failure, FailureKind};
+use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
@@ -202,13 +202,7 @@ fn changer(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
 }
 
 fn failure(cluster: &ClusterArgs, error: GroupError) -> Failure {
-    match error {
-        GroupError::Rejected(text) | GroupError::Refused(text) => Failure::new(FailureKind::Rejected, text),
-        GroupError::Unavailable(text) => cluster.unreachable(text),
-        uncertain @ GroupError::Uncertain(_) => {
-            Failure::new(FailureKind::Failed, format!("{uncertain}; see `proffer masters ls`"))
-        }
-    }
+    cluster.group_failure(error)
 }
 
 fn rows(list: MastersList) -> Vec<MasterRow> {

@@ -20,6 +20,7 @@ pub(crate) mod reservations;
 mod resources;
 pub(crate) mod roles;
 pub(crate) mod run;
+mod scheduler_choice;
 pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod session;
@@ -36,8 +37,9 @@ pub(crate) mod why;
 
 use std::time::Duration;
 
+use proffer_proto::access::Me;
 use proffer_proto::v1::{Resource, Task, TaskState, master};
-use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::operator::{AccessClient, GroupError, OperatorClient};
 use proffer_sdk::{CallError, Masters};
 
 use crate::credentials;
@@ -106,6 +108,15 @@ impl ClusterArgs {
         OperatorClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
     }
 
+    pub(crate) fn access(&self) -> AccessClient {
+        AccessClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
+    }
+
+    /// The caller's name and permissions.
+    pub(crate) async fn whoami(&self) -> Result<Me, Failure> {
+        self.access().whoami().await.map_err(|error| self.failure(error))
+    }
+
     /// The task that a text names, of which the agent is to be called.
     pub(crate) async fn task(
         &self,
@@ -132,8 +143,23 @@ impl ClusterArgs {
         }
     }
 
-    /// Nobody answered who could.
+    /// Turns the error of a call about the group of masters into a failure.
+    pub(crate) fn group_failure(&self, error: GroupError) -> Failure {
+        match error {
+            GroupError::Rejected(text) | GroupError::Refused(text) => Failure::new(FailureKind::Rejected, text),
+            GroupError::Unavailable(text) => self.unreachable(text),
+            uncertain @ GroupError::Uncertain(_) => {
+                Failure::new(FailureKind::Failed, format!("{uncertain}; see `proffer masters ls`"))
+            }
+        }
+    }
+
+    /// No leading master of the credential's cluster answered.
     pub(crate) fn unreachable(&self, why: impl std::fmt::Display) -> Failure {
+        if self.master.have_other_key() {
+            let text = format!("{why}; check the address, or get a new token and run `proffer login`");
+            return Failure::new(FailureKind::Rejected, text);
+        }
         Failure::new(
             FailureKind::Unreachable,
             format!(

@@ -71,11 +71,10 @@ pub(crate) async fn has_pass(passes: &Passes) -> Result<bool, Failure> {
 
 /// The masters refused a pass, or do not answer.
 pub(crate) fn refused(error: &CallError) -> Failure {
-    let kind = match error.is_rejection() {
-        true => FailureKind::Rejected,
-        false => FailureKind::Unreachable,
-    };
-    Failure::new(kind, error)
+    match error {
+        CallError::Rejected(text) => Failure::new(FailureKind::Rejected, text),
+        other => Failure::new(FailureKind::Unreachable, other),
+    }
 }
 
 /// The token of the agent at an address, from the file that the agent itself uses.

@@ -1,14 +1,17 @@
 //! `proffer stats`: what tasks use.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::access::Right;
+use proffer_proto::v1::ResourceStatistics;
 use proffer_proto::v1::agent::response::get_containers::Container;
 use proffer_proto::v1::cgroup_info::blkio::Operation;
-use proffer_proto::v1::{ResourceStatistics, master};
+use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, Passes};
 use serde::Serialize;
 
-use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, session};
+use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, is_active, session};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
@@ -95,33 +98,53 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     let interval = Duration::try_from_secs_f64(args.interval)
         .map_err(|_| Failure::new(FailureKind::Failed, "--interval: a number of seconds, zero or more"))?;
     let mut operator = cluster.operator();
-    let wanted = match &args.task {
-        Some(text) => {
-            let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
-            Some(find_task(&all_tasks(tasks), text, args.framework.as_deref())?)
-        }
-        None => None,
-    };
+    // A pass for a whole agent needs `list` for every role.
+    let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
+    let is_limited = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
+    let mut tasks = Vec::new();
+    if args.task.is_some() || is_limited {
+        tasks = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
+    }
+    let find = |text: &String| find_task(&tasks, text, args.framework.as_deref());
+    let wanted = args.task.as_ref().map(find).transpose()?;
+    tasks.retain(is_active);
+    let tasks = wanted.clone().map_or(tasks, |task| vec![task]);
     let all = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
-    let of_task = |agent: &&master::response::get_agents::Agent| {
-        let id = agent.agent_info.id.as_ref();
-        wanted.as_ref().is_none_or(|task| id == Some(&task.agent_id))
-    };
-    let (mut rows, mut problems) = (Vec::new(), Vec::new());
-    for agent in all.agents.iter().filter(of_task) {
-        let address = agents::address(agent);
-        let passes = match &wanted {
-            Some(task) => session::passes(cluster, task),
-            None => Passes::new(&cluster.master, agent.agent_info.id.clone().unwrap_or_default()),
+    let mut asked = Vec::new();
+    for agent in &all.agents {
+        let id = agent.agent_info.id.clone().unwrap_or_default();
+        let passes: Vec<Passes> = match wanted.is_some() || is_limited {
+            true => {
+                let own = tasks.iter().filter(|task| task.agent_id == id);
+                own.map(|task| session::passes(cluster, task)).collect()
+            }
+            false => vec![Passes::new(&cluster.master, id)],
         };
-        match containers(&address, passes, interval).await {
-            Ok((before, now)) => rows.extend(now.iter().map(|now| row(now, &before))),
+        for passes in passes {
+            let address = agents::address(agent);
+            asked.push((
+                agent,
+                tokio::spawn(async move { containers(&address, passes, interval).await }),
+            ));
+        }
+    }
+    let (mut rows, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (agent, answer) in asked {
+        match answer.await.map_err(|error| Failure::new(FailureKind::Failed, error))? {
+            Ok((before, now)) => {
+                // The tasks of a pod share a pass.
+                let new = now.iter().filter(|now| seen.insert(now.container_id.value.clone()));
+                rows.extend(new.map(|now| row(now, &before)));
+            }
+            Err(error) if error.is_rejection() => return Err(session::refused(&error)),
             Err(problem) => problems.push(format!(
-                "agent {} does not answer at {address}: {problem}",
-                agent.agent_info.hostname
+                "agent {} does not answer at {}: {problem}",
+                agent.agent_info.hostname,
+                agents::address(agent)
             )),
         }
     }
+    problems.dedup();
     if let Some(task) = &wanted {
         let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
         rows.retain(|row| row.framework_id == task.framework_id.value);
@@ -147,12 +170,11 @@ async fn containers(
     address: &str,
     passes: Passes,
     interval: Duration,
-) -> Result<(Vec<Container>, Vec<Container>), String> {
-    let agent = AgentClient::connect_with(address, passes).await;
-    let mut agent = agent.map_err(|error| error.to_string())?;
-    let before = agent.get_containers().await.map_err(|error| error.to_string())?;
+) -> Result<(Vec<Container>, Vec<Container>), CallError> {
+    let mut agent = AgentClient::connect_with(address, passes).await?;
+    let before = agent.get_containers().await?;
     tokio::time::sleep(interval).await;
-    let now = agent.get_containers().await.map_err(|error| error.to_string())?;
+    let now = agent.get_containers().await?;
     Ok((before.containers, now.containers))
 }
 

@@ -12,7 +12,6 @@ mod rotate_key;
 mod status;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use proffer_sdk::operator::AccessClient;
 
@@ -141,7 +140,7 @@ pub(crate) struct AccessArgs {
 
 impl AccessArgs {
     fn client(&self) -> AccessClient {
-        AccessClient::new(self.cluster.master.clone()).timeout(Duration::from_secs(self.cluster.timeout))
+        self.cluster.access()
     }
 }
 
@@ -150,6 +149,10 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
         AccessCommand::Add { access, args } => add::run(&access, &args).await,
         AccessCommand::Ca { request: true, key, .. } => Ok(output::text(&join::authority(&key)?.request_pem())?),
         AccessCommand::Ca { access, .. } => {
+            if matches!(access.cluster.master.credential(), Ok(None)) {
+                let text = "a credential is needed to verify the masters; run `proffer login`";
+                return Err(Failure::new(FailureKind::Rejected, text));
+            }
             let certificate = access.cluster.master.authority_certificate().await;
             let certificate = certificate.map_err(|error| Failure::new(FailureKind::Unreachable, error))?;
             Ok(output::text(&certificate)?)

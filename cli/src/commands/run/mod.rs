@@ -17,6 +17,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use proffer_agent::container::output_labels;
+use proffer_proto::access::Right;
+use proffer_proto::roles;
 use proffer_proto::v1::{ContainerId, TaskStatus};
 use proffer_sdk::offers::Constraint;
 use proffer_sdk::operator::Passes;
@@ -87,9 +89,9 @@ pub(crate) struct RunArgs {
     /// Port at which the command listens in a network of its own, and which the host has too; can be repeated.
     #[arg(long, short, value_name = "[HOST_PORT:]PORT[/udp]", value_parser = network::published)]
     publish: Vec<Published>,
-    /// Role whose resources are used.
-    #[arg(long, default_value = "*")]
-    role: String,
+    /// Role whose resources are used; by default your only role, or else `*`.
+    #[arg(long)]
+    role: Option<String>,
     /// End the command if it runs longer, such as 90s or 2h.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration)]
     time_limit: Option<Duration>,
@@ -204,9 +206,29 @@ impl RunArgs {
         }
     }
 
-    fn options(&self, cluster: &ClusterArgs) -> Result<Options, Failure> {
+    async fn role(&self, cluster: &ClusterArgs) -> Result<String, Failure> {
+        if let Some(role) = &self.role {
+            return Ok(role.clone());
+        }
+        if !matches!(cluster.master.credential(), Ok(Some(_))) {
+            return Ok(roles::ANY.to_owned());
+        }
+        let me = cluster.whoami().await?;
+        let granted: Vec<&str> = me.grants.roles(Right::Run).collect();
+        if granted.len() > 1 && !me.grants.may(Right::Run, roles::ANY) {
+            let text = format!(
+                "{} has the roles {}; choose one with --role",
+                me.name(),
+                granted.join(", ")
+            );
+            return Err(Failure::new(FailureKind::Usage, text));
+        }
+        Ok(me.grants.only_role().unwrap_or(roles::ANY).to_owned())
+    }
+
+    fn options(&self, cluster: &ClusterArgs, role: &str) -> Result<Options, Failure> {
         let mut framework = Framework::new(format!("run-{}", self.name()))
-            .role(&self.role)
+            .role(role)
             .failover_timeout(FAILOVER_TIMEOUT);
         let is_root = rustix::process::geteuid().is_root();
         let is_known = matches!(cluster.master.credential(), Ok(Some(_)));
@@ -222,7 +244,7 @@ impl RunArgs {
         }
         // So that the master itself knows what is too small, and can say so.
         let needed = format!("cpus:{};mem:{}", self.cpus, self.mem);
-        let framework = framework.minimum(&self.role, &[&needed]);
+        let framework = framework.minimum(role, &[&needed]);
         let framework = framework.map_err(|rejection| Failure::new(FailureKind::Usage, rejection))?;
         let options = Options::new(cluster.master.clone(), framework);
         if self.attribute.is_empty() {
@@ -231,7 +253,7 @@ impl RunArgs {
         let wanted = self.attribute.iter();
         let wanted = wanted.map(|(name, value)| wishes::Attribute::named(name).equals(value));
         let wanted: Vec<_> = wanted.collect();
-        Ok(options.offer_constraints(wishes::constraints([(self.role.clone(), [wanted])])))
+        Ok(options.offer_constraints(wishes::constraints([(role.to_owned(), [wanted])])))
     }
 }
 
@@ -245,6 +267,7 @@ enum End {
 
 /// Runs the command and gives its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
+    let role = args.role(cluster).await?;
     let constraints = args.constraints(cluster).await;
     let mut asked = Asked::new()?;
     let (events, mut heard) = mpsc::unbounded_channel();
@@ -256,7 +279,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
             constraints.network.clone(),
             events,
         ),
-        args.options(cluster)?,
+        args.options(cluster, &role)?,
     );
     let mut run = Run::new(cluster, args, constraints, driver.sender());
     let mut driving = tokio::spawn(driver.run());

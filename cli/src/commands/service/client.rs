@@ -1,8 +1,11 @@
 //! Makes requests of a bundled framework's scheduler: through the masters, or at its control port where that is named.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use proffer_http::client::{ClientError, Request};
+use proffer_proto::access::Right;
+use proffer_proto::permissions::shell_word;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::proto::v1::FrameworkId;
@@ -12,6 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::ServicesArgs;
+use crate::commands::scheduler_choice;
 use crate::exit::{Failure, FailureKind};
 
 /// How long an answer may take.
@@ -37,6 +41,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Client {
     args: ServicesArgs,
     way: Way,
+    /// Why it must not get a request with a body.
+    objection: Option<String>,
 }
 
 /// How it is reached.
@@ -60,12 +66,12 @@ impl Client {
     }
 
     async fn find_within(args: &ServicesArgs, timeout: Duration) -> Result<Self, Failure> {
-        let way = match &args.control {
-            Some(address) => Way::Control(address.clone()),
+        let (way, objection) = match &args.control {
+            Some(address) => (Way::Control(address.clone()), None),
             None => look(args, timeout).await?,
         };
         let args = args.clone();
-        Ok(Self { args, way })
+        Ok(Self { args, way, objection })
     }
 
     /// One request; an answer without a body is null.
@@ -81,6 +87,9 @@ impl Client {
         path: &str,
         body: Option<Value>,
     ) -> Result<Value, Failure> {
+        if let (Some(objection), Some(_)) = (&self.objection, &body) {
+            return Err(Failure::new(FailureKind::Rejected, objection));
+        }
         let path = &signed(method, path);
         let answered = match &self.way {
             Way::Masters(operator, framework) => {
@@ -109,8 +118,11 @@ impl Client {
 
     /// Looks for the scheduler anew, and asks it.
     async fn again(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
-        let away = |failure: Failure| Failure::new(FailureKind::Unreachable, failure.message);
-        match look(&self.args, ELECTION).await.map_err(away)? {
+        let away = |failure: Failure| match failure.kind {
+            FailureKind::NotFound => Failure::new(FailureKind::Unreachable, failure.message),
+            _ => failure,
+        };
+        match look(&self.args, ELECTION).await.map_err(away)?.0 {
             Way::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
                 let answered = through_masters(&mut operator, &framework, deadline, "GET", path, None).await;
@@ -149,48 +161,79 @@ impl Client {
     }
 }
 
-/// Finds a scheduler by the name of its framework. Waits for `timeout`, and longer if the masters know the framework.
-async fn look(args: &ServicesArgs, timeout: Duration) -> Result<Way, Failure> {
+/// Finds a scheduler by the name or id of its framework. Waits for `timeout`, and longer if the masters know the framework.
+///
+/// Also returns why it must not get a specification, if so.
+async fn look(args: &ServicesArgs, timeout: Duration) -> Result<(Way, Option<String>), Failure> {
     let mut operator = args.cluster.operator();
+    let mut me = None;
     // Both count from an answer of the masters, so that the wait for a leader is not included.
     let (mut asked, mut subscribed) = (None, None);
-    let found = loop {
+    let (framework, objection) = loop {
         let frameworks = operator.get_frameworks().await;
         let mut named = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
-        named.retain(|framework| framework.framework_info.name == args.framework);
+        named.retain(|framework| scheduler_choice::is_named(framework, &args.framework));
+        if me.is_none() && scheduler_choice::depends_on_caller(&named) {
+            me = Some(args.cluster.whoami().await?);
+        }
         let timeout = match named.iter().map(|framework| framework.recovered).max() {
             Some(true) => timeout.max(ELECTION),
             Some(false) => timeout.max(STARTUP),
             None => timeout,
         };
-        let found = named.into_iter().find(|framework| framework.connected);
+        let choice = scheduler_choice::choose(&named, &args.framework, me.as_ref())?;
         let since = |start: &mut Option<Instant>| start.get_or_insert_with(Instant::now).elapsed();
-        let is_over = match &found {
-            Some(framework) => framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT,
-            None => since(&mut asked) >= timeout,
-        };
-        if is_over {
-            break found;
+        match choice.filter(|choice| choice.framework.connected) {
+            Some(choice) if choice.framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT => {
+                break (choice.framework.clone(), choice.objection);
+            }
+            None if since(&mut asked) >= timeout => return Err(missing(args, !named.is_empty()).await),
+            _ => tokio::time::sleep(INTERVAL).await,
         }
-        tokio::time::sleep(INTERVAL).await;
     };
-    let info = found.as_ref().map(|framework| &framework.framework_info);
-    if let Some(id) = info.and_then(|info| info.id.clone())
-        && found.as_ref().is_some_and(|framework| framework.takes_requests())
-    {
-        return Ok(Way::Masters(Mutex::new(operator), id));
+    let info = &framework.framework_info;
+    if let Some(id) = info.id.clone().filter(|_| framework.takes_requests()) {
+        return Ok((Way::Masters(Mutex::new(operator), id), objection));
     }
     // An older scheduler has its control port alone.
-    let address = info.and_then(|info| info.webui_url.as_deref());
-    let address = address.and_then(|url| url.strip_prefix("http://"));
-    let address = address.ok_or_else(|| {
+    let Some(address) = info.webui_url.as_deref().and_then(|url| url.strip_prefix("http://")) else {
+        return Err(missing(args, true).await);
+    };
+    let address = address.trim_end_matches('/');
+    if me.as_ref().is_some_and(|me| me.closed) && !scheduler_choice::may_get_token(&framework, me.as_ref()) {
         let text = format!(
-            "no scheduler of the framework `{}` is connected to {}; `{}` starts one, and --control names its address",
-            args.framework, args.cluster.master, args.program
+            "the scheduler `{}` of {} accepts requests only at its own port, where it could read your token; to use it anyway, add \
+             --control {}",
+            args.framework,
+            info.principal(),
+            shell_word(address)
         );
-        Failure::new(FailureKind::NotFound, text)
-    })?;
-    Ok(Way::Control(address.trim_end_matches('/').to_owned()))
+        return Err(Failure::new(FailureKind::Rejected, text));
+    }
+    Ok((Way::Control(address.to_owned()), objection))
+}
+
+/// The failure if no scheduler is connected. One that serves only other roles is hidden from the caller.
+async fn missing(args: &ServicesArgs, is_registered: bool) -> Failure {
+    let text = match args.cluster.whoami().await {
+        Ok(me) if !is_registered && !me.grants.may_all(Right::List) => {
+            scheduler_choice::unserved(&me, &args.framework, None)
+        }
+        _ => {
+            let is_default = args.program.rsplit(' ').next() == Some(&args.framework);
+            let name = (!is_default).then(|| format!(" --name {}", shell_word(&args.framework)));
+            format!(
+                "no scheduler of the framework `{}` is connected to {masters}; `{} --master {}{}` starts one, and --control names its \
+                 address",
+                args.framework,
+                args.program,
+                shell_word(&args.cluster.master.to_string()),
+                name.unwrap_or_default(),
+                masters = args.cluster.master,
+            )
+        }
+    };
+    Failure::new(FailureKind::NotFound, text)
 }
 
 async fn through_masters(
@@ -219,8 +262,10 @@ async fn through_masters(
 }
 
 fn is_near(address: &str) -> bool {
-    let begins = ["127.", "localhost:", "[::1]:"];
-    begins.iter().any(|begin| address.starts_with(begin))
+    let address = address.replacen("localhost:", "127.0.0.1:", 1);
+    address
+        .parse()
+        .is_ok_and(|address: SocketAddr| address.ip().is_loopback())
 }
 
 /// The path of a request, with whoever makes a change of a service.
@@ -270,4 +315,19 @@ async fn request(
         Err(error) => return Err(error),
     };
     Ok((status, body))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_addresses_get_a_token_without_tls() {
+        for address in ["127.0.0.1:80", "localhost:80", "[::1]:80"] {
+            assert!(is_near(address), "{address}");
+        }
+        for address in ["127.example.org:80", "localhost:80@example.org", "10.0.0.1:80"] {
+            assert!(!is_near(address), "{address}");
+        }
+    }
 }

@@ -1,0 +1,213 @@
+//! Choice of a scheduler among the frameworks of one name.
+//!
+//! Anybody with `run` can give a framework any name, and a specification holds environment variables and passwords. So a name alone
+//! is not enough to send one. A scheduler is *trusted* if an administrator set it up, or if its owner has all of the caller's roles.
+
+use proffer_proto::access::{Me, Right};
+use proffer_proto::permissions::{ALL, covers, shell_word};
+use proffer_proto::v1::master::response::get_frameworks::Framework;
+
+use crate::exit::{Failure, FailureKind};
+
+/// The scheduler to which a command sends its requests.
+#[derive(Debug)]
+pub(crate) struct Choice<'a> {
+    pub(crate) framework: &'a Framework,
+    /// Why it must not get a specification. It may still be read.
+    pub(crate) objection: Option<String>,
+}
+
+/// Returns whether `text` is the framework's name or id.
+pub(crate) fn is_named(framework: &Framework, text: &str) -> bool {
+    framework.framework_info.name == text || id(framework) == text
+}
+
+/// Returns whether the choice among these frameworks depends on who the caller is.
+pub(crate) fn depends_on_caller(named: &[Framework]) -> bool {
+    !named.iter().all(serves_all)
+}
+
+/// Returns whether the framework's control port may get the caller's token.
+pub(crate) fn may_get_token(framework: &Framework, me: Option<&Me>) -> bool {
+    is_official(framework) || me.is_some_and(|me| me.name() == framework.framework_info.principal())
+}
+
+/// Chooses among the frameworks that `text` names. The result may be disconnected: a trusted scheduler that restarts is not replaced
+/// with another one. `me` is needed only if [`depends_on_caller`].
+///
+/// # Errors
+/// Several connected schedulers are equally suitable.
+pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) -> Result<Option<Choice<'a>>, Failure> {
+    let objection = None;
+    if let Some(framework) = named.iter().find(|framework| id(framework) == text) {
+        return Ok(Some(Choice { framework, objection }));
+    }
+    let is_usable = |framework: &Framework| me.is_none_or(|me| can_run(me, framework));
+    let is_trusted = |framework: &Framework| me.is_none_or(|me| trusts(me, framework));
+    let rank = |framework: &Framework| (is_usable(framework), is_trusted(framework), framework.connected);
+    let best = named.iter().map(rank).max();
+    let candidates: Vec<&Framework> = named.iter().filter(|framework| Some(rank(framework)) == best).collect();
+    let framework = match candidates[..] {
+        [] => return Ok(None),
+        [first, _, ..] if first.connected => {
+            let text = format!("{} schedulers are named `{text}`; choose one:", candidates.len());
+            return Err(Failure::new(FailureKind::Rejected, text + &options(&candidates)));
+        }
+        [first, ..] => first,
+    };
+    let objection = match me {
+        Some(me) if me.grants.has(Right::Run) && !is_usable(framework) && !framework.served_roles.is_empty() => Some(
+            unserved(me, text, Some(framework).filter(|framework| is_official(framework))),
+        ),
+        _ if is_trusted(framework) => None,
+        _ => Some(format!(
+            "the scheduler `{text}` belongs to another user, who could read what you send; to use it anyway, add:{}",
+            options(&candidates)
+        )),
+    };
+    Ok(Some(Choice { framework, objection }))
+}
+
+/// The message for a caller whose roles no scheduler of this name serves. `official` is one that could serve them.
+pub(crate) fn unserved(me: &Me, name: &str, official: Option<&Framework>) -> String {
+    let right = if me.grants.has(Right::Run) {
+        Right::Run
+    } else {
+        Right::List
+    };
+    let mut roles: Vec<&str> = me.grants.roles(right).collect();
+    roles.sort_unstable();
+    roles.dedup();
+    let words: Vec<String> = roles.iter().map(|role| shell_word(role)).collect();
+    let principal = official.map_or(name, |framework| framework.framework_info.principal());
+    format!(
+        "no scheduler named `{name}` serves the role {}; an administrator can start one, or extend a running one with \
+         \"proffer access grant {} run {}\"",
+        roles.join(" or "),
+        shell_word(principal),
+        words.join(" ")
+    )
+}
+
+/// A line for each framework, with the flag that selects it.
+fn options(frameworks: &[&Framework]) -> String {
+    let line = |framework: &&Framework| {
+        let owner = match framework.framework_info.principal() {
+            "" => "the administrator",
+            principal => principal,
+        };
+        let (id, roles) = (shell_word(id(framework)), roles(framework).join(", "));
+        format!("\n  --framework {id}  # started by {owner}, serves {roles}")
+    };
+    frameworks.iter().map(line).collect()
+}
+
+fn id(framework: &Framework) -> &str {
+    framework.framework_info.id.as_ref().map_or("", |id| &id.value)
+}
+
+/// The roles that it serves. Older schedulers and masters report only those of the framework.
+#[allow(deprecated)]
+fn roles(framework: &Framework) -> Vec<&str> {
+    let info = &framework.framework_info;
+    match (&framework.served_roles[..], &info.roles[..]) {
+        ([], []) => vec![info.role()],
+        ([], roles) | (roles, _) => roles.iter().map(String::as_str).collect(),
+    }
+}
+
+fn serves_all(framework: &Framework) -> bool {
+    framework.framework_info.principal().is_empty() || framework.served_roles.iter().any(|role| role == ALL)
+}
+
+/// Only an administrator can grant every role, or give a principal the scheduler's name.
+fn is_official(framework: &Framework) -> bool {
+    serves_all(framework) || framework.framework_info.principal() == framework.framework_info.name
+}
+
+fn can_run(me: &Me, framework: &Framework) -> bool {
+    let served = roles(framework);
+    let overlaps = |own: &str| served.iter().any(|role| covers(own, role) || covers(role, own));
+    serves_all(framework) || me.grants.roles(Right::Run).any(overlaps)
+}
+
+fn trusts(me: &Me, framework: &Framework) -> bool {
+    let served = roles(framework);
+    let is_served = |own: &str| served.iter().any(|role| covers(role, own));
+    let is_of_team = me.grants.has(Right::Run) && me.grants.roles(Right::Run).all(is_served);
+    !me.closed || is_of_team || may_get_token(framework, Some(me))
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::access::{Grant, Grants};
+    use proffer_proto::v1::FrameworkInfo;
+
+    use super::*;
+
+    /// A connected scheduler named `services`, whose id is `id-PRINCIPAL`.
+    fn scheduler(principal: &str, role: &str) -> Framework {
+        Framework {
+            framework_info: FrameworkInfo {
+                id: Some(format!("id-{principal}").as_str().into()),
+                name: "services".to_owned(),
+                principal: Some(principal.to_owned()),
+                ..FrameworkInfo::default()
+            },
+            connected: true,
+            served_roles: vec![role.to_owned()],
+            ..Framework::default()
+        }
+    }
+
+    /// The id of the choice with its objection, or the error.
+    fn chosen(named: &[Framework], text: &str, caller: &str, role: &str) -> String {
+        let rights = vec![Grant {
+            right: Right::Run.into(),
+            roles: vec![role.to_owned()],
+        }];
+        let me = Me {
+            name: Some(caller.to_owned()),
+            grants: Grants {
+                rights,
+                ..Grants::default()
+            },
+            closed: true,
+            ..Me::default()
+        };
+        match choose(named, text, Some(&me)).map(Option::unwrap) {
+            Ok(Choice { framework, objection }) => format!("{}{}", id(framework), objection.unwrap_or_default()),
+            Err(failure) => failure.message,
+        }
+    }
+
+    #[test]
+    fn each_team_gets_its_own_scheduler_and_the_administrator_must_choose() {
+        let named = [scheduler("anna", "a"), scheduler("ours", "b")];
+        assert_eq!(chosen(&named, "services", "alex", "a"), "id-anna");
+        assert_eq!(chosen(&named, "services", "bert", "b/staging"), "id-ours");
+        assert_eq!(
+            chosen(&named, "services", "root", ALL),
+            "2 schedulers are named `services`; choose one:\n  --framework id-anna  # started by anna, serves a\n  \
+             --framework id-ours  # started by ours, serves b"
+        );
+        assert_eq!(chosen(&named, "id-anna", "root", ALL), "id-anna");
+    }
+
+    #[test]
+    fn a_team_members_scheduler_gets_no_specification_of_others() {
+        let named = [scheduler("anna", "a")];
+        assert!(chosen(&named, "services", "root", ALL).contains("belongs to another user"));
+        let told = chosen(&named, "services", "bert", "*");
+        assert!(told.ends_with("\"proffer access grant services run '*'\""), "{told}");
+    }
+
+    #[test]
+    fn a_restarting_official_scheduler_is_not_replaced() {
+        for (principal, role) in [("services", "b"), ("shared", ALL), ("", ALL)] {
+            let mut named = [scheduler("anna", "a"), scheduler(principal, role)];
+            named[1].connected = false;
+            assert_eq!(chosen(&named, "services", "root", ALL), format!("id-{principal}"));
+        }
+    }
+}
