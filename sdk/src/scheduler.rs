@@ -514,6 +514,8 @@ impl<M> Context<M> {
     pub fn update_framework(&mut self, framework: impl Into<FrameworkInfo>) {
         self.framework = framework.into();
         self.framework.id = self.framework_id.clone();
+        // The masters refuse a suppressed role that the framework does not have.
+        self.suppressed.retain(|role| self.framework.roles.contains(role));
         self.tell();
     }
 
