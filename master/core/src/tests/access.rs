@@ -172,12 +172,12 @@ fn every_call_is_refused_without_its_right_and_carried_out_with_it() {
             let name = format!("has-{}", right.map_or("none".to_owned(), right_name));
             world.line(&format!("as {name}"));
             let answer = world.answer(&format!("1ms operator asks {}", kind.as_str_name()));
+            let has = |needed: Right| right.is_some_and(|right| right.includes(needed));
             let may = match need {
                 Need::Nothing | Need::Known => true,
-                Need::Figures => [Right::Metrics, Right::List, Right::Run].map(Some).contains(&right),
-                Need::Some(needed) => right == Some(needed) || right == Some(Right::Run),
-                Need::Each(needed) | Need::Cluster(needed) => right == Some(needed),
-                Need::EachOrOwn(needed) => right == Some(needed) || right == Some(Right::Run),
+                Need::Figures => [Right::Metrics, Right::List, Right::Run].into_iter().any(has),
+                Need::Some(needed) | Need::EachOrOwn(needed) => has(needed) || has(Right::Run),
+                Need::Each(needed) | Need::Cluster(needed) => has(needed),
                 other => panic!("{kind:?} needs {other:?}"),
             };
             let is_refused = matches!(answer, Answer::Forbidden(_) | Answer::Unidentified);

@@ -25,7 +25,7 @@ use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::{FrameworkId, Resource};
 use proffer_proto::{Rejection, state};
 
-pub(crate) use asking::ask;
+pub(crate) use asking::{ask, served_roles};
 pub use filter::Sight;
 pub use grants::{ALL, Powers, covers};
 pub(crate) use orders::{call, call_anywhere, committed, settled};
