@@ -1,4 +1,4 @@
-//! The gRPC codecs: prost's, and on decoding a check that every required field is there.
+//! The gRPC codecs: prost's, and before decoding the checks of required fields and of [expansion](crate::expansion).
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -8,14 +8,17 @@
 //! The feature `grpc` (default) adds the gRPC services. Without it no tokio is in the dependency tree, which the
 //! master's core relies on.
 
+pub mod abridge;
 pub mod agent_rights;
 pub mod causes;
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod compiled;
 pub mod domain;
+pub mod expansion;
 pub mod ids;
 pub mod json;
+pub mod limits;
 pub mod metadata;
 pub mod permissions;
 pub mod recordio;

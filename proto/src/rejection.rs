@@ -15,10 +15,12 @@ pub struct Rejection {
 
 impl Rejection {
     /// A rejection of `field`; `problem` continues the sentence that the field begins.
+    ///
+    /// Both may quote input, so each is shortened to about 1 KiB.
     pub fn new(field: impl Into<String>, problem: impl Into<String>, accepted: impl Into<String>) -> Self {
         Self {
-            field: field.into(),
-            problem: problem.into(),
+            field: shorten(field.into()),
+            problem: shorten(problem.into()),
             accepted: accepted.into(),
         }
     }
@@ -46,6 +48,17 @@ impl Rejection {
     }
 }
 
+/// Replaces the middle of a text of more than 1 KiB with the number of bytes omitted.
+pub fn shorten(text: String) -> String {
+    const BYTES_MAX: usize = 1024;
+    if text.len() <= BYTES_MAX {
+        return text;
+    }
+    let head = text.floor_char_boundary(BYTES_MAX / 2);
+    let tail = text.ceil_char_boundary(text.len() - BYTES_MAX / 4);
+    format!("{}[{} bytes omitted]{}", &text[..head], tail - head, &text[tail..])
+}
+
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.field.as_str() {
@@ -62,6 +75,18 @@ impl std::error::Error for Rejection {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quoted_input_is_shortened() {
+        let rejection = Rejection::new("id", format!("is {:?}, which is unknown", "€".repeat(1 << 20)), "an id");
+        let text = rejection.to_string();
+        assert!(text.len() < 1024, "{text}");
+        assert!(
+            text.starts_with("`id` is \"€") && text.contains(" bytes omitted]€"),
+            "{text}"
+        );
+        assert!(text.ends_with("which is unknown; accepted: an id"), "{text}");
+    }
 
     #[test]
     fn a_path_grows_from_the_inside_out() {

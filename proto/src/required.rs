@@ -10,7 +10,7 @@ mod plain;
 use bytes::Bytes;
 use prost::{DecodeError, Message, Name};
 
-use crate::Rejection;
+use crate::{Rejection, expansion};
 
 /// How deep messages may be nested; prost has the same limit.
 pub const DEPTH_MAX: u32 = 100;
@@ -110,7 +110,7 @@ impl Required {
 /// Decodes a message after checking that all its required fields are there.
 ///
 /// # Errors
-/// A missing required field by its path, or bytes that are no such message.
+/// A missing required field by its path, bytes that are no such message, or a request that is too large ([`expansion::check`]).
 pub fn decode<T: Message + Default + Name>(bytes: impl Into<Bytes>) -> Result<T, Rejection> {
     checked(Required::of::<T>(), &bytes.into(), |bytes| T::decode(bytes))
 }
@@ -121,6 +121,7 @@ pub(crate) fn checked<T: Name>(
     bytes: &[u8],
     decode: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
 ) -> Result<T, Rejection> {
+    expansion::check::<T>(bytes)?;
     if let Some(required) = required {
         required.check(bytes)?;
     }
@@ -130,7 +131,7 @@ pub(crate) fn checked<T: Name>(
     })
 }
 
-fn malformed(what: &str) -> Rejection {
+pub(crate) fn malformed(what: &str) -> Rejection {
     Rejection::new("", format!("is malformed: {what}"), "the protobuf encoding of its type")
 }
 
@@ -211,7 +212,7 @@ impl<'a> Walk<'a> {
 }
 
 /// How often a field occurs at the top level of bytes that are known to be well-formed.
-fn occurrences(mut bytes: &[u8], number: u32) -> usize {
+pub(crate) fn occurrences(mut bytes: &[u8], number: u32) -> usize {
     let mut count = 0;
     while let (false, Ok((found, _))) = (bytes.is_empty(), next_field(&mut bytes)) {
         count += usize::from(found == number);
@@ -220,7 +221,8 @@ fn occurrences(mut bytes: &[u8], number: u32) -> usize {
 }
 
 /// Takes one field off the front: its number, and its payload where it is length-delimited.
-fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), Rejection> {
+#[inline]
+pub(crate) fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), Rejection> {
     let (number, wire) = key(bytes)?;
     let payload = match wire {
         3 => {

@@ -3,6 +3,7 @@
 //! The code is kept in the repository, so that who builds Proffer need not build a compiler for .proto files first.
 
 mod compiled;
+mod expansion;
 mod json;
 mod names;
 mod required;
@@ -133,6 +134,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
     fs::write(out.join("json_table.rs"), json::table(&descriptors))?;
     fs::write(out.join("json_types.rs"), json::types(&descriptors))?;
     fs::write(out.join("compiled_types.rs"), compiled::types(&descriptors))?;
+    fs::write(out.join("expansion_table.rs"), expansion::table(&descriptors))?;
     fs::write(out.join("required_table.rs"), required::table(&descriptors))?;
     fs::write(
         out.join("descriptors.bin"),

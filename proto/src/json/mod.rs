@@ -24,7 +24,7 @@ use prost::{DecodeError, Message, Name};
 use serde::de::{self, DeserializeOwned, DeserializeSeed};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Rejection;
+use crate::{Rejection, expansion};
 use read::Reader;
 pub use schema::{schema_of, schemas};
 use text::Escape;
@@ -45,7 +45,7 @@ pub trait NamedEnum: Copy + Into<i32> + TryFrom<i32> {
 /// Decodes a v1 message from JSON. Other types that hold such messages are read by [`from_slice`].
 ///
 /// # Errors
-/// As [`from_slice`].
+/// As [`from_slice`], and a request that is too large ([`expansion::check`]).
 pub fn decode<T: Message + Name + Default>(text: &[u8]) -> Result<T, Rejection> {
     decode_by(text, |encoded| T::decode(bytes::Bytes::from(encoded)))
 }
@@ -55,8 +55,9 @@ pub(crate) fn decode_by<T: Name>(
     text: &[u8],
     decode: impl FnOnce(Vec<u8>) -> Result<T, DecodeError>,
 ) -> Result<T, Rejection> {
-    decode(to_protobuf(&T::full_name(), text)?)
-        .map_err(|error| Rejection::new("", format!("is wrong: {error}"), "JSON as the v1 API describes it"))
+    let encoded = to_protobuf(&T::full_name(), text)?;
+    expansion::check::<T>(&encoded)?;
+    decode(encoded).map_err(|error| Rejection::new("", format!("is wrong: {error}"), "JSON as the v1 API describes it"))
 }
 
 /// Encodes a v1 message as JSON. Other types that hold such messages are written by [`to_vec`].

@@ -348,10 +348,11 @@ fn begin(number: u32, out: &mut Vec<u8>) -> usize {
 /// Ends what was begun: puts its length in front of it.
 fn end(start: usize, out: &mut Vec<u8>) {
     let length = out.len() - start;
+    if length < 0x80 {
+        out[start - 1] = length as u8;
+        return;
+    }
     let mut digits = Vec::with_capacity(10);
     encode_varint(length as u64, &mut digits);
-    match digits.as_slice() {
-        [digit] => out[start - 1] = *digit,
-        digits => drop(out.splice(start - 1..start, digits.iter().copied())),
-    }
+    out.splice(start - 1..start, digits);
 }

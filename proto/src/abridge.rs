@@ -1,0 +1,44 @@
+//! Short forms of large descriptions, for lists that must stay bounded.
+//!
+//! Ids, states and resources are always kept. What is removed is only ever shown.
+
+use prost::Message as _;
+
+use crate::rejection::shorten;
+use crate::v1::{ExecutorInfo, Task, TaskStatus};
+
+/// The largest status that is listed whole.
+pub const STATUS_BYTES_MAX: usize = 16 << 10;
+
+/// Removes `data` and shortens `message`. If the status is still too large, it also loses its labels and its container's status.
+pub fn status(status: &mut TaskStatus) {
+    status.data = None;
+    status.message = status.message.take().map(shorten);
+    if status.encoded_len() > STATUS_BYTES_MAX {
+        status.labels = None;
+    }
+    if status.encoded_len() > STATUS_BYTES_MAX {
+        (status.container_status, status.limitation) = (None, None);
+    }
+}
+
+/// Removes labels, discovery, container, health check, and all statuses but the last.
+pub fn task(task: &mut Task) {
+    task.name = shorten(std::mem::take(&mut task.name));
+    task.user = task.user.take().map(shorten);
+    (task.labels, task.discovery, task.container, task.health_check) = (None, None, None, None);
+    task.statuses = task.statuses.pop().into_iter().collect();
+    task.statuses.iter_mut().for_each(status);
+}
+
+/// Keeps only the ids, the type and the resources.
+pub fn executor(executor: &mut ExecutorInfo) {
+    let whole = std::mem::take(executor);
+    *executor = ExecutorInfo {
+        r#type: whole.r#type,
+        executor_id: whole.executor_id,
+        framework_id: whole.framework_id,
+        resources: whole.resources,
+        ..ExecutorInfo::default()
+    };
+}

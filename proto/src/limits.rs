@@ -1,0 +1,62 @@
+//! Limits on input that several programs share. `docs/limits.md` lists all limits.
+
+use prost::{Message, Name};
+
+use crate::{Rejection, expansion};
+
+/// The memory that one decoded request may take.
+pub const DECODED_BYTES_MAX: usize = 64 << 20;
+/// The same for a message of an agent or of another master. A registration lists all tasks of an agent.
+pub const INTERNAL_DECODED_BYTES_MAX: usize = 512 << 20;
+/// The largest encoded message between an agent and a master.
+pub const LINK_MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The largest encoded task, executor or status.
+pub const DESCRIPTION_BYTES_MAX: usize = 4 << 20;
+/// A task or an executor with at most this much metadata is never refused for the total of its agent, and is kept whole when it ends.
+pub const SMALL_METADATA_BYTES_MAX: usize = 64 << 10;
+
+/// The paths of the gRPC methods whose request is a stream. Their bodies have no timeout.
+pub const REQUEST_STREAMS: [&str; 6] = [
+    "/proffer.api.v1.AgentLink/Attach",
+    "/proffer.api.v1.AgentOperator/Input",
+    "/proffer.api.v1.Raft/Deliver",
+    "/proffer.api.v1.Raft/SendSnapshot",
+    "/proffer.api.v1.Scheduler/SubmitMany",
+    "/proffer.api.v1.State/SubmitMany",
+];
+
+/// Returns the encoded size of a description, which may be at most `bytes_max`. `what` names it, such as `a task`.
+///
+/// # Errors
+/// It is larger. The rejection names its largest field.
+pub fn check_size<M: Message + Name>(description: &M, what: &str, bytes_max: usize) -> Result<usize, Rejection> {
+    let bytes = description.encoded_len();
+    if bytes <= bytes_max {
+        return Ok(bytes);
+    }
+    let field = expansion::largest_field::<M>(&description.encode_to_vec());
+    let problem = format!("is the largest field of {what} of {bytes} bytes");
+    let accepted = format!("{what} of at most {} KiB as protobuf", bytes_max >> 10);
+    Err(Rejection::new(field.unwrap_or_default(), problem, accepted))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn every_request_stream_is_listed() {
+        let files = prost_types::FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap();
+        let mut paths = Vec::new();
+        for file in &files.file {
+            for service in &file.service {
+                let streams = service.method.iter().filter(|method| method.client_streaming());
+                paths.extend(streams.map(|method| format!("/{}.{}/{}", file.package(), service.name(), method.name())));
+            }
+        }
+        paths.sort();
+        assert_eq!(paths, REQUEST_STREAMS);
+    }
+}
