@@ -20,6 +20,7 @@ pub mod ids;
 pub mod json;
 pub mod limits;
 pub mod metadata;
+pub mod networks;
 pub mod permissions;
 pub mod recordio;
 pub mod rejection;
