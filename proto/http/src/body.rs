@@ -1,39 +1,96 @@
-//! Reads the body of a request, whole, chunked or not.
+//! Request bodies: their timeout, and reading them whole.
 
+use std::error::Error;
+use std::iter::successors;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
+use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use hyper::body::Body;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use proffer_proto::limits::REQUEST_STREAMS;
+use tokio::time::{Sleep, sleep};
+use tonic::{Code, Status};
 
 use crate::Refusal;
 
-/// Who takes longer to send a call has most likely gone.
-const WITHIN: Duration = Duration::from_secs(60);
+/// For a whole body, from the first wait for it.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The whole body, which may have so many bytes.
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Reads a whole body of at most `bytes_max` bytes.
 ///
 /// # Errors
-/// 413 for a body that is too long, 408 for one that does not come, 400 for one that breaks off.
+/// 413 for a body that is too long, 408 for one that passes the timeout of its [connection](crate::connection), 400 for one that
+/// breaks off.
 pub async fn read<B>(body: B, bytes_max: usize) -> Result<Bytes, Refusal>
 where
     B: Body,
-    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    B::Error: Into<BoxError>,
 {
-    let reading = Limited::new(body, bytes_max).collect();
-    let Ok(read) = tokio::time::timeout(WITHIN, reading).await else {
-        let text = format!("the body did not come within {} seconds", WITHIN.as_secs());
-        return Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, text));
-    };
-    let read = read.map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            let text = format!("the body is longer than {bytes_max} bytes; split the call");
-            return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
-        }
-        Refusal::new(StatusCode::BAD_REQUEST, format!("the body breaks off: {error}"))
-    })?;
+    let read = Limited::new(body, bytes_max).collect().await;
+    let read = read.map_err(|error| refusal(&*error, bytes_max))?;
     Ok(read.to_bytes())
+}
+
+fn refusal(error: &(dyn Error + 'static), bytes_max: usize) -> Refusal {
+    if error.is::<LengthLimitError>() {
+        let text = format!("the body is longer than {bytes_max} bytes; split the call");
+        return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
+    }
+    let status = successors(Some(error), |&error| error.source()).find_map(|error| error.downcast_ref::<Status>());
+    match status.filter(|status| status.code() == Code::DeadlineExceeded) {
+        Some(status) => Refusal::new(StatusCode::REQUEST_TIMEOUT, status.message()),
+        None => Refusal::new(StatusCode::BAD_REQUEST, format!("the body breaks off: {error}")),
+    }
+}
+
+/// Gives the body of a request its timeout, unless the request is a stream.
+pub(crate) fn with_timeout(request: Request<Incoming>) -> Request<axum::body::Body> {
+    match is_stream(&request) {
+        true => request.map(axum::body::Body::new),
+        false => request.map(|body| axum::body::Body::new(Timed { body, timer: None })),
+    }
+}
+
+/// Whether a request is a gRPC stream, or the input of a container as RecordIO.
+fn is_stream(request: &Request<Incoming>) -> bool {
+    let (path, content_type) = (request.uri().path(), request.headers().get(header::CONTENT_TYPE));
+    let is_recordio = content_type.is_some_and(|value| value == "application/recordio");
+    REQUEST_STREAMS.contains(&path) || is_recordio && path.ends_with("/api/v1")
+}
+
+struct Timed {
+    body: Incoming,
+    /// Most bodies arrive with their head, and need none.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Body for Timed {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        }
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(TIMEOUT)));
+        ready!(timer.as_mut().poll(context));
+        // Tonic answers with a status that it finds among the causes.
+        let text = format!("the body did not come within {} seconds", TIMEOUT.as_secs());
+        Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 #[cfg(test)]

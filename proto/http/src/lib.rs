@@ -9,6 +9,7 @@
 //! | [`guard`] | refuses requests that a foreign web page makes a browser send |
 //! | [`listen()`] | opens a port for many callers at once |
 //! | [`serve()`] | answers at a port |
+//! | [`connection`] | serves one connection, and closes it when it is half open or idle |
 //! | [`metrics`] | writes what Prometheus reads |
 //! | [`timeout()`] | limits the wait for a peer, not counting pauses of this process |
 //! | [`tls`] | opens encrypted connections |
@@ -17,6 +18,7 @@
 pub mod body;
 pub mod channel;
 pub mod client;
+pub mod connection;
 mod encoding;
 pub mod first_byte;
 pub mod guard;

@@ -1,4 +1,4 @@
-//! Connections that have not said anything useful yet.
+//! Connections that have not sent a request yet.
 //!
 //! They are bounded, so that nobody keeps others out by opening connections. Where there are too many, the address that has most of them
 //! loses its oldest.

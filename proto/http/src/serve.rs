@@ -1,81 +1,81 @@
-//! Serves a router at a listener of any kind. Each kind would otherwise compile HTTP/1.1 and HTTP/2 once more.
+//! A server for a router at a listener of any kind. Connections are boxed, so that HTTP/1.1 and HTTP/2 are compiled once.
 
-use std::convert::Infallible;
-use std::future::ready;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::{fmt, io};
+use std::any::Any;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
-use axum::serve::{IncomingStream, Listener};
+use axum::serve::Listener;
+use http::Extensions;
+use hyper_util::rt::TokioExecutor;
+use hyper_util::server::conn::auto::Builder;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tower::{ServiceExt as _, service_fn};
+use tower::ServiceExt as _;
 
-use crate::Duplex;
+use crate::newcomers::Newcomers;
+use crate::{Duplex, connection};
 
-/// Answers until the task is aborted. Handlers get what `caller` says of their connection as [`ConnectInfo`].
-pub fn serve<L, C>(listener: L, router: Router, caller: fn(&L::Io, L::Addr) -> C) -> JoinHandle<()>
+/// Adds the caller to the extensions of a request.
+type Identify = Box<dyn Fn(&mut Extensions) + Send + Sync>;
+
+/// Serves until the task is aborted; requests in progress may then finish. Handlers get what `caller` says of their connection as
+/// [`ConnectInfo`]. Connections have the timeouts of [`connection`].
+pub fn serve<L, C>(mut listener: L, router: Router, caller: fn(&L::Io, L::Addr) -> C) -> JoinHandle<()>
 where
     L: Listener,
     C: Clone + Send + Sync + 'static,
 {
-    spawn(AnyListener(Box::new((listener, caller))), router)
+    let server = Server::new(router);
+    tokio::spawn(async move {
+        loop {
+            let (stream, address) = listener.accept().await;
+            let ip = (&address as &dyn Any).downcast_ref().map(SocketAddr::ip);
+            let caller = ConnectInfo(caller(&stream, address));
+            let identify = move |extensions: &mut Extensions| drop(extensions.insert(caller.clone()));
+            // All peers of a Unix socket count as one address.
+            let ip = ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+            server.spawn(Box::new(stream), ip, Box::new(identify));
+        }
+    })
 }
 
-fn spawn(listener: AnyListener, router: Router) -> JoinHandle<()> {
-    // This makes the routes once, and not for each request.
-    let router: Router = router.with_state(());
-    let services = service_fn(move |stream: IncomingStream<'_, AnyListener>| {
-        let Introduce(introduce) = stream.remote_addr().clone();
-        let service = router.clone().map_request(move |request| introduce(request));
-        ready(Ok::<_, Infallible>(service))
-    });
-    // It has no errors and no end: a listener tries again.
-    tokio::spawn(async move { drop(axum::serve(listener, services).await) })
+struct Server {
+    router: Router,
+    newcomers: Newcomers,
+    /// Dropping it stops the connections.
+    running: watch::Sender<()>,
 }
 
-/// Adds to a request who makes it.
-#[derive(Clone)]
-struct Introduce(Arc<dyn Fn(Request) -> Request + Send + Sync>);
-
-impl fmt::Debug for Introduce {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a caller")
+impl Server {
+    fn new(router: Router) -> Self {
+        Self {
+            // This makes the routes once, and not for each request.
+            router: router.with_state(()),
+            newcomers: Newcomers::default(),
+            running: watch::Sender::new(()),
+        }
     }
-}
 
-type Accepted = (Box<dyn Duplex>, Introduce);
-
-trait Accept: Send {
-    fn next(&mut self) -> Pin<Box<dyn Future<Output = Accepted> + Send + '_>>;
-}
-
-impl<L: Listener, C: Clone + Send + Sync + 'static> Accept for (L, fn(&L::Io, L::Addr) -> C) {
-    fn next(&mut self) -> Pin<Box<dyn Future<Output = Accepted> + Send + '_>> {
-        Box::pin(async {
-            let (connection, address) = self.0.accept().await;
-            let caller = ConnectInfo(self.1(&connection, address));
-            let introduce = move |mut request: Request| {
-                request.extensions_mut().insert(caller.clone());
-                request
+    fn spawn(&self, stream: Box<dyn Duplex>, ip: IpAddr, identify: Identify) {
+        let (router, place, mut running) = (self.router.clone(), self.newcomers.enter(ip), self.running.subscribe());
+        let handler = move |mut request: Request| {
+            identify(request.extensions_mut());
+            let response = router.clone().oneshot(request);
+            async move {
+                let Ok(response) = response.await;
+                response
+            }
+        };
+        tokio::spawn(async move {
+            let mut builder = Builder::new(TokioExecutor::new());
+            // For WebSockets in the routers of other frameworks.
+            builder.http2().enable_connect_protocol();
+            let stop = async move {
+                let _ = running.changed().await;
             };
-            (Box::new(connection) as Box<dyn Duplex>, Introduce(Arc::new(introduce)))
-        })
-    }
-}
-
-struct AnyListener(Box<dyn Accept>);
-
-impl Listener for AnyListener {
-    type Io = Box<dyn Duplex>;
-    type Addr = Introduce;
-
-    async fn accept(&mut self) -> Accepted {
-        self.0.next().await
-    }
-
-    fn local_addr(&self) -> io::Result<Introduce> {
-        Err(io::ErrorKind::Unsupported.into())
+            // A broken connection is the peer's to report.
+            let _ = connection::serve(&builder, stream, place, handler, stop).await;
+        });
     }
 }

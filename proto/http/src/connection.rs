@@ -1,0 +1,267 @@
+//! One server connection of HTTP/1.1 or HTTP/2, with the timeouts that all ports share.
+//!
+//! A connection is closed when a request's head is late, or when it has been idle for too long. A request that is being handled or whose
+//! response is a stream keeps it open. The body of a request has a timeout of its own ([`crate::body`]).
+//!
+//! Time is counted in ticks, so requests read no clock, and a pause of this process is not blamed on the peer.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::future::pending;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{Method, Request, Response, Version};
+use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
+
+use crate::body;
+use crate::newcomers::Place;
+
+/// For the first head of a connection, and for a later one that has begun. Up to one tick is added.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(25);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// After a successful POST. Some libraries for schedulers and executors keep one connection for their calls, and cannot retry.
+const API_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+const TICK: Duration = Duration::from_secs(5);
+/// After the first request of HTTP/2 only the idle timeouts apply, and a master has a connection for each agent.
+const HTTP2_TICK: Duration = Duration::from_secs(30);
+/// Shorter writes, such as answers to pings, do not count as progress.
+const PROGRESS_BYTES_MIN: usize = 256;
+
+/// Serves a connection until it ends or times out. When `stop` completes, requests in progress may finish.
+///
+/// The connection keeps its `place` among the newcomers until its first request.
+///
+/// # Errors
+/// The connection broke.
+pub async fn serve<S, H, F>(
+    builder: &Builder<TokioExecutor>,
+    stream: S,
+    place: Place,
+    handler: H,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Box<dyn Error + Send + Sync>>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    H: Fn(Request<Body>) -> F,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    let activity = Arc::new(Activity::default());
+    let stream = Observed {
+        stream,
+        activity: Arc::clone(&activity),
+    };
+    let of_requests = Arc::clone(&activity);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let in_flight = InFlight::begin(&of_requests, request.version());
+        let is_post = request.method() == Method::POST;
+        let response = handler(body::with_timeout(request));
+        async move { Ok::<_, Infallible>(in_flight.respond(is_post, response.await)) }
+    });
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    tokio::select! {
+        result = connection.as_mut() => return result,
+        () = activity.evicted(place) => return Ok(()),
+        () = stop => {}
+        () = activity.expired(None) => {
+            if activity.awaits_head() {
+                return Ok(());
+            }
+        }
+    }
+    // GOAWAY tells a client of HTTP/2 to reconnect. A request that crosses it is still served.
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        result = connection => result,
+        () = activity.expired(Some(HEAD_TIMEOUT)) => Ok(()),
+    }
+}
+
+/// What has happened on a connection.
+#[derive(Debug, Default)]
+struct Activity {
+    in_flight: AtomicUsize,
+    /// Whether a request ended or a response was written to since the last tick.
+    has_progressed: AtomicBool,
+    has_had_request: AtomicBool,
+    first_request: Notify,
+    /// Whether bytes of HTTP/1.1 arrived after the last request ended.
+    has_partial_head: AtomicBool,
+    is_http2: AtomicBool,
+    is_api_client: AtomicBool,
+}
+
+impl Activity {
+    fn awaits_head(&self) -> bool {
+        !self.has_had_request.load(Relaxed) || self.has_partial_head.load(Relaxed)
+    }
+
+    /// Completes if the connection loses its place before its first request.
+    async fn evicted(&self, mut place: Place) {
+        tokio::select! {
+            biased;
+            () = self.first_request.notified() => {}
+            () = place.lost() => return,
+        }
+        drop(place);
+        pending().await
+    }
+
+    /// Completes when a head is late or the connection is idle for too long; `idle_timeout` replaces the usual timeouts for that.
+    async fn expired(&self, idle_timeout: Option<Duration>) {
+        let (mut idle, mut head) = (Duration::ZERO, Duration::ZERO);
+        loop {
+            let tick = if self.is_http2.load(Relaxed) { HTTP2_TICK } else { TICK };
+            let awaited_head = self.awaits_head();
+            tokio::time::sleep(tick).await;
+            if self.has_progressed.swap(false, Relaxed) || self.in_flight.load(Relaxed) > 0 {
+                (idle, head) = (Duration::ZERO, Duration::ZERO);
+                continue;
+            }
+            idle += tick;
+            if awaited_head {
+                head += tick;
+            }
+            let usual = match self.is_api_client.load(Relaxed) {
+                true => API_IDLE_TIMEOUT,
+                false => IDLE_TIMEOUT,
+            };
+            if head >= HEAD_TIMEOUT || idle >= idle_timeout.unwrap_or(usual) {
+                return;
+            }
+        }
+    }
+
+    fn wrote(&self, written: &Poll<io::Result<usize>>) {
+        if matches!(written, Poll::Ready(Ok(PROGRESS_BYTES_MIN..))) && self.has_had_request.load(Relaxed) {
+            self.has_progressed.store(true, Relaxed);
+        }
+    }
+}
+
+/// A request, until its response is made or the stream of its response ends.
+struct InFlight(Arc<Activity>);
+
+impl InFlight {
+    fn begin(activity: &Arc<Activity>, version: Version) -> Self {
+        activity.in_flight.fetch_add(1, Relaxed);
+        activity.has_partial_head.store(false, Relaxed);
+        if !activity.has_had_request.swap(true, Relaxed) {
+            activity.is_http2.store(version == Version::HTTP_2, Relaxed);
+            activity.first_request.notify_one();
+        }
+        Self(Arc::clone(activity))
+    }
+
+    fn respond(self, is_post: bool, response: Response<Body>) -> Response<Body> {
+        // Only a failed gRPC call has its status in the head.
+        if is_post && response.status().is_success() && !response.headers().contains_key("grpc-status") {
+            self.0.is_api_client.store(true, Relaxed);
+        }
+        // A body of known length keeps the connection open only while the peer reads it.
+        if response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        response.map(|body| Body::new(Streamed { body, _in_flight: self }))
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.0.has_progressed.store(true, Relaxed);
+        self.0.in_flight.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The body of a response that is a stream.
+struct Streamed {
+    body: Body,
+    _in_flight: InFlight,
+}
+
+impl HttpBody for Streamed {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A stream that reports its reads and writes.
+struct Observed<S> {
+    stream: S,
+    activity: Arc<Activity>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let activity = &self.activity;
+        if buffer.filled().len() > before && !activity.is_http2.load(Relaxed) && activity.in_flight.load(Relaxed) == 0 {
+            activity.has_partial_head.store(true, Relaxed);
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.activity.wrote(&written);
+        written
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        self.activity.wrote(&written);
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests;
