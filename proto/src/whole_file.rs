@@ -5,9 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Who may read a file, unless the process restricts it further.
-const ALL: u32 = 0o666;
-const OWNER: u32 = 0o600;
+use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
 
 /// Replaces a file. After a power loss it may be the old one, or empty: see [`write_durably`].
 ///
@@ -15,7 +13,7 @@ const OWNER: u32 = 0o600;
 /// The directory is not there, or may not be written to.
 pub fn write_whole(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let unfinished = unfinished(path);
-    fs::write(&unfinished, content)?;
+    create(&unfinished, PUBLIC_FILE)?.write_all(content.as_ref())?;
     fs::rename(&unfinished, path)
 }
 
@@ -24,7 +22,7 @@ pub fn write_whole(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
 /// # Errors
 /// The directory is not there, may not be written to, or the disk fails.
 pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    write_synced(path, content.as_ref(), ALL)
+    write_synced(path, content.as_ref(), PUBLIC_FILE)
 }
 
 /// The same for a file that only its owner may read.
@@ -32,28 +30,27 @@ pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
 /// # Errors
 /// As those of [`write_durably`].
 pub fn write_secretly(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    write_synced(path, content.as_ref(), OWNER)
+    write_synced(path, content.as_ref(), PRIVATE_FILE)
 }
 
 fn write_synced(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let unfinished = unfinished(path);
-    // One that is left of a crash keeps the mode that it has.
-    match fs::remove_file(&unfinished) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(mode)
-        .open(&unfinished)?;
+    let mut file = create(&unfinished, mode)?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(&unfinished, path)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// The umask may narrow the mode.
+fn create(path: &Path, mode: u32) -> io::Result<File> {
+    // A file left by a crash would keep its mode.
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
 }
 
 fn unfinished(path: &Path) -> PathBuf {
@@ -75,7 +72,7 @@ mod tests {
         let path = directory.join("address");
         fs::write(unfinished(&path), "left of a crash").unwrap();
         write_secretly(&path, "one").unwrap();
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, OWNER);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_FILE);
         for is_durable in [false, true] {
             let written = match is_durable {
                 true => write_durably(&path, "two"),

@@ -1,0 +1,127 @@
+//! File modes that do not depend on the umask, and the correction of existing ones.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+/// A file that only its owner can read.
+pub const PRIVATE_FILE: u32 = 0o600;
+/// A directory that only its owner can enter.
+pub const PRIVATE_DIRECTORY: u32 = 0o700;
+/// A file that everybody can read.
+pub const PUBLIC_FILE: u32 = 0o644;
+/// A directory that everybody can list.
+pub const PUBLIC_DIRECTORY: u32 = 0o755;
+
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+const STICKY: u32 = 0o1000;
+
+/// Creates a directory with exactly this mode. Missing parents are public, because tasks may have to pass through them. An existing
+/// directory stays as it is.
+///
+/// # Errors
+/// It cannot be created.
+pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(());
+    }
+    if let Some(parent) = path.parent() {
+        create_directory(parent, PUBLIC_DIRECTORY)?;
+    }
+    match DirBuilder::new().mode(mode).create(path) {
+        Ok(()) => set(path, mode),
+        Err(_) if path.is_dir() => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Sets a mode. Writes nothing if the file has it already: the disk may be full.
+///
+/// # Errors
+/// The file is missing, or belongs to another user.
+pub fn set(path: &Path, mode: u32) -> io::Result<()> {
+    match fs::metadata(path)?.mode() & 0o777 == mode {
+        true => Ok(()),
+        false => fs::set_permissions(path, Permissions::from_mode(mode)),
+    }
+}
+
+/// Removes the write permission of group and others, except from a shared directory such as `/tmp`.
+///
+/// # Errors
+/// As those of [`set`].
+pub fn deny_writing(path: &Path) -> io::Result<()> {
+    match fs::metadata(path)?.mode() {
+        mode if mode & STICKY != 0 => Ok(()),
+        mode => set(path, mode & 0o777 & !WRITABLE_BY_OTHERS),
+    }
+}
+
+/// Makes the named entries of a program's state directory private, with all below them. The directory itself becomes private only if
+/// it holds nothing else: an agent's work directory may lie in it.
+///
+/// # Errors
+/// The first mode that cannot be changed. The others are changed nevertheless.
+pub fn protect_state(directory: &Path, names: &[&str]) -> io::Result<()> {
+    let (mut result, mut is_shared) = (Ok(()), false);
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        let stem = path.file_stem().unwrap_or_default();
+        match names.iter().any(|name| entry.file_name() == **name || stem == *name) {
+            true => result = result.and(make_private(&path, true)),
+            false => is_shared = true,
+        }
+    }
+    result.and(match is_shared || fs::metadata(directory)?.mode() & STICKY != 0 {
+        true => deny_writing(directory),
+        false => set(directory, PRIVATE_DIRECTORY),
+    })
+}
+
+/// Follows a link only at the top, where an operator may have moved the entry to another disk, and only if the link's owner could
+/// change the target.
+fn make_private(path: &Path, is_top: bool) -> io::Result<()> {
+    let own = path.symlink_metadata()?;
+    if own.is_symlink() {
+        let target = path.metadata().ok().filter(|target| is_top && target.is_dir());
+        if !target.is_some_and(|target| [0, target.uid()].contains(&own.uid())) {
+            return Ok(());
+        }
+    } else if !own.is_dir() {
+        return set(path, own.mode() & PRIVATE_FILE);
+    }
+    set(path, PRIVATE_DIRECTORY)?;
+    fs::read_dir(path)?.try_for_each(|entry| make_private(&entry?.path(), false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_becomes_private_and_its_neighbours_stay_reachable() {
+        let top = std::env::temp_dir().join(format!("proffer-modes-{}", std::process::id()));
+        let mode = |path: &str| fs::metadata(top.join(path)).unwrap().mode() & 0o777;
+        // No usual umask allows this mode.
+        create_directory(&top.join("state/log"), 0o777).unwrap();
+        assert_eq!((mode("state"), mode("state/log")), (0o755, 0o777));
+        for file in ["state/log/1", "state/lock.unfinished", "state/other", "outside"] {
+            fs::write(top.join(file), "").unwrap();
+            set(&top.join(file), 0o666).unwrap();
+        }
+        std::os::unix::fs::symlink(top.join("outside"), top.join("state/log/link")).unwrap();
+        set(&top.join("state"), 0o777).unwrap();
+
+        protect_state(&top.join("state"), &["log", "lock"]).unwrap();
+        let own = ["state/log", "state/log/1", "state/lock.unfinished"];
+        assert_eq!(own.map(mode), [0o700, 0o600, 0o600]);
+        assert_eq!(["state", "state/other", "outside"].map(mode), [0o755, 0o666, 0o666]);
+
+        fs::remove_file(top.join("state/other")).unwrap();
+        protect_state(&top.join("state"), &["log", "lock"]).unwrap();
+        assert_eq!(mode("state"), 0o700);
+        fs::remove_dir_all(&top).unwrap();
+    }
+}
