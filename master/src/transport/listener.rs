@@ -1,22 +1,21 @@
 //! Accepts connections and serves HTTP/1.1 and HTTP/2 on each, over TLS or not, until told to stop. Requests that a foreign web page makes
 //! a browser send go no further.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt as _;
-use hyper::body::Incoming;
-use hyper::{Request, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper::Version;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use proffer_http::first_byte;
 use proffer_http::guard::{self, Hosts};
-use proffer_http::newcomers::Newcomers;
+use proffer_http::newcomers::{Newcomers, Place};
 use proffer_identity::Machine;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,7 +36,6 @@ use super::tls::{self, Certificates};
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// A peer that has not said its first byte, or has not finished the handshake of TLS, by then is disconnected.
 const SPEAKS_WITHIN: Duration = Duration::from_secs(5);
-const HEADERS_WITHIN: Duration = Duration::from_secs(30);
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 /// A peer that does not acknowledge or take what was sent for so long is disconnected, in milliseconds.
 const TAKES_WITHIN_MS: u32 = 60_000;
@@ -110,7 +108,7 @@ async fn told(stopped: &mut watch::Receiver<bool>) {
 }
 
 /// A handler that panics costs its own call, not the others of its connection.
-async fn respond(mut router: Router, request: Request<Incoming>) -> Response {
+async fn respond(mut router: Router, request: Request) -> Response {
     let grpc = guard::is_grpc(request.headers());
     let path = request.uri().path().to_owned();
     // What a handler shares with others is the driver's, which is not here: a panic leaves nothing half done.
@@ -149,7 +147,6 @@ async fn connection(
         () = place.lost() => return,
         () = told(&mut stopped) => return,
     };
-    drop(place);
     let caller = |is_encrypted, machine| Caller {
         address,
         is_encrypted,
@@ -158,11 +155,11 @@ async fn connection(
     let lane = Lane::default();
     match opened {
         Ok(Ok(Opened::Plain(stream))) => {
-            let talk = Box::pin(talk(stream, caller(false, None), port, lane.clone(), stopped));
+            let talk = Box::pin(talk(stream, place, caller(false, None), port, lane.clone(), stopped));
             lane.serve(talk).await;
         }
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            let talk = Box::pin(talk(stream, caller(true, machine), port, lane.clone(), stopped));
+            let talk = Box::pin(talk(stream, place, caller(true, machine), port, lane.clone(), stopped));
             lane.serve(talk).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
@@ -189,7 +186,7 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     }
 }
 
-async fn talk<S>(stream: S, caller: Caller, port: Port, lane: Lane, mut stopped: watch::Receiver<bool>)
+async fn talk<S>(stream: S, place: Place, caller: Caller, port: Port, lane: Lane, mut stopped: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -197,7 +194,7 @@ where
     let Port { routers, hosts, .. } = port;
     let cut = Cut::default();
     let cut_by_handler = cut.clone();
-    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+    let handler = move |mut request: Request| {
         request.extensions_mut().insert(caller.clone());
         request.extensions_mut().insert(cut_by_handler.clone());
         let refused = guard::check(&request, &hosts).err();
@@ -213,14 +210,12 @@ where
             if let Some((lane, Large)) = lane.zip(response.extensions().get()) {
                 lane.set_slow(true);
             }
-            Ok::<_, Infallible>(response)
+            response
         }
-    });
+    };
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADERS_WITHIN)
         .writev(true)
         // As Mesos writes them: some of its clients look for these very letters.
         .title_case_headers(true)
@@ -229,17 +224,12 @@ where
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX);
-    let connection = builder.serve_connection(TokioIo::new(Gathered::new(stream)), service);
-    tokio::pin!(connection);
+    let stop = told(&mut stopped);
     let result = tokio::select! {
-        result = connection.as_mut() => result,
+        result = proffer_http::connection::serve(&builder, Gathered::new(stream), place, handler, stop) => result,
         () = cut.asked() => {
             tracing::debug!(%address, "a connection whose peer does not read is closed");
             return;
-        }
-        () = told(&mut stopped) => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
         }
     };
     if let Err(error) = result {

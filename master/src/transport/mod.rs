@@ -44,6 +44,7 @@ use proffer_proto::api::operator_server::OperatorServer;
 use proffer_proto::api::raft_server::RaftServer;
 use proffer_proto::api::scheduler_server::SchedulerServer;
 use proffer_proto::api::state_server::StateServer;
+use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::v1::Flag;
 use tonic::service::Routes;
 
@@ -68,8 +69,8 @@ pub const STREAM_ID: &str = "mesos-stream-id";
 
 /// The largest call of a scheduler or an operator.
 const CALL_BYTES_MAX: usize = 16 << 20;
-/// The largest message of an agent: a registration lists all of its tasks.
-const AGENT_MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The largest request to join, which is read before its sender is authenticated.
+const JOIN_BYTES_MAX: usize = 16 << 10;
 /// The largest envelope of another master: it holds one entry at least, however large that is.
 const ENVELOPE_BYTES_MAX: usize = 64 << 20;
 
@@ -169,12 +170,12 @@ pub fn router(
     let raft = RaftServer::new(raft::Service::new(handle.clone(), incoming, founders));
     Routes::new(scheduler.max_decoding_message_size(CALL_BYTES_MAX))
         .add_service(operator)
-        .add_service(link.max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX))
+        .add_service(link.max_decoding_message_size(LINK_MESSAGE_BYTES_MAX))
         .add_service(state)
         .add_service(masters)
         .add_service(backups)
         .add_service(access)
-        .add_service(joining)
+        .add_service(joining.max_decoding_message_size(JOIN_BYTES_MAX))
         .add_service(keys)
         .add_service(raft.max_decoding_message_size(ENVELOPE_BYTES_MAX))
         .into_axum_router()
