@@ -24,7 +24,7 @@ impl Completed {
     pub(crate) fn push(&mut self, id: TaskId, record: Record, max: usize) {
         let place = self.forgotten + self.tasks.len() as u64;
         self.places.insert(id.clone(), place);
-        self.tasks.insert(place, Arc::new((id, record)));
+        self.tasks.insert(place, Arc::new((id, record.archived())));
         while self.tasks.len() > max {
             self.forget_first();
         }

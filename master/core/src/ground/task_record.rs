@@ -3,8 +3,12 @@
 //! Of a task the master needs little to decide: where it is, what it holds, its state. The rest is read when somebody asks, and
 //! there are many tasks; so it is kept in its encoded form, a fifth of what the message takes as values. A status is appended
 //! to it: of a message's encoded parts the later add to the former.
+//!
+//! Large statuses are kept [abridged](abridge), and so is a large task once it has ended. Schedulers get every update whole.
 
-use proffer_proto::v1::{Task, TaskId, TaskState, TaskStatus};
+use proffer_proto::abridge::{self, STATUS_BYTES_MAX};
+use proffer_proto::limits::SMALL_METADATA_BYTES_MAX;
+use proffer_proto::v1::{ExecutorId, Task, TaskId, TaskState, TaskStatus};
 use prost::Message as _;
 
 /// How many of the latest statuses of a task are kept.
@@ -33,6 +37,11 @@ impl Record {
         while task.statuses.len() > usize::from(STATUSES_MAX) {
             task.statuses.remove(0);
         }
+        let large = task
+            .statuses
+            .iter_mut()
+            .filter(|status| status.encoded_len() > STATUS_BYTES_MAX);
+        large.for_each(abridge::status);
         let state = task.state();
         let told = task.status_update_state.take();
         let unacknowledged = task.status_update_uuid.take();
@@ -45,6 +54,16 @@ impl Record {
             statuses: task.statuses.len() as u8,
             encoded: task.encode_to_vec(),
         }
+    }
+
+    /// The record as it is kept after the task has ended.
+    pub(crate) fn archived(self) -> Self {
+        if self.encoded.len() <= SMALL_METADATA_BYTES_MAX {
+            return self;
+        }
+        let mut task = self.task();
+        abridge::task(&mut task);
+        Self::new(task)
     }
 
     /// The message.
@@ -110,6 +129,13 @@ impl Record {
         Named::decode(self.encoded.as_slice()).unwrap_or_default().task_id
     }
 
+    /// The id of the task's executor. A task without one has its own id as that of its executor.
+    #[allow(dead_code)]
+    pub(crate) fn executor(&self) -> String {
+        let named = Named::decode(self.encoded.as_slice()).unwrap_or_default();
+        named.executor_id.map_or(named.task_id.value, |id| id.value)
+    }
+
     pub(crate) fn state(&self) -> TaskState {
         self.state
     }
@@ -163,12 +189,22 @@ impl Record {
         }
         self.statuses += 1;
         let length = status.encoded_len();
+        if length <= STATUS_BYTES_MAX {
+            self.append(status, length);
+        } else {
+            let mut short = status.clone();
+            abridge::status(&mut short);
+            self.append(&short, short.encoded_len());
+        }
+        true
+    }
+
+    fn append(&mut self, status: &TaskStatus, length: usize) {
         let tag = prost::encoding::key_len(STATUSES_TAG);
         // Most tasks have two statuses in all.
         self.encoded
             .reserve_exact(tag + prost::length_delimiter_len(length) + length);
         prost::encoding::message::encode(STATUSES_TAG, status, &mut self.encoded);
-        true
     }
 }
 
@@ -231,11 +267,13 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A `Task` of which only the name is read.
+/// A `Task` of which only the ids are read.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Named {
     #[prost(message, required, tag = "2")]
     task_id: TaskId,
+    #[prost(message, optional, tag = "4")]
+    executor_id: Option<ExecutorId>,
 }
 
 fn known_by(status: &TaskStatus) -> (Option<Uuid>, i32) {
@@ -291,6 +329,32 @@ mod tests {
         record.write(&mut written);
         assert_eq!(written, expected.encode_to_vec());
         assert_eq!(record.length(), written.len());
+    }
+
+    #[test]
+    fn large_statuses_and_large_ended_tasks_are_abridged() {
+        let mut record = Record::new(Task {
+            name: "n".repeat(100_000),
+            task_id: "t".into(),
+            ..Task::default()
+        });
+        let small = TaskStatus {
+            data: Some(vec![1; 1000]),
+            ..status(1, TaskState::TaskRunning)
+        };
+        record.add(&small);
+        record.add(&TaskStatus {
+            data: Some(vec![1; 1 << 20]),
+            message: Some("m".repeat(1 << 20)),
+            ..status(2, TaskState::TaskFailed)
+        });
+        record.set_state(TaskState::TaskFailed);
+        assert!(record.length() < 103_000, "{}", record.length());
+        assert_eq!(record.task().statuses[0], small);
+        let ended = record.archived().task();
+        assert!(ended.encoded_len() < 2_000, "{}", ended.encoded_len());
+        assert_eq!((ended.state(), &*ended.task_id.value), (TaskState::TaskFailed, "t"));
+        assert!(ended.statuses[0].message().starts_with("mmm"));
     }
 
     #[test]

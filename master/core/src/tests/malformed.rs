@@ -683,3 +683,63 @@ fn registrations_that_are_wrong_are_refused() {
     });
     assert!(effects.is_empty());
 }
+
+fn labels(bytes: usize) -> Option<v1::Labels> {
+    let label = v1::Label {
+        key: "note".to_owned(),
+        value: Some("x".repeat(bytes)),
+    };
+    Some(v1::Labels { labels: vec![label] })
+}
+
+/// An ACCEPT of `o1` that launches these tasks, with the ids `t0`, `t1` and so on.
+fn launching(world: &World, mut task_infos: Vec<TaskInfo>) -> Call {
+    for (number, info) in task_infos.iter_mut().enumerate() {
+        info.task_id = format!("t{number}").into();
+        info.resources = resources("cpus:0.1;mem:32");
+    }
+    accept(world, |accept| {
+        accept.operations = vec![Operation {
+            launch: Some(operation::Launch { task_infos }),
+            ..operation(operation::Type::Launch)
+        }];
+    })
+}
+
+#[test]
+fn a_task_that_is_too_large_names_its_largest_field() {
+    assert_eq!(turned_away(|info| info.labels = labels(5 << 20)), "labels");
+    assert_eq!(turned_away(|info| info.data = Some(vec![0; 5 << 20])), "data");
+    assert_eq!(turned_away(|info| info.name = "n".repeat(5 << 20)), "name");
+}
+
+#[test]
+fn large_metadata_fills_an_agent_but_keeps_no_small_task_out() {
+    let mut world = world();
+    let large = TaskInfo {
+        labels: labels(3 << 20),
+        ..task(&world)
+    };
+    let with_data = TaskInfo {
+        data: Some(vec![0; 3 << 20]),
+        ..task(&world)
+    };
+    let call = launching(&world, [vec![large; 11], vec![task(&world), with_data]].concat());
+    let input = Input::SchedulerCall {
+        request: world.request(),
+        stream: world.stream("f1"),
+        call: Box::new(call),
+    };
+    let update = |effect: Effect| match effect {
+        Effect::SendEvent { event, .. } => event.update.clone(),
+        _ => None,
+    };
+    let updates: Vec<_> = world.step(input).into_iter().filter_map(update).collect();
+    let [update] = &updates[..] else { panic!("{updates:?}") };
+    assert_eq!(update.status.task_id.value, "t10");
+    assert!(
+        update.status.message().contains("at most 32 MiB on one agent"),
+        "{update:?}"
+    );
+    assert_eq!(world.tasks_on("a1").len(), 12);
+}

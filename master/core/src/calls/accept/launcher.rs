@@ -8,7 +8,7 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 use proffer_proto::{Rejection, link};
 
-use super::{executor, health_checks, validate};
+use super::{executor, health_checks, size, validate};
 use crate::calls::{Leading, access};
 use crate::cluster::executors;
 use crate::ground::slots::FrameworkSlot;
@@ -134,6 +134,7 @@ impl Launcher {
 
     /// What a task of a LAUNCH takes.
     fn check(&self, leading: &Leading, info: &v1::TaskInfo) -> Result<Fit, Rejection> {
+        let metadata = size::task(info)?;
         check_new(leading, self.framework, info)?;
         if let Some((loan, now)) = self.loan {
             gangs::check_loan(loan, now, info)?;
@@ -141,6 +142,7 @@ impl Launcher {
         validate::what_runs(info)?;
         let resources = validate::task(info, &self.target(leading))?;
         let Some(own) = &info.executor else {
+            size::on_agent(leading, self.agent, metadata)?;
             return Ok(Fit {
                 resources,
                 executor: None,
@@ -150,6 +152,8 @@ impl Launcher {
         let within = |rejection: Rejection| rejection.within("executor");
         executor::of_task(own).map_err(within)?;
         let (executor, new) = self.check_executor(leading, own).map_err(within)?;
+        let of_executor = new.as_ref().map_or(Ok(0), |_| size::executor(own)).map_err(within)?;
+        size::on_agent(leading, self.agent, metadata + of_executor)?;
         if let Some(new) = &new {
             let mut both = resources.clone();
             both += new;
@@ -177,12 +181,15 @@ impl Launcher {
         infos: &[v1::TaskInfo],
     ) -> Result<(v1::ExecutorInfo, Option<Resources>, Vec<Resources>), Rejection> {
         let within = |rejection: Rejection| rejection.within("executor");
+        let of_executor = size::executor(&own).map_err(within)?;
         executor::of_group(&own).map_err(within)?;
         let (checked, new) = self.check_executor(leading, &own).map_err(within)?;
+        let mut metadata = if new.is_some() { of_executor } else { 0 };
         let mut ids = BTreeMap::new();
         let (mut each, mut sum) = (Vec::new(), new.clone().unwrap_or_default());
         for (index, info) in infos.iter().enumerate() {
             let at = |rejection: Rejection| rejection.at(index).within("task_group.tasks");
+            metadata += size::task(info).map_err(at)?;
             check_new(leading, self.framework, info).map_err(at)?;
             if let Some(first) = ids.insert(&info.task_id, index) {
                 let problem = format!("is {:?}, like that of `tasks[{first}]`", info.task_id.value);
@@ -194,6 +201,7 @@ impl Launcher {
             sum += &resources;
             each.push(resources);
         }
+        size::on_agent(leading, self.agent, metadata).map_err(|rejection| rejection.within("task_group"))?;
         if !self.left.contains(&sum) {
             let problem = format!("asks for {sum} with its executor, which is more than what is left of the offers");
             return Err(Rejection::new("task_group", problem, format!("at most {}", self.left)));
@@ -254,6 +262,7 @@ pub(super) fn check_member(
     role: &str,
     info: &v1::TaskInfo,
 ) -> Result<Resources, Rejection> {
+    size::member(info)?;
     check_new(leading, framework, info)?;
     if info.executor.is_some() {
         return Err(Rejection::new(

@@ -11,11 +11,13 @@ mod executor;
 mod gang;
 mod health_checks;
 mod launcher;
+mod size;
 pub(crate) mod validate;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_proto::rejection::shorten;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::OperationState;
 use proffer_proto::v1::offer::{Operation, operation};
@@ -54,6 +56,9 @@ pub(crate) fn accept(
     request: RequestId,
     mut call: Accept,
 ) {
+    if let Err(rejection) = size::of_secrets(leading, step, slot, &mut call) {
+        return step.effects.answer(request, Answer::Rejected(rejection));
+    }
     let redeemed = optimistic::redeem(leading, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
         return gang::accept(leading, step, slot, request, &call, &gang, redeemed);
@@ -232,7 +237,9 @@ fn find_offers(
             Found::Unknown if tasks == 0 && !conversions => return Err(decline::unknown(index, id)),
             Found::Stale | Found::Unknown => {
                 stale.get_or_insert_with(|| {
-                    format!("`accept.offer_ids[{index}]` is {:?}, which is no open offer", id.value)
+                    // Each task's update repeats this.
+                    let id = shorten(format!("{:?}", id.value));
+                    format!("`accept.offer_ids[{index}]` is {id}, which is no open offer")
                 });
             }
         }

@@ -3,10 +3,17 @@
 use std::collections::BTreeSet;
 
 use proffer_proto::v1::framework_info::capability::Type as Capability;
+use proffer_proto::v1::scheduler::attribute_constraint::predicate::Predicate;
 use proffer_proto::v1::{self, scheduler};
-use proffer_proto::{Rejection, roles};
+use proffer_proto::{Rejection, limits, roles};
 
 use crate::market::wishes::{self, Terms};
+
+/// The largest encoded description. The registry stores it, and every launch carries it to an agent.
+const INFO_BYTES_MAX: usize = 512 << 10;
+/// The regular expressions in the offer constraints of all roles. Each may compile to thousands of times its length.
+const REGEXES_MAX: usize = 256;
+const REGEX_BYTES_MAX: usize = 8 << 10;
 
 /// Checks what SUBSCRIBE and UPDATE_FRAMEWORK share.
 pub(super) fn check(
@@ -23,7 +30,8 @@ pub(super) fn check(
             return Err(Rejection::new(field, problem, "a role that `framework_info` names"));
         }
     }
-    let compiled = constraints.as_ref().map(|stated| wishes::compile(stated, &roles));
+    let compile = |stated| check_constraints(stated).and_then(|()| wishes::compile(stated, &roles));
+    let compiled = constraints.as_ref().map(compile);
     let compiled = compiled
         .transpose()
         .map_err(|rejection| rejection.within("offer_constraints"))?;
@@ -34,7 +42,27 @@ pub(super) fn check(
     })
 }
 
+/// Checks the size of offer constraints before they are compiled.
+fn check_constraints(stated: &scheduler::OfferConstraints) -> Result<(), Rejection> {
+    limits::check_size(stated, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
+    let groups = stated.role_constraints.values().flat_map(|of_role| &of_role.groups);
+    let constraints = groups.flat_map(|group| &group.attribute_constraints);
+    let lengths = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
+        Some(Predicate::TextMatches(matches)) => Some(matches.regex.len()),
+        Some(Predicate::TextNotMatches(matches)) => Some(matches.regex.len()),
+        _ => None,
+    });
+    let (count, longest) = (lengths.clone().count(), lengths.max().unwrap_or(0));
+    if count <= REGEXES_MAX && longest <= REGEX_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!("hold {count} regular expressions, the longest of {longest} bytes");
+    let accepted = format!("up to {REGEXES_MAX} for all roles together, of up to {REGEX_BYTES_MAX} bytes each");
+    Err(Rejection::new("role_constraints", problem, accepted))
+}
+
 fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
+    limits::check_size(info, "a framework", INFO_BYTES_MAX)?;
     let timeout = info.failover_timeout();
     if timeout.is_nan() || timeout < 0.0 {
         let problem = format!("is {timeout}");
@@ -99,4 +127,35 @@ pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> 
         return fixed("checkpoint", old.checkpoint().to_string(), new.checkpoint().to_string());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use scheduler::attribute_constraint::{self, predicate::TextMatches};
+    use scheduler::offer_constraints::{RoleConstraints, role_constraints::Group};
+
+    use super::*;
+
+    /// Constraints for so many roles, with one regular expression each.
+    fn constraints(roles: usize, regex: &str) -> scheduler::OfferConstraints {
+        let predicate = Some(Predicate::TextMatches(TextMatches { regex: regex.into() }));
+        let attribute_constraints = vec![scheduler::AttributeConstraint {
+            predicate: attribute_constraint::Predicate { predicate },
+            ..Default::default()
+        }];
+        let groups = vec![Group { attribute_constraints }];
+        let of_role = |role| (format!("r{role}"), RoleConstraints { groups: groups.clone() });
+        scheduler::OfferConstraints {
+            role_constraints: (0..roles).map(of_role).collect(),
+        }
+    }
+
+    #[test]
+    fn regular_expressions_are_limited_across_roles() {
+        assert_eq!(check_constraints(&constraints(256, "a.*")), Ok(()));
+        for stated in [constraints(257, "a.*"), constraints(1, &"a".repeat(9_000))] {
+            let rejection = check(&v1::FrameworkInfo::default(), Vec::new(), Some(stated)).err();
+            assert_eq!(rejection.unwrap().field, "offer_constraints.role_constraints");
+        }
+    }
 }

@@ -1,0 +1,121 @@
+//! Limits on the size of what is launched.
+//!
+//! The metadata of a task is the part that lists show and that its agent sends with each registration: name, labels, discovery,
+//! container and health check. Of an executor it is the whole description. Only large metadata counts towards the limit of an agent, so
+//! that one framework cannot keep the ordinary tasks of others off it.
+
+use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
+use proffer_proto::permissions::covers;
+use proffer_proto::v1::scheduler::call::Accept;
+use proffer_proto::{Rejection, secrets, v1};
+use prost::Message as _;
+
+use crate::calls::Leading;
+use crate::ground::slots::{AgentSlot, FrameworkSlot};
+use crate::ground::step::Step;
+
+/// All large metadata on one agent. It is half of what a registration may have.
+const AGENT_BYTES_MAX: usize = 32 << 20;
+/// The values of all secrets that one ACCEPT refers to, once for each reference. They are sent to the agent with the tasks.
+const SECRETS_BYTES_MAX: usize = 32 << 20;
+
+fn if_large(bytes: usize) -> usize {
+    if bytes > SMALL_METADATA_BYTES_MAX { bytes } else { 0 }
+}
+
+fn metadata(info: &v1::TaskInfo) -> v1::Task {
+    let mut task = v1::Task {
+        name: info.name.clone(),
+        labels: info.labels.clone(),
+        discovery: info.discovery.clone(),
+        container: info.container.clone(),
+        health_check: info.health_check.clone(),
+        ..v1::Task::default()
+    };
+    secrets::hide_in_task(&mut task);
+    task
+}
+
+/// Checks the size of a task, and returns what it adds to the total of its agent.
+pub(super) fn task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
+    match if_large(check_size(info, "a task", DESCRIPTION_BYTES_MAX)?) {
+        0 => Ok(0),
+        _ => Ok(if_large(metadata(info).encoded_len())),
+    }
+}
+
+/// Checks the size of a member of a gang. Its agent is not known yet, so its metadata must be small.
+pub(super) fn member(info: &v1::TaskInfo) -> Result<(), Rejection> {
+    match task(info)? {
+        0 => Ok(()),
+        _ => check_size(&metadata(info), "a gang member's metadata", SMALL_METADATA_BYTES_MAX).map(drop),
+    }
+}
+
+/// Checks the size of an executor, and returns what it adds to the total of its agent if it is new there.
+pub(super) fn executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
+    check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(if_large)
+}
+
+/// Checks that an agent has room for `added` bytes of large metadata.
+pub(super) fn on_agent(leading: &Leading, agent: AgentSlot, added: usize) -> Result<(), Rejection> {
+    if added == 0 {
+        return Ok(());
+    }
+    let agent = &leading.agents[agent];
+    let tasks = agent
+        .tasks
+        .iter()
+        .map(|slot| leading.tasks[*slot].record.stored().len());
+    let executors = agent.executors.values().map(|executor| executor.info.encoded_len());
+    let present: usize = tasks.chain(executors).map(if_large).sum();
+    if present + added <= AGENT_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and the agent has {present} already"
+    );
+    let accepted = format!(
+        "at most {} MiB on one agent, or at most {} KiB for a task",
+        AGENT_BYTES_MAX >> 20,
+        SMALL_METADATA_BYTES_MAX >> 10
+    );
+    Err(Rejection::new("", problem, accepted))
+}
+
+/// Checks what the references to secrets in an ACCEPT expand to. Secrets of other roles are refused later, and do not count.
+pub(super) fn of_secrets(
+    leading: &Leading,
+    step: &Step<'_>,
+    framework: FrameworkSlot,
+    accept: &mut Accept,
+) -> Result<(), Rejection> {
+    let roles = &leading.frameworks[framework].claims;
+    let is_own = |name: &&str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
+    let mut total = 0;
+    let mut add = |secret: &mut v1::Secret| {
+        let name = secrets::name_of(secret).filter(is_own);
+        let entry = name.and_then(|name| step.registry.state.get(secrets::NAMESPACE, name));
+        total += entry.map_or(0, |entry| entry.value.len());
+    };
+    for operation in &mut accept.operations {
+        for task in operation.launch.iter_mut().flat_map(|launch| &mut launch.task_infos) {
+            secrets::in_task(task, &mut add);
+        }
+        if let Some(group) = &mut operation.launch_group {
+            secrets::in_executor(&mut group.executor, &mut add);
+            for task in &mut group.task_group.tasks {
+                secrets::in_task(task, &mut add);
+            }
+        }
+    }
+    for task in accept.gang.iter_mut().flat_map(|gang| &mut gang.members) {
+        secrets::in_task(task, &mut add);
+    }
+    if total <= SECRETS_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!("refers to secrets of {total} bytes in all");
+    let accepted = format!("at most {} MiB; launch fewer tasks at a time", SECRETS_BYTES_MAX >> 20);
+    Err(Rejection::new("accept", problem, accepted))
+}
