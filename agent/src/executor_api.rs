@@ -214,10 +214,10 @@ async fn answer(api: Api, request: Request) -> Result<Response, Response> {
     let refused = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
     let (head, body) = request.into_parts();
     let encoding = Encoding::of_body(&head.headers).map_err(refused)?;
-    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
-    let call: Call = encoding.decode(body).map_err(refused)?;
     let caller = api.caller(&head.headers, &head.extensions);
     let caller = caller.map_err(IntoResponse::into_response)?;
+    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
+    let call: Call = encoding.decode(body).map_err(refused)?;
     if call.r#type() != Type::Subscribe {
         api.call(caller, call, None)
             .await

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use proffer_http::tls::HANDSHAKE_WITHIN;
 use proffer_proto::api::agent_link_client::AgentLinkClient;
+use proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 use proffer_proto::link::{AgentMessage, MasterMessage, Ping, master_message};
 use proffer_proto::metadata::CLUSTER;
 use tokio::sync::{mpsc, oneshot};
@@ -29,8 +30,6 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Messages waiting to be sent; what does not fit is dropped, and sent again if it matters.
 const OUTBOUND_MAX: usize = 4096;
-/// A Register lists every task of the agent.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// How a stream ended.
 struct Ended {
@@ -152,8 +151,8 @@ async fn receive(
     registered: &mut bool,
 ) -> Ended {
     let mut client = AgentLinkClient::new(channel.clone())
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        .max_decoding_message_size(LINK_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(LINK_MESSAGE_BYTES_MAX);
     let mut request = tonic::Request::new(ReceiverStream::new(sending));
     if let Some(cluster) = cluster.as_deref().and_then(|cluster| cluster.parse().ok()) {
         request.metadata_mut().insert(CLUSTER, cluster);

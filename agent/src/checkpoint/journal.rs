@@ -34,8 +34,8 @@ const MAGIC: &[u8; 8] = b"PROFFERk";
 /// The magic, `whole` and its checksum.
 const HEAD_BYTES: usize = 20;
 const HEADER_BYTES: usize = 16;
-/// No record is larger: gRPC bounds the messages that records are made of to 4 MiB.
-const RECORD_BYTES_MAX: usize = 8 << 20;
+/// No record is larger: it holds a part of one message of a master or an executor.
+const RECORD_BYTES_MAX: usize = proffer_proto::limits::LINK_MESSAGE_BYTES_MAX;
 /// How much space is allocated at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Compaction is not worth while below this length.
@@ -407,6 +407,13 @@ mod tests {
         let mut records = Vec::new();
         read(bytes, Path::new("journal"), |record| records.push(record))?;
         Ok(records)
+    }
+
+    #[test]
+    fn a_record_as_large_as_a_call_is_read_again() {
+        let mut bytes = grouped(&[]).0;
+        frame(&boot(16 << 20), 0, &mut bytes);
+        assert!(boots(&bytes).unwrap().last() == Some(&boot(16 << 20)));
     }
 
     /// Groups of records, each made durable before the next; returns the bytes and the end of every group.

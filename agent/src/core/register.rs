@@ -1,5 +1,7 @@
 //! Tells the master the whole truth at the start of every stream.
 
+mod fit;
+
 use proffer_proto::link::{Register, Registered, Rejected, agent_message};
 use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
@@ -31,7 +33,7 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
         return;
     }
     core.session = Session::Registering(session);
-    let register = Register {
+    let mut register = Register {
         protocol: PROTOCOL,
         agent: core.agent_info(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -56,6 +58,7 @@ pub(super) fn attached(core: &mut Core, now: Timestamp, session: u64, effects: &
         executors: core.executors.values().map(|executor| executor.info.clone()).collect(),
         boot_id: Some(core.settings.boot_id.clone()),
     };
+    fit::fit(&mut register);
     effects.push(send(session, agent_message::Body::Register(register)));
 }
 

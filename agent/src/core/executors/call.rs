@@ -1,10 +1,13 @@
 //! Hears executors, and speaks to them.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, check_size};
 use proffer_proto::link::{ExecutorMessage, FrameworkMessage, agent_message};
-use proffer_proto::v1;
 use proffer_proto::v1::executor::{Call, Event, call, event};
+use proffer_proto::{abridge, v1};
+use prost::Message as _;
 
 use super::super::task::{Given, Kill, is_terminal};
 use super::super::{Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, run, send, updates};
@@ -14,6 +17,8 @@ use crate::container::ContainerId;
 
 /// How many bytes the uuid of an update has.
 const UUID_BYTES: usize = 16;
+/// The updates of one task that wait for their acknowledgement. Small and terminal ones are accepted beyond this.
+const PENDING_BYTES_MAX: usize = 16 << 20;
 
 /// A call that came over the wire.
 #[derive(Debug, Clone)]
@@ -340,6 +345,7 @@ fn take(
         effects.extend(stream.map(|stream| tell(stream, acknowledged(task_id, uuid))));
         return Ok(());
     }
+    check_update_size(&status, &task.updates)?;
     let TaskPhase::Entrusted { given, .. } = &mut task.phase else {
         return Err(invalid(format!(
             "`update.status.state` is {}, but the task has ended; accepted: no update after a terminal one",
@@ -363,6 +369,23 @@ fn take(
         end::task_ended(core, now, &member, true, effects);
     }
     Ok(())
+}
+
+fn check_update_size(status: &v1::TaskStatus, pending: &VecDeque<v1::TaskStatus>) -> Result<(), Refusal> {
+    let bytes = check_size(status, "a status", DESCRIPTION_BYTES_MAX);
+    let bytes = bytes.map_err(|rejection| invalid(rejection.within("update.status").to_string()))?;
+    if bytes <= abridge::STATUS_BYTES_MAX || is_terminal(status.state()) {
+        return Ok(());
+    }
+    let waiting: usize = pending.iter().map(v1::TaskStatus::encoded_len).sum();
+    if waiting + bytes <= PENDING_BYTES_MAX {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "`update.status` has {bytes} bytes, and {waiting} bytes of the task's updates are not acknowledged by its scheduler; accepted: \
+         at most {} MiB together",
+        PENDING_BYTES_MAX >> 20
+    )))
 }
 
 /// The update's uuid.
@@ -514,5 +537,33 @@ fn refusal(kind: RefusalKind, message: impl Into<String>) -> Refusal {
     Refusal {
         kind,
         message: message.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(state: v1::TaskState, data_bytes: usize) -> v1::TaskStatus {
+        v1::TaskStatus {
+            state: state.into(),
+            data: Some(vec![0; data_bytes]),
+            ..v1::TaskStatus::default()
+        }
+    }
+
+    #[test]
+    fn updates_are_limited_alone_and_together() {
+        use v1::TaskState::{TaskFinished, TaskRunning};
+        let refusal = check_update_size(&status(TaskFinished, 5 << 20), &VecDeque::new()).unwrap_err();
+        assert!(
+            refusal.message.starts_with("`update.status.data` is the largest"),
+            "{refusal:?}"
+        );
+        let pending = VecDeque::from(vec![status(TaskRunning, 3 << 20); 5]);
+        let refusal = check_update_size(&status(TaskRunning, 3 << 20), &pending).unwrap_err();
+        assert!(refusal.message.ends_with("at most 16 MiB together"), "{refusal:?}");
+        assert_eq!(check_update_size(&status(TaskFinished, 3 << 20), &pending), Ok(()));
+        assert_eq!(check_update_size(&status(TaskRunning, 100_000), &pending), Ok(()));
     }
 }
