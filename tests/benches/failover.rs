@@ -15,7 +15,7 @@ use proffer_proto::api::state_client::StateClient;
 use proffer_proto::state::{Call, Put, call};
 use proffer_proto::v1::TaskState;
 use proffer_tests::bench;
-use proffer_tests::credential::{Shown, shown};
+use proffer_tests::credential::{Authenticated, authenticated};
 use proffer_tests::load::{Fleet, FleetOptions, Flood, FloodOptions};
 use proffer_tests::{Cluster, DEADLINE};
 use tonic::transport::Endpoint;
@@ -306,14 +306,14 @@ async fn kill_leader(
 
 /// Asks every master in turn for a write until one accepts it.
 struct Caller {
-    masters: Vec<StateClient<Shown>>,
+    masters: Vec<StateClient<Authenticated>>,
 }
 
 impl Caller {
     fn new(addresses: &[String]) -> anyhow::Result<Self> {
         let masters = addresses.iter().map(|address| {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
-            anyhow::Ok(StateClient::new(shown(endpoint.connect_lazy(), address)))
+            anyhow::Ok(StateClient::new(authenticated(endpoint.connect_lazy(), address)))
         });
         Ok(Caller {
             masters: masters.collect::<Result<_, _>>()?,

@@ -118,7 +118,7 @@ impl Bench {
             name: "services".to_owned(),
             program: cluster::built("proffer-under-test")?,
             args: args.map(str::to_owned).into(),
-            environment: Vec::new(),
+            environment: proffer_tests::credential::environment(&addresses),
             directory: cluster.local().directory().join("services"),
         })?;
         let control = services.address(DEADLINE).await?;

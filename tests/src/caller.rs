@@ -94,7 +94,7 @@ impl Caller {
         let mut command = Command::new(&self.program);
         command.args(args).stdin(Stdio::null()).kill_on_drop(true);
         command.env("PROFFER_MASTER", self.masters.to_string());
-        command.env("XDG_CONFIG_HOME", "/nonexistent");
+        command.env("XDG_CONFIG_HOME", "/proc/nonexistent");
         command.env(CREDENTIAL_VARIABLE, self.token().unwrap_or_default());
         if self.token.is_none() {
             command.env_remove("XDG_RUNTIME_DIR").current_dir("/");

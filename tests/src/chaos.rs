@@ -111,7 +111,7 @@ impl World {
             name: name.clone(),
             program: cluster::built("proffer-under-test")?,
             args: args.map(str::to_owned).into(),
-            environment: Vec::new(),
+            environment: crate::credential::environment(&masters),
             directory: self.cluster.local().directory().join(name),
         })?;
         self.controls.push(process.address(DEADLINE).await?);

@@ -14,7 +14,7 @@ use proffer_identity::Authority;
 use proffer_proto::api::masters_client::MastersClient;
 use proffer_proto::masters::{ListMasters, Master, MastersList};
 use proffer_sdk::Masters;
-use proffer_sdk::operator::{AgentClient, OperatorClient};
+use proffer_sdk::operator::{AccessClient, AgentClient, OperatorClient};
 
 use crate::framework::TestFramework;
 use crate::{Caller, credential, faults};
@@ -55,6 +55,8 @@ pub struct Builder {
     agent_args: Vec<String>,
     faults: bool,
     has_key: bool,
+    roles: Vec<String>,
+    is_administrator: bool,
     default_offer_patience: bool,
     program: Option<PathBuf>,
 }
@@ -105,6 +107,18 @@ impl Builder {
     /// One more argument for every agent.
     pub fn agent_arg(mut self, arg: impl Into<String>) -> Self {
         self.agent_args.push(arg.into());
+        self
+    }
+
+    /// One more role for the default principal, which has `*` in any case.
+    pub fn role(mut self, role: &str) -> Self {
+        self.roles.push(role.to_owned());
+        self
+    }
+
+    /// Makes the administrator's token the default, for a test of administration itself. No principal is added.
+    pub fn as_administrator(mut self) -> Self {
+        self.is_administrator = true;
         self
     }
 
@@ -185,6 +199,14 @@ impl Builder {
             ports,
             expected_errors: Vec::new(),
         };
+        let has_key = self.has_key && cluster.local().master_work_directory(0).join("cluster.key").exists();
+        if has_key && !self.is_administrator {
+            let mut access = AccessClient::new(cluster.local().masters()).timeout(crate::DEADLINE);
+            let token = access
+                .add(credential::PRINCIPAL, credential::grants(&self.roles), None)
+                .await?;
+            credential::set_default(cluster.local().directory(), &token)?;
+        }
         for index in 0..self.agents {
             registered(cluster.agent(index)).await?;
         }
@@ -207,6 +229,8 @@ impl Cluster {
             agent_args: vec!["--allow-root-tasks".to_owned()],
             faults: false,
             has_key: true,
+            roles: vec!["*".to_owned()],
+            is_administrator: false,
             default_offer_patience: false,
             program: None,
         }
@@ -240,9 +264,12 @@ impl Cluster {
         self.ports[agent]
     }
 
-    /// Where its masters are.
+    /// Its masters, with the [default token](credential).
+    ///
+    /// # Panics
+    /// The token's file is damaged.
     pub fn masters(&mut self) -> Masters {
-        self.local().masters()
+        credential::masters(&self.addresses()).expect("the addresses and the token are valid")
     }
 
     /// The addresses of its masters, as commands take them.
@@ -271,10 +298,10 @@ impl Cluster {
         OperatorClient::new(self.masters())
     }
 
-    /// Asks one of its agents.
+    /// A client for everything on one of its agents. That needs permissions for every role, so it is the administrator's.
     pub async fn agent_client(&mut self, index: usize) -> anyhow::Result<AgentClient> {
         let address = self.local().agent_addresses()[index].clone();
-        Ok(self.operator().agent(&address).await?)
+        Ok(OperatorClient::new(self.local().masters()).agent(&address).await?)
     }
 
     /// Kills an agent as `kill -9` does and starts it again.

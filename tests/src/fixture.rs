@@ -409,7 +409,7 @@ pub fn agent_info(hostname: &str, id: Option<&str>) -> AgentInfo {
 /// # Errors
 /// [`AgentRejected`], or the master does not answer.
 pub async fn attach(address: &str, info: AgentInfo) -> anyhow::Result<Attached> {
-    let line = crate::credential::connect(address).await?;
+    let line = crate::credential::connect_as_administrator(address).await?;
     let (outbound, sending) = mpsc::channel(16);
     let register = Register {
         protocol: 1,

@@ -110,7 +110,7 @@ impl Front {
             name: "services".to_owned(),
             program: cluster.program(),
             args: args.iter().chain(more).map(|arg| (*arg).to_owned()).collect(),
-            environment: Vec::new(),
+            environment: crate::credential::environment(&master),
             directory: directory.join("services"),
         })?;
         let control = services.address(DEADLINE).await?;
@@ -257,7 +257,7 @@ impl Front {
             program: "/bin/sh".into(),
             // What follows are parameters of the shell, which no line looks at.
             args: vec!["-c".to_owned(), line.to_owned()],
-            environment: Vec::new(),
+            environment: crate::credential::environment(&self.cluster().addresses()),
             directory: self.directory.join(format!("{name}-process")),
         })?;
         self.processes.insert(0, process);

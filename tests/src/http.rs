@@ -13,7 +13,7 @@ pub async fn request(address: &str, method: &str, path: &str, body: &str) -> any
     send(Request::new(method, address, path).text(body)).await
 }
 
-/// One request to the control port of a scheduler, as the administrator of its masters.
+/// One request to the control port of a scheduler, with the default token of its masters.
 ///
 /// # Errors
 /// As [`request`].

@@ -43,7 +43,7 @@ impl Teams {
     /// # Errors
     /// A process does not start, or a command fails.
     pub async fn start(builder: Builder) -> anyhow::Result<Self> {
-        let mut cluster = builder.start().await?;
+        let mut cluster = builder.as_administrator().start().await?;
         let admin = cluster.administrator()?;
         admin.access().close(true).await?;
         let member = async |name: &str, role: &str, user: &str| {

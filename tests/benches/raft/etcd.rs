@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use proffer_tests::bench;
-use proffer_tests::credential::Shown;
+use proffer_tests::credential::Authenticated;
 use proffer_tests::load::puts::{self, Measured, Puts, Store};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -131,7 +131,7 @@ impl Etcd {
 }
 
 #[derive(Debug, Clone)]
-struct EtcdConnection(Shown);
+struct EtcdConnection(Authenticated);
 
 impl EtcdConnection {
     async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> anyhow::Result<A>

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use anyhow::Context as _;
 use proffer_proto::api::state_client::StateClient;
 use proffer_sdk::State;
-use proffer_tests::credential::{self, Shown};
+use proffer_tests::credential::{self, Authenticated};
 use proffer_tests::load::puts::{self, Measured, Puts};
 use proffer_tests::{Cluster, bench};
 use serde::Deserialize;
@@ -20,7 +20,7 @@ pub(crate) struct Masters {
     leader: String,
     /// As a framework's scheduler has it: one connection, which all callers share.
     state: [State; 1],
-    connections: Vec<StateClient<Shown>>,
+    connections: Vec<StateClient<Authenticated>>,
 }
 
 /// How callers put.
@@ -54,7 +54,7 @@ impl Masters {
         let leader = cluster.local().master_addresses()[leader].clone();
         let connections = puts::connect(&leader).await?;
         Ok(Masters {
-            state: [State::of(leader.parse()?, puts::NAMESPACE)],
+            state: [State::of(credential::masters(&leader)?, puts::NAMESPACE)],
             connections: connections.into_iter().map(StateClient::new).collect(),
             cluster,
             leader,

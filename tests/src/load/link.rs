@@ -23,7 +23,7 @@ use tonic::transport::{Endpoint, Uri};
 
 use super::agent::{Agent, News};
 use super::fleet::{FleetOptions, Ledger};
-use crate::credential::{Shown, shown, unshown};
+use crate::credential::{Authenticated, as_administrator, without_token};
 
 /// Of a connection that agents share.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,7 +40,7 @@ pub(super) struct Lines {
     is_alone: bool,
     /// With the certificate of that agent.
     tls: Option<Arc<ClientConfig>>,
-    channels: Mutex<BTreeMap<String, Shown>>,
+    channels: Mutex<BTreeMap<String, Authenticated>>,
 }
 
 impl Lines {
@@ -63,7 +63,7 @@ impl Lines {
         }
     }
 
-    fn channel(&self, search: &Search) -> Result<Shown, tonic::transport::Error> {
+    fn channel(&self, search: &Search) -> Result<Authenticated, tonic::transport::Error> {
         let (master, reached_within) = (search.candidate(), search.connect_timeout());
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(master) {
@@ -88,9 +88,9 @@ impl Lines {
                     let tls = tls.clone();
                     async move { tls.open_within(&address, reached_within).await.map(TokioIo::new) }
                 };
-                unshown(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
+                without_token(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
             }
-            None => shown(endpoint.connect_with_connector_lazy(tower::service_fn(connect)), master),
+            None => as_administrator(endpoint.connect_with_connector_lazy(tower::service_fn(connect)), master),
         };
         channels.insert(master.to_owned(), channel.clone());
         Ok(channel)

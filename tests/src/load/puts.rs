@@ -12,7 +12,7 @@ use proffer_sdk::State;
 use tokio::task::JoinSet;
 use tonic::transport::Endpoint;
 
-use crate::credential::{Shown, shown};
+use crate::credential::{Authenticated, authenticated};
 
 /// Callers share so many connections.
 const CONNECTIONS: usize = 8;
@@ -55,13 +55,13 @@ pub struct Measured {
 ///
 /// # Errors
 /// It cannot be reached.
-pub async fn connect(address: &str) -> anyhow::Result<Vec<Shown>> {
+pub async fn connect(address: &str) -> anyhow::Result<Vec<Authenticated>> {
     let mut channels = Vec::new();
     for _ in 0..CONNECTIONS {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
         let connected = endpoint.connect().await;
         let connected = connected.with_context(|| format!("cannot connect to {address}"))?;
-        channels.push(shown(connected, address));
+        channels.push(authenticated(connected, address));
     }
     Ok(channels)
 }
@@ -112,7 +112,7 @@ impl Store for State {
 }
 
 /// The masters' own store, by calls that are made alone.
-impl Store for StateClient<Shown> {
+impl Store for StateClient<Authenticated> {
     async fn put(&mut self, key: String, value: Vec<u8>) -> anyhow::Result<()> {
         let put = Put {
             key,

@@ -70,7 +70,7 @@ impl Streams {
             name: name.clone(),
             program: self.cluster.program(),
             args: args.map(str::to_owned).into(),
-            environment: Vec::new(),
+            environment: crate::credential::environment(&masters),
             directory: self.cluster.local().directory().join(name),
         })?;
         self.controls.push(process.address(DEADLINE).await?);

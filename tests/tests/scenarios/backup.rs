@@ -32,7 +32,7 @@ async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("backup").start().await?;
+    let mut cluster = Cluster::builder("backup").as_administrator().start().await?;
     let masters = cluster.masters().to_string();
     let [directory, agent] = [
         cluster.local().directory().join("saved").display().to_string(),
@@ -109,7 +109,7 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("lost").start().await?;
+    let mut cluster = Cluster::builder("lost").as_administrator().start().await?;
     let masters = cluster.masters().to_string();
     let directory = cluster.local().directory().to_owned();
     let file = |name: &str, text: &str| {
@@ -208,7 +208,12 @@ fn walk(directory: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_goes_on_from_one_master_of_three() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("survivor").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("survivor")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     for number in 0..20 {
         succeed(&masters, &["state", "put", "notes", &number.to_string(), "kept"]).await?;

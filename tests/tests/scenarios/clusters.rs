@@ -11,7 +11,7 @@ use crate::shell;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("strangers").start().await?;
+    let mut cluster = Cluster::builder("strangers").as_administrator().start().await?;
     let (mut stranger, address) = cluster.newcomer("stranger", &["--cluster=other".to_owned()]).await?;
     let mut framework = cluster.framework("strangers").await?;
     let offer = framework.next_offer().await?;
@@ -55,7 +55,7 @@ async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_knows_its_cluster_takes_no_answers_of_another() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("answers").start().await?;
+    let mut cluster = Cluster::builder("answers").as_administrator().start().await?;
     let (mut stranger, address) = cluster.newcomer("stranger", &["--cluster=other".to_owned()]).await?;
     let own = cluster.masters();
     let mut client = OperatorClient::new(own.clone());

@@ -6,7 +6,7 @@ use proffer_proto::v1::{TaskState, scheduler};
 use proffer_tests::{Cluster, TestFramework, require_isolation};
 use serde_json::Value;
 
-use crate::{shell, succeed, until};
+use crate::{administer, shell, succeed, until};
 
 async fn agent_row(master: &str) -> anyhow::Result<Value> {
     let rows: Vec<Value> = serde_json::from_str(&succeed(master, &["agents", "-o", "json"]).await?.0)?;
@@ -34,7 +34,7 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
     // Its own grace period is the agent's, 5 s; the drain allows less.
     let draining = tokio::spawn({
         let (master, id) = (master.clone(), id.clone());
-        async move { succeed(&master, &["agents", "drain", &id, "--grace", "1"]).await }
+        async move { administer(&master, &["agents", "drain", &id, "--grace", "1"]).await }
     });
     let killed = framework.wait_for(&task, TaskState::TaskKilled).await?;
     ensure!(killed.reason() == Reason::AgentDraining, "{killed:?}");
@@ -49,9 +49,9 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
     })
     .await?;
     let mut framework = framework.fail_over().await?;
-    succeed(&master, &["agents", "reactivate", &id]).await?;
+    administer(&master, &["agents", "reactivate", &id]).await?;
     let task = stubborn(&mut framework, "after").await?;
-    succeed(&master, &["agents", "deactivate", &id]).await?;
+    administer(&master, &["agents", "deactivate", &id]).await?;
     ensure!(agent_row(&master).await?["state"] == "deactivated");
     framework.kill(&task, Some(crate::grace(0))).await?;
     framework.wait_for(&task, TaskState::TaskKilled).await?;
@@ -70,7 +70,7 @@ async fn who_runs_on_a_machine_is_asked_to_leave_before_it_is_taken_down() -> an
         .context("a host")?
         .to_owned();
 
-    succeed(
+    administer(
         &master,
         &["maintenance", "schedule", &host, "--in", "3600", "--for", "60"],
     )
@@ -108,11 +108,11 @@ async fn who_runs_on_a_machine_is_asked_to_leave_before_it_is_taken_down() -> an
     );
 
     cluster.expect_error("the master rejected this agent");
-    succeed(&master, &["maintenance", "start", &host]).await?;
+    administer(&master, &["maintenance", "start", &host]).await?;
     framework.wait_for(&task, TaskState::TaskGoneByOperator).await?;
     let rows: Vec<Value> = serde_json::from_str(&succeed(&master, &["maintenance", "ls", "-o", "json"]).await?.0)?;
     ensure!(rows[0]["state"] == "down", "{rows:?}");
-    succeed(&master, &["maintenance", "stop", &host]).await?;
+    administer(&master, &["maintenance", "stop", &host]).await?;
     until("the agent to register anew", async || {
         let rows: Vec<Value> = serde_json::from_str(&succeed(&master, &["agents", "-o", "json"]).await?.0)?;
         Ok(rows.len() == 1 && rows[0]["state"] == "active")

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use proffer_proto::v1::{ContainerInfo, TaskState, TtyInfo, container_info};
 use proffer_tests::cluster::built;
+use proffer_tests::credential::environment;
 use proffer_tests::{Cluster, DEADLINE, place, require_isolation};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::process::Command;
@@ -29,7 +30,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
     let proffer = || {
         let mut command = Command::new(built("proffer-under-test")?);
         command
-            .env("PROFFER_MASTER", &master)
+            .envs(environment(&master))
             .stdin(Stdio::null())
             .kill_on_drop(true);
         anyhow::Ok(command)
@@ -147,7 +148,7 @@ async fn a_terminal_is_as_if_it_were_here() -> anyhow::Result<()> {
     let mut child = Command::new("/usr/bin/script")
         .args(["-q", "-f", "-c", &around, "typescript"])
         .current_dir(directory.path())
-        .env("PROFFER_MASTER", &master)
+        .envs(environment(&master))
         .env("INSIDE", inside)
         .env("SHELL", "/bin/sh")
         .stdin(Stdio::piped())
@@ -212,7 +213,7 @@ async fn a_task_is_attached_to_and_left() -> anyhow::Result<()> {
         Command::new("/usr/bin/script")
             .args(["-q", "-f", "-c", &around, name])
             .current_dir(directory.path())
-            .env("PROFFER_MASTER", &master)
+            .envs(environment(&master))
             .env("SHELL", "/bin/sh")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

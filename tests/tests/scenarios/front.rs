@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::cluster::free_port;
+use proffer_tests::credential::environment;
 use proffer_tests::front::{Front, Outcome, Proxy, web};
 use proffer_tests::http::request;
 use proffer_tests::{Cluster, require_isolation};
@@ -128,7 +129,7 @@ async fn a_reload_that_fails_is_repeated_although_nothing_changes() -> anyhow::R
             "--reload",
             reload,
         ])
-        .env("PROFFER_MASTER", front.cluster().addresses())
+        .envs(environment(&front.cluster().addresses()))
         .current_dir(&directory)
         .kill_on_drop(true)
         .spawn()?;

@@ -6,7 +6,7 @@ use proffer_proto::v1::{Offer, TaskState};
 use proffer_sdk::Framework;
 use proffer_tests::{Cluster, TestFramework, require_isolation};
 
-use crate::{shell, succeed, until};
+use crate::{administer, shell, succeed, until};
 
 /// What the command prints, and what it says beside it.
 fn is_revocable(offer: &Offer) -> bool {
@@ -22,10 +22,10 @@ async fn revocable_offer(framework: &mut TestFramework) -> anyhow::Result<Offer>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Result<()> {
     require_isolation!();
-    let builder = Cluster::builder("lending").cpus(2.0).mem(512);
+    let builder = Cluster::builder("lending").role("ads").cpus(2.0).mem(512);
     let mut cluster = builder.master_arg("--revocable-grace=10s").start().await?;
     let masters = cluster.masters().to_string();
-    succeed(&masters, &["quota", "set", "ads", "--guarantee", "cpus:2;mem:512"]).await?;
+    administer(&masters, &["quota", "set", "ads", "--guarantee", "cpus:2;mem:512"]).await?;
 
     let info = Framework::new("borrower").revocable().build();
     let mut borrower = TestFramework::subscribe(cluster.masters(), info).await?;
@@ -74,7 +74,7 @@ async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Re
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_reservation_is_lent_over_an_election() -> anyhow::Result<()> {
     require_isolation!();
-    let builder = Cluster::builder("lent").masters(3).cpus(1.0).mem(256);
+    let builder = Cluster::builder("lent").role("ads").masters(3).cpus(1.0).mem(256);
     let builder = builder.master_arg("--revocable-grace=1s").master_arg("--idle-after=1s");
     let mut cluster = builder.start().await?;
     let masters = cluster.masters().to_string();
@@ -85,7 +85,7 @@ async fn an_idle_reservation_is_lent_over_an_election() -> anyhow::Result<()> {
             return Ok(false);
         };
         let reserve = ["reserve", &id.value, "cpus:1;mem:256", "--role", "ads"];
-        Ok(succeed(&masters, &reserve).await.is_ok())
+        Ok(administer(&masters, &reserve).await.is_ok())
     })
     .await?;
     let info = Framework::new("borrower").revocable().build();

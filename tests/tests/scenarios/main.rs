@@ -58,8 +58,10 @@ mod volumes;
 
 use std::process::Output;
 
+use anyhow::Context as _;
 use proffer_proto::v1::{DurationInfo, KillPolicy};
 use proffer_sdk::Task;
+use proffer_tests::credential::{administrator_token, environment};
 use proffer_tests::{DEADLINE, cluster, until};
 use tokio::process::Command;
 
@@ -76,11 +78,11 @@ fn grace(millis: i64) -> KillPolicy {
     }
 }
 
-/// Runs `proffer` with these arguments, for these masters.
+/// Runs `proffer` with these arguments, for these masters, with the default token.
 async fn proffer(masters: &str, args: &[&str]) -> anyhow::Result<Output> {
     let output = Command::new(cluster::built("proffer-under-test")?)
         .args(args)
-        .env("PROFFER_MASTER", masters)
+        .envs(environment(masters))
         .output();
     Ok(tokio::time::timeout(DEADLINE, output).await??)
 }
@@ -89,15 +91,29 @@ async fn proffer(masters: &str, args: &[&str]) -> anyhow::Result<Output> {
 async fn proffer_as(masters: &str, credential: &str, args: &[&str]) -> anyhow::Result<Output> {
     let output = Command::new(cluster::built("proffer-under-test")?)
         .args(args)
-        .env("PROFFER_MASTER", masters)
+        .envs(environment(masters))
         .env("PROFFER_CREDENTIAL", credential)
         .output();
     Ok(tokio::time::timeout(DEADLINE, output).await??)
 }
 
-/// What it says, and what beside it, where it has to succeed.
+/// The same, with the administrator's token.
+async fn proffer_as_administrator(masters: &str, args: &[&str]) -> anyhow::Result<Output> {
+    let token = administrator_token(masters).context("the cluster has a key")?;
+    proffer_as(masters, &token, args).await
+}
+
+/// Runs a command that must succeed, with the default token. Returns its standard output and standard error.
 async fn succeed(masters: &str, args: &[&str]) -> anyhow::Result<(String, String)> {
-    let output = proffer(masters, args).await?;
+    successful(args, proffer(masters, args).await?)
+}
+
+/// The same, with the administrator's token.
+async fn administer(masters: &str, args: &[&str]) -> anyhow::Result<(String, String)> {
+    successful(args, proffer_as_administrator(masters, args).await?)
+}
+
+fn successful(args: &[&str], output: Output) -> anyhow::Result<(String, String)> {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     let (out, beside) = (text(output.stdout), text(output.stderr));
     anyhow::ensure!(output.status.success(), "{args:?}: {beside}");

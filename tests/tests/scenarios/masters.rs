@@ -55,7 +55,12 @@ fn sorted(mut addresses: Vec<&str>) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("members").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("members")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let first = cluster.local().master_addresses().to_vec();
     let mut newcomers = Vec::new();
     for name in ["newcomer", "another"] {
@@ -144,7 +149,12 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("wiped").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("wiped")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let list = cluster.masters().to_string();
     let state = State::of(cluster.masters(), "wiped").timeout(DEADLINE);
     state.put("key", "value").await?;
@@ -220,7 +230,12 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("mixed").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("mixed")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let leader = cluster.leader().await?;
     let follower = (leader + 1) % 3;
     let own = work_directory(&mut cluster, follower);
@@ -270,7 +285,12 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_send_callers_on_and_nobody_answers_without_a_leader() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("redirect").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("redirect")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let leader = cluster.leader().await?;
     let addresses = cluster.local().master_addresses().to_vec();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -310,7 +330,12 @@ async fn followers_send_callers_on_and_nobody_answers_without_a_leader() -> anyh
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("log").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("log")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let state = State::of(cluster.masters(), "log").timeout(DEADLINE);
     for key in 0..20 {
         state.put(format!("key-{key}"), vec![7; 1000]).await?;

@@ -42,7 +42,7 @@ async fn frameworks_of_mesos_go_outlive_a_leader() -> anyhow::Result<()> {
     let master = cluster.masters().addresses()[1].clone();
     let token = credential::token(&master).unwrap_or_default();
     let begin = |encoding: &str| {
-        let arguments = [encoding, &master, "administrator", &token, &command];
+        let arguments = [encoding, &master, credential::PRINCIPAL, &token, &command];
         let mut framework = Command::new(&program);
         framework.args(arguments).stdout(Stdio::piped()).kill_on_drop(true);
         framework.spawn()

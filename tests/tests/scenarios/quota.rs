@@ -7,7 +7,7 @@ use proffer_sdk::Framework;
 use proffer_tests::{Cluster, TestFramework, require_isolation};
 use serde_json::{Value, json};
 
-use crate::{proffer, shell, succeed, until};
+use crate::{administer, proffer, proffer_as_administrator, shell, succeed, until};
 
 /// What a command that succeeds prints as JSON.
 async fn rows(master: &str, args: &[&str]) -> anyhow::Result<Value> {
@@ -17,26 +17,34 @@ async fn rows(master: &str, args: &[&str]) -> anyhow::Result<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("quota").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("quota")
+        .role("web")
+        .role("ads")
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     until("the level to be raised", async || {
-        Ok(proffer(&masters, &["weights", "set", "ads=2.5", "web=0.5"])
-            .await?
-            .status
-            .success())
+        Ok(
+            proffer_as_administrator(&masters, &["weights", "set", "ads=2.5", "web=0.5"])
+                .await?
+                .status
+                .success(),
+        )
     })
     .await?;
-    succeed(&masters, &["quota", "set", "ads", "--limit", "cpus:2;ports:3"]).await?;
+    administer(&masters, &["quota", "set", "ads", "--limit", "cpus:2;ports:3"]).await?;
 
     // There is no agent that could keep the promise.
     let more = ["quota", "set", "ads", "--guarantee", "cpus:1.5"];
-    let refused = proffer(&masters, &more).await?;
+    let refused = proffer_as_administrator(&masters, &more).await?;
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     ensure!(
         refused.status.code() == Some(5) && said.contains("the cluster has 0"),
         "{said}"
     );
-    let tried = proffer(&masters, &[&more[..], &["--dry-run", "-o", "json"]].concat()).await?;
+    let tried = proffer_as_administrator(&masters, &[&more[..], &["--dry-run", "-o", "json"]].concat()).await?;
     let violations: Value = serde_json::from_slice(&tried.stdout)?;
     ensure!(tried.status.code() == Some(5), "{tried:?}");
     ensure!(
@@ -46,7 +54,7 @@ async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
             && violations[0]["forcible"] == true,
         "{violations}"
     );
-    succeed(&masters, &[&more[..], &["--force"]].concat()).await?;
+    administer(&masters, &[&more[..], &["--force"]].concat()).await?;
     let set = json!([{
         "role": "ads", "guarantees": {"cpus": 1.5}, "limits": {"cpus": 2.0, "ports": 3.0},
         "allocated": {}, "offered": {}, "reserved": {},
@@ -67,10 +75,10 @@ async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
     // What is listed can be put back.
     let file = std::env::temp_dir().join(format!("proffer-quota-{}.json", std::process::id()));
     std::fs::write(&file, serde_json::to_vec(&set)?)?;
-    succeed(&masters, &["quota", "rm", "ads"]).await?;
+    administer(&masters, &["quota", "rm", "ads"]).await?;
     ensure!(rows(&masters, &["quota", "ls"]).await? == json!([]));
     let name = file.display().to_string();
-    succeed(&masters, &["quota", "set", "--file", &name, "--force"]).await?;
+    administer(&masters, &["quota", "set", "--file", &name, "--force"]).await?;
     std::fs::remove_file(&file)?;
     ensure!(rows(&masters, &["quota", "ls"]).await? == set);
     let table = String::from_utf8(proffer(&masters, &["quota", "ls"]).await?.stdout)?;
@@ -90,11 +98,16 @@ async fn agents_for(masters: &str, target: &str, reason: &str) -> anyhow::Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_limit_holds_over_a_killed_leader_and_is_told_as_the_reason() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("limit").masters(3).cpus(2.0).start().await?;
+    let mut cluster = Cluster::builder("limit")
+        .role("ads")
+        .masters(3)
+        .cpus(2.0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     until("the level to be raised", async || {
         let set = ["quota", "set", "ads", "--limit", "cpus:0.5;mem:128"];
-        Ok(proffer(&masters, &set).await?.status.success())
+        Ok(proffer_as_administrator(&masters, &set).await?.status.success())
     })
     .await?;
     let info = Framework::new("limited").role("ads/etl").build();
@@ -121,7 +134,7 @@ async fn a_limit_holds_over_a_killed_leader_and_is_told_as_the_reason() -> anyho
     ensure!(offered.cpus().as_f64() <= 0.1 && offered.mem().is_zero(), "{offered}");
     let quotas = rows(&masters, &["quota", "ls"]).await?;
     ensure!(quotas[0]["allocated"]["mem"] == 128.0, "{quotas}");
-    let lower = proffer(&masters, &["quota", "set", "ads", "--limit", "cpus:0.1"]).await?;
+    let lower = proffer_as_administrator(&masters, &["quota", "set", "ads", "--limit", "cpus:0.1"]).await?;
     let said = String::from_utf8_lossy(&lower.stderr).into_owned();
     ensure!(
         lower.status.code() == Some(5) && said.contains("less than the 0.4 in use"),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use proffer::local::AgentOptions;
 use proffer_tests::cluster::built;
+use proffer_tests::credential::environment;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
@@ -35,7 +36,7 @@ impl Running {
         let mut child = Command::new(built("proffer-under-test")?)
             .args(["run", "--mem", "32MiB"])
             .args(arguments)
-            .env("PROFFER_MASTER", masters)
+            .envs(environment(masters))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -143,7 +144,7 @@ async fn standard_input_is_forwarded_where_it_is_asked_for() -> anyhow::Result<(
     for (flags, expected) in [(&["-i"][..], "typed\n"), (&[], "")] {
         let mut child = Command::new(built("proffer-under-test")?)
             .args([&["run", "--cpus", "0.1", "--mem", "32MiB"], flags, &["--", "cat"]].concat())
-            .env("PROFFER_MASTER", &master)
+            .envs(environment(&master))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

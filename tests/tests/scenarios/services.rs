@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
 use proffer::local::{LocalProcess, ProcessSpec};
+use proffer_tests::credential::environment;
 use proffer_tests::http::{ask, request};
 use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
 use rustix::process::{Pid, Signal, kill_process};
@@ -204,7 +205,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
             follows_new_instances(&services, &master, &follow).await?;
         }
         let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
-        command.env("PROFFER_MASTER", &master).arg("service").args(*arguments);
+        command.envs(environment(&master)).arg("service").args(*arguments);
         let output = tokio::time::timeout(2 * DEADLINE, command.output()).await??;
         let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let said = said.concat();
@@ -223,7 +224,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
 /// Follows the logs of all instances while there is one more.
 async fn follows_new_instances(services: &Services, master: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
-    command.env("PROFFER_MASTER", master).arg("service").args(arguments);
+    command.envs(environment(master)).arg("service").args(arguments);
     let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let mut lines = BufReader::new(child.stdout.take().context("it has an output")?).lines();
     let mut waits_for = vec!["web.0 | this is one of web.0", "web.2 | this is one of web.2"];
@@ -271,7 +272,7 @@ impl Services {
             name: name.to_owned(),
             program: cluster::built("proffer-under-test")?,
             args: args.collect(),
-            environment: Vec::new(),
+            environment: environment(&master),
             directory,
         })?;
         let control = process.address(DEADLINE).await?;

@@ -20,7 +20,9 @@ async fn what_an_agent_reserves_for_a_role_is_offered_to_that_role_alone() -> an
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("agent.toml");
     std::fs::write(&file, "kill_grace = '1s'\r\nattributes = { rack = 'r1' }\r\n")?;
-    let builder = Cluster::builder("static-reservations").more_resources("mem(db):256;disk(db):512");
+    let builder = Cluster::builder("static-reservations")
+        .role("db")
+        .more_resources("mem(db):256;disk(db):512");
     let builder = builder.agent_arg(format!("--config={}", file.display()));
     let mut cluster = builder.start().await?;
 

@@ -45,7 +45,7 @@ impl Jobs {
             name: "streaming".to_owned(),
             program: cluster::built("proffer-under-test")?,
             args: args.map(str::to_owned).into(),
-            environment: Vec::new(),
+            environment: proffer_tests::credential::environment(&master),
             directory: directory.join("streaming"),
         })?;
         process.address(DEADLINE).await?;

@@ -6,7 +6,7 @@ use proffer_tests::streams::{Streams, generator, totals};
 use proffer_tests::{Cluster, require_isolation};
 use serde_json::json;
 
-use crate::succeed;
+use crate::administer;
 
 const JOB: &str = "busy";
 /// Far more rows a second than a worker can take with its share of a processor.
@@ -42,7 +42,7 @@ async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -
 
     let drained = *agents(&job).first().context("it has workers")?;
     let masters = streams.cluster.masters().to_string();
-    succeed(&masters, &["agents", "drain", drained, "--grace", "1"]).await?;
+    administer(&masters, &["agents", "drain", drained, "--grace", "1"]).await?;
     let moved = |job: &JobStatus| job.phase == JobPhase::Running && !agents(job).contains(&drained);
     streams.until(JOB, "it to run elsewhere", moved).await?;
 

@@ -268,6 +268,7 @@ async fn a_master_of_level_1_is_raised_and_joined_by_others() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_is_upgraded_one_master_after_the_other() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("upgrade")
+        .as_administrator()
         .masters(3)
         .agents(0)
         .master_arg("--compatibility=1")

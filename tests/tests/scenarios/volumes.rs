@@ -84,7 +84,7 @@ async fn run(framework: &mut TestFramework, offer: &Offer, task: TaskInfo) -> an
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_in_a_volume_outlives_tasks_agents_and_masters() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("volumes").masters(3).start().await?;
+    let mut cluster = Cluster::builder("volumes").role(ROLE).masters(3).start().await?;
     let mut framework = subscribed(&mut cluster).await?;
     let offer = framework.next_offer().await?;
     let (volume, space) = volume(16.0);
@@ -143,7 +143,7 @@ async fn what_is_in_a_volume_outlives_tasks_agents_and_masters() -> anyhow::Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_volume_holds_exactly_its_size_and_grows() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("volume-size").start().await?;
+    let mut cluster = Cluster::builder("volume-size").role(ROLE).start().await?;
     let mut framework = subscribed(&mut cluster).await?;
     let offer = framework.next_offer().await?;
     let (small, space) = volume(8.0);

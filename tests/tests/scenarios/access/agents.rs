@@ -81,7 +81,10 @@ async fn refusal<T>(answer: impl Future<Output = anyhow::Result<T>>) -> anyhow::
 async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Result<()> {
     require_isolation!();
     // As users have it: `proffer run` waits a second for what the framework was offered and does not answer.
-    let builder = Cluster::builder("passes").agents(2).master_arg("--offer-patience=1s");
+    let builder = Cluster::builder("passes")
+        .as_administrator()
+        .agents(2)
+        .master_arg("--offer-patience=1s");
     let mut cluster = builder.start().await?;
     wait_for_agents(&mut cluster, 2).await?;
     let administrator = administrator_file(&mut cluster);
@@ -205,7 +208,11 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_may_read_everything_needs_no_leader() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("leaderless").masters(3).start().await?;
+    let mut cluster = Cluster::builder("leaderless")
+        .as_administrator()
+        .masters(3)
+        .start()
+        .await?;
     wait_for_agents(&mut cluster, 1).await?;
     let masters = as_administrator(&mut cluster)?;
     let mut access = AccessClient::new(masters.clone()).timeout(DEADLINE);
@@ -242,7 +249,9 @@ async fn tasks_run_as_root_only_where_it_is_granted() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir()?;
     let audit = directory.path().join("audit");
-    let builder = Cluster::builder("root").master_arg(format!("--audit-file={}", audit.display()));
+    let builder = Cluster::builder("root")
+        .as_administrator()
+        .master_arg(format!("--audit-file={}", audit.display()));
     let mut cluster = builder.start().await?;
     wait_for_agents(&mut cluster, 1).await?;
     let administrator = administrator_file(&mut cluster);

@@ -16,7 +16,7 @@ const FRAMEWORK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_framework_over_http_shows_its_token_as_bearer_or_as_a_password() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("http-token").start().await?;
+    let mut cluster = Cluster::builder("http-token").as_administrator().start().await?;
     wait_for_agents(&mut cluster, 1).await?;
     let administrator = administrator_file(&mut cluster);
     let masters = as_administrator(&mut cluster)?;
@@ -50,7 +50,7 @@ async fn a_framework_over_http_shows_its_token_as_bearer_or_as_a_password() -> a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn curl_reads_the_state_over_tls_with_a_token() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("curl").agents(0).start().await?;
+    let mut cluster = Cluster::builder("curl").as_administrator().agents(0).start().await?;
     let administrator = administrator_file(&mut cluster);
     let masters = as_administrator(&mut cluster)?;
     let mut access = AccessClient::new(masters.clone()).timeout(DEADLINE);
@@ -94,7 +94,12 @@ async fn curl_reads_the_state_over_tls_with_a_token() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_tls_callers_on_the_same_host_need_a_token_at_followers_too() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("plain").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("plain")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let masters = as_administrator(&mut cluster)?;
     let mut access = AccessClient::new(masters.clone()).timeout(DEADLINE);
     access.close(true).await?;

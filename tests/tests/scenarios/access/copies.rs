@@ -33,7 +33,7 @@ async fn register(channel: tonic::transport::Channel, info: AgentInfo) -> anyhow
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("impostors").start().await?;
+    let mut cluster = Cluster::builder("impostors").as_administrator().start().await?;
     let mut framework = cluster.framework("impostors").await?;
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("sleep 1000")).await?;
@@ -82,7 +82,7 @@ async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::R
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_is_gone_stays_outside() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("gone-agent").start().await?;
+    let mut cluster = Cluster::builder("gone-agent").as_administrator().start().await?;
     let masters = cluster.masters().to_string();
     wait_for_agents(&mut cluster, 1).await?;
     let agents = cluster.operator().get_agents().await?.agents;
@@ -101,7 +101,7 @@ async fn an_agent_that_is_gone_stays_outside() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_with_a_certificate_never_speaks_without_tls() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("no-downgrade").start().await?;
+    let mut cluster = Cluster::builder("no-downgrade").as_administrator().start().await?;
     wait_for_agents(&mut cluster, 1).await?;
     let work = cluster.local().agent_work_directory(0);
     let listener = TcpListener::bind("127.0.0.1:0").await?;

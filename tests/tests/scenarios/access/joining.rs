@@ -15,7 +15,11 @@ use crate::succeed;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_joins_with_the_printed_line_and_runs_tasks() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("join-line").agents(0).start().await?;
+    let mut cluster = Cluster::builder("join-line")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     let key = cluster.local().master_work_directory(0).join("cluster.key");
     let key = format!("--key={}", key.display());
@@ -54,7 +58,11 @@ async fn ids(cluster: &mut Cluster) -> anyhow::Result<Vec<Option<AgentId>>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_lost_its_work_directory_joins_again_as_a_new_one() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("join-again").agents(0).start().await?;
+    let mut cluster = Cluster::builder("join-again")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     let token = agent_token(&authority(&mut cluster)?);
     let mut agent = Extra::start(&mut cluster, "lost", &masters, &token).await?;
@@ -75,7 +83,11 @@ async fn an_agent_that_lost_its_work_directory_joins_again_as_a_new_one() -> any
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_that_are_no_good_are_refused_by_name() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("bad-tokens").agents(0).start().await?;
+    let mut cluster = Cluster::builder("bad-tokens")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     let authority = authority(&mut cluster)?;
 
@@ -116,7 +128,11 @@ async fn tokens_that_are_no_good_are_refused_by_name() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_goes_to_no_other_cluster() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("other-cluster").agents(0).start().await?;
+    let mut cluster = Cluster::builder("other-cluster")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let masters = cluster.masters().to_string();
     let token = agent_token(&Authority::generate());
     let agent = Extra::start(&mut cluster, "elsewhere", &masters, &token).await?;

@@ -19,7 +19,7 @@ use crate::{proffer_as, shell};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_is_followed_while_no_master_leads() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("followed").start().await?;
+    let mut cluster = Cluster::builder("followed").as_administrator().start().await?;
     wait_for_agents(&mut cluster, 1).await?;
     let administrator = administrator_file(&mut cluster);
     let masters = cluster.masters();

@@ -33,7 +33,7 @@ fn newcomer(cluster: &mut Cluster, name: &str, token: &str) -> anyhow::Result<Lo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_joins_once_with_a_token_and_agents_follow_it() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("master-token").start().await?;
+    let mut cluster = Cluster::builder("master-token").as_administrator().start().await?;
     let authority = authority(&mut cluster)?;
     let token = JoinToken::new(Kind::Master, None, Some(1)).sign(&authority).to_string();
     let mut second = newcomer(&mut cluster, "second", &token)?;

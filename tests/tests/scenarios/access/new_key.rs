@@ -12,7 +12,7 @@ use crate::{shell, until};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("new-key").start().await?;
+    let mut cluster = Cluster::builder("new-key").as_administrator().start().await?;
     let masters = cluster.masters().to_string();
     put(&masters, "all/password", "swordfish").await?;
     let mut framework = cluster.framework("new-key").await?;

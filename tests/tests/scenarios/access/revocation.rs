@@ -13,7 +13,12 @@ use crate::{shell, until};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_holds_when_the_leader_is_killed_right_after_its_answer() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("revocation").masters(3).agents(2).start().await?;
+    let mut cluster = Cluster::builder("revocation")
+        .as_administrator()
+        .masters(3)
+        .agents(2)
+        .start()
+        .await?;
     wait_for_agents(&mut cluster, 2).await?;
     let administrator = administrator_file(&mut cluster);
     let masters = cluster.masters();

@@ -56,7 +56,7 @@ pub(super) async fn raw(address: &str, request: &str) -> anyhow::Result<String> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_cluster_serves_whoever_has_a_credential() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("closed").start().await?;
+    let mut cluster = Cluster::builder("closed").as_administrator().start().await?;
     super::wait_for_agents(&mut cluster, 1).await?;
     let administrator = administrator_file(&mut cluster);
     let masters = as_administrator(&mut cluster)?;
@@ -114,7 +114,11 @@ async fn a_closed_cluster_serves_whoever_has_a_credential() -> anyhow::Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_learn_nothing_of_a_closed_cluster() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("discreet").agents(0).start().await?;
+    let mut cluster = Cluster::builder("discreet")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let address = cluster.local().master_address().to_owned();
     let cluster_id = cluster.group().await?.cluster_id;
     let masters = as_administrator(&mut cluster)?;

@@ -31,7 +31,11 @@ async fn outdated(masters: &str) -> anyhow::Result<Vec<Value>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("rotate-key").agents(AGENTS).start().await?;
+    let mut cluster = Cluster::builder("rotate-key")
+        .as_administrator()
+        .agents(AGENTS)
+        .start()
+        .await?;
     wait_for_agents(&mut cluster, AGENTS).await?;
     let (masters, address) = (cluster.masters(), cluster.addresses());
     let (earlier, administrator) = (authority(&mut cluster)?, administrator_file(&mut cluster));
@@ -112,7 +116,12 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("rotate-refused").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("rotate-refused")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let (present, addresses) = (authority(&mut cluster)?, cluster.addresses());
     let leader = cluster.leader().await?;
     let away = (leader + 1) % 3;
@@ -162,7 +171,9 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
 async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
     require_isolation!();
     let directory = tempfile::tempdir_in("/var/tmp")?;
-    let builder = Cluster::builder("rotate-streaming").agent_arg(format!("--writable={}", directory.path().display()));
+    let builder = Cluster::builder("rotate-streaming")
+        .as_administrator()
+        .agent_arg(format!("--writable={}", directory.path().display()));
     let streams = Streams::start(builder.start().await?, 1, 1, &directory.path().join("store")).await?;
     let sql = streams::totals(&streams::generator(None, 1_000), &directory.path().join("out"));
     let spec = json!({ "name": "bids", "sql": sql, "workers": 2, "epoch_ms": 200, "cpus": 0.1, "mem": 256 });

@@ -13,7 +13,11 @@ const SERVICE: &str = "{id: web, command: sleep 1000, instances: 2, env: {KEY: h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn services_of_a_closed_cluster_are_changed_through_the_masters() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("closed-schedulers").agents(0).start().await?;
+    let mut cluster = Cluster::builder("closed-schedulers")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let administrator = administrator_file(&mut cluster);
     let masters = as_administrator(&mut cluster)?;
     let scheduler = add(&masters, &administrator, &["services", "--role=web", "--user=nobody"]).await?;

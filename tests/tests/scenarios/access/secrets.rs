@@ -51,7 +51,9 @@ fn leaks(directory: &Path, texts: &[String], found: &mut Vec<String>) -> anyhow:
 async fn a_task_gets_the_secret_that_it_names() -> anyhow::Result<()> {
     require_isolation!();
     // The registry is written to snapshots all the time.
-    let builder = Cluster::builder("secrets").master_arg("--snapshot-entries=3");
+    let builder = Cluster::builder("secrets")
+        .as_administrator()
+        .master_arg("--snapshot-entries=3");
     let mut cluster = builder.start().await?;
     let masters = cluster.masters().to_string();
     put(&masters, "web/password", "an earlier one").await?;
@@ -134,7 +136,11 @@ async fn pages(master: &str) -> anyhow::Result<Vec<(String, String)>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Result<()> {
     require_isolation!();
-    let mut front = Front::start(Cluster::builder("service-secret").start().await?, &["--role=web"]).await?;
+    let mut front = Front::start(
+        Cluster::builder("service-secret").as_administrator().start().await?,
+        &["--role=web"],
+    )
+    .await?;
     let masters = front.cluster().masters().to_string();
     put(&masters, "web/password", VALUE).await?;
     put(&masters, "db/password", VALUE).await?;

@@ -16,7 +16,11 @@ use super::{authority, channel};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_s_certificate_opens_nothing_but_the_link_of_agents() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("services-of-machines").agents(0).start().await?;
+    let mut cluster = Cluster::builder("services-of-machines")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let authority = authority(&mut cluster)?;
     let address = cluster.local().master_address().to_owned();
     let agent = authority.equip(&Machine::new_agent(authority.pin()));

@@ -35,7 +35,12 @@ async fn log_in(master: &str, token: &str) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cookie_is_good_at_a_new_leader_and_ends_with_its_credential() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("cookies").masters(3).agents(0).start().await?;
+    let mut cluster = Cluster::builder("cookies")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .start()
+        .await?;
     let administrator = administrator_file(&mut cluster);
     let masters = cluster.masters();
     let mut access = AccessClient::new(masters.clone()).timeout(DEADLINE);

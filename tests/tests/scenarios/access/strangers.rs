@@ -12,7 +12,7 @@ const HALF_HANDSHAKE: &[u8] = &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connections_are_closed_while_others_are_served() -> anyhow::Result<()> {
-    let mut cluster = Cluster::builder("silence").agents(0).start().await?;
+    let mut cluster = Cluster::builder("silence").as_administrator().agents(0).start().await?;
     let address = cluster.local().master_address().to_owned();
     let began = Instant::now();
     let mut silent = Vec::new();
@@ -36,7 +36,11 @@ async fn silent_connections_are_closed_while_others_are_served() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_is_refused_before_its_body_has_come() -> anyhow::Result<()> {
-    let cluster = Cluster::builder("long-body").agents(0).start().await?;
+    let cluster = Cluster::builder("long-body")
+        .as_administrator()
+        .agents(0)
+        .start()
+        .await?;
     let master = cluster.addresses();
     for path in ["/api/v1", "/api/v1/scheduler"] {
         let mut stream = TcpStream::connect(&master).await?;

@@ -67,7 +67,10 @@ impl Requests {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<()> {
     require_isolation!();
-    let builder = Cluster::builder("becomes-closed").masters(3).released();
+    let builder = Cluster::builder("becomes-closed")
+        .as_administrator()
+        .masters(3)
+        .released();
     let mut front = Front::start(builder.start().await?, &[]).await?;
     let mut spec = web("web", 2)?;
     // The older scheduler does not know the field.
@@ -140,6 +143,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compatibility_keeps_a_group_open() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("kept-open")
+        .as_administrator()
         .agents(0)
         .master_arg(AS_RELEASED)
         .start()

@@ -6,12 +6,13 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use proffer::local::{LocalProcess, ProcessSpec};
 use proffer_tests::cluster::built;
+use proffer_tests::credential::environment;
 use proffer_tests::streams::{Streams, generator, totals};
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::succeed;
+use crate::{administer, succeed};
 
 /// Commands, the released fields of `-o json` with their types, and the fields whose type differs in `jsonl` and `yaml`.
 const TYPES: [(&str, &str, &str); 14] = [
@@ -163,7 +164,7 @@ async fn a_full_disk_is_a_failure(masters: &str) -> anyhow::Result<()> {
     for command in TYPES.iter().map(|(command, ..)| *command).chain(others.split(", ")) {
         let child = Command::new(built("proffer-under-test")?)
             .args(command.split(' '))
-            .env("PROFFER_MASTER", masters)
+            .envs(environment(masters))
             .stdout(File::create("/dev/full")?)
             .stderr(std::process::Stdio::piped())
             .kill_on_drop(true)
@@ -184,11 +185,7 @@ async fn complete(masters: &str, line: &str) -> anyhow::Result<String> {
         COMP_WORDS=(proffer "$@"); COMP_CWORD=$#; _proffer proffer "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo -n "${COMPREPLY[*]}""#;
     let mut bash = Command::new("bash");
     bash.args(["-c", script]).arg(built("proffer-under-test")?);
-    let output = bash
-        .args(line.split(' '))
-        .env("PROFFER_MASTER", masters)
-        .output()
-        .await?;
+    let output = bash.args(line.split(' ')).envs(environment(masters)).output().await?;
     Ok(String::from_utf8(output.stdout)?)
 }
 
@@ -215,7 +212,7 @@ fn start_services(cluster: &mut Cluster) -> anyhow::Result<LocalProcess> {
         name: "services".to_owned(),
         program: cluster.program(),
         args: vec!["services".to_owned(), format!("--master={}", cluster.masters())],
-        environment: Vec::new(),
+        environment: environment(&cluster.addresses()),
         directory: cluster.local().directory().join("services"),
     })?)
 }
@@ -259,7 +256,7 @@ async fn commands_print_typed_data_report_failed_writes_and_complete_names() -> 
         tokio::try_join!(succeed(&masters, &run_service), succeed(&masters, &run_job), schedulers)?;
     succeed(&masters, &["stream", "cancel", "010"]).await?;
 
-    let (_, warning) = succeed(&masters, &["maintenance", "schedule", "misspelt"]).await?;
+    let (_, warning) = administer(&masters, &["maintenance", "schedule", "misspelt"]).await?;
     ensure!(warning.contains("warning: no agent is known on misspelt"), "{warning}");
 
     formats_have_their_types(&masters).await?;
@@ -270,7 +267,7 @@ async fn commands_print_typed_data_report_failed_writes_and_complete_names() -> 
     let host = agent["hostname"].as_str().unwrap_or_default();
     for machines in [&[host][..], &["other", "--force"]] {
         let schedule = [&["maintenance", "schedule", "--in", "7200"], machines].concat();
-        let (_, warning) = succeed(&masters, &schedule).await?;
+        let (_, warning) = administer(&masters, &schedule).await?;
         ensure!(warning.is_empty(), "{warning}");
     }
     drop(services);

@@ -28,7 +28,10 @@ pub(super) const CLEANING: &[Place] = &[SANDBOX_BEFORE_REMOVAL, SANDBOX_REMOVED]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_ends_at_any_place_loses_no_task_and_starts_none_twice() -> anyhow::Result<()> {
     require_isolation!();
-    let cluster = Cluster::builder("faults-agent").faults().agent_arg("--gc-delay=1");
+    let cluster = Cluster::builder("faults-agent")
+        .as_administrator()
+        .faults()
+        .agent_arg("--gc-delay=1");
     let mut cluster = cluster.start().await?;
     let mut framework = Playing::start(cluster.masters(), "faults").await?;
     let mut tasks = Tasks::below(cluster.local().directory().to_owned());

@@ -24,6 +24,7 @@ pub(super) const PLACES: &[Place] = &[
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("faults-group")
+        .as_administrator()
         .masters(3)
         .agents(0)
         .faults()

@@ -21,7 +21,12 @@ fn keys(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("faults-key").masters(3).faults().start().await?;
+    let mut cluster = Cluster::builder("faults-key")
+        .as_administrator()
+        .masters(3)
+        .faults()
+        .start()
+        .await?;
     let addresses = cluster.addresses();
     for &place in PLACES {
         for behind_leader in [0, 1] {

@@ -31,7 +31,10 @@ pub(super) const VOTING: &[Place] = &[VOTE_BEFORE_WRITE];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
     require_isolation!();
-    let cluster = Cluster::builder("faults-masters").masters(3).faults();
+    let cluster = Cluster::builder("faults-masters")
+        .as_administrator()
+        .masters(3)
+        .faults();
     let mut cluster = cluster.master_arg("--snapshot-entries=30").start().await?;
     let mut framework = Playing::start(cluster.masters(), "faults").await?;
     let mut tasks = Tasks::below(cluster.local().directory().to_owned());
@@ -73,7 +76,11 @@ async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
 async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::Result<()> {
     const ENOSPC: i32 = 28;
     const EIO: i32 = 5;
-    let cluster = Cluster::builder("faults-disk").masters(3).agents(0).faults();
+    let cluster = Cluster::builder("faults-disk")
+        .as_administrator()
+        .masters(3)
+        .agents(0)
+        .faults();
     let mut cluster = cluster.master_arg("--snapshot-entries=30").start().await?;
     let writes = Writes::begin(cluster.masters());
     for (place, error) in [

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
+use proffer_tests::credential::environment;
 use proffer_tests::hosts::{Hosts, can_have_hosts};
 use proffer_tests::images::{Workshop, has};
 use proffer_tests::{Cluster, cluster};
@@ -71,7 +72,7 @@ async fn run_examples(workshop: &Workshop) -> anyhow::Result<()> {
     let words = line.context("the example")?.split_whitespace();
     let run = Command::new(cluster::built("proffer-under-test")?)
         .args(words.skip(1).take_while(|word| *word != "#"))
-        .env("PROFFER_MASTER", &master)
+        .envs(environment(&master))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)

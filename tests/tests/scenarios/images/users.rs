@@ -43,7 +43,7 @@ async fn files_and_volumes_are_usable_after_su_and_closed_to_the_host() -> anyho
     let artifact = artifacts.path().join("artifact");
     std::fs::write(&artifact, "e\n")?;
 
-    let mut cluster = Cluster::builder("image_users").start().await?;
+    let mut cluster = Cluster::builder("image_users").role("db").start().await?;
     let master = cluster.masters().to_string();
     let services = Services::start_with(&mut cluster, "services", &["--role", "db", "--user", "nobody"]).await?;
     let mut spec = json!({

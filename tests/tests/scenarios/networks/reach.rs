@@ -1,6 +1,7 @@
 //! The default network: who reaches a task, whom it reaches, and what outlives the agent.
 
 use proffer_proto::v1::{HealthCheck, TaskState, health_check};
+use proffer_tests::credential::environment;
 use proffer_tests::{place, require_isolation};
 
 use super::{Scene, addresses, container, get, mapped, on_hosts, server, written};
@@ -173,7 +174,7 @@ fn run_publishes_a_port() -> anyhow::Result<()> {
         ];
         let mut run = tokio::process::Command::new(proffer_tests::cluster::built("proffer-under-test")?)
             .args(args)
-            .env("PROFFER_MASTER", masters)
+            .envs(environment(&masters))
             .kill_on_drop(true)
             .spawn()?;
         let address = format!("{}:{port}", scene.host());

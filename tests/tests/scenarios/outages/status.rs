@@ -11,7 +11,7 @@ use anyhow::ensure;
 use proffer_tests::site::{MASTER_PORT, Site};
 use serde_json::Value;
 
-use crate::{proffer, until};
+use crate::{proffer_as_administrator, until};
 
 const LAG_MAX: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -128,7 +128,7 @@ async fn poll(
 ) -> anyhow::Result<()> {
     loop {
         let began = Instant::now();
-        let output = proffer(&masters, &["status", "--json"]).await?;
+        let output = proffer_as_administrator(&masters, &["status", "--json"]).await?;
         let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let mut down = Down::new();
         if json.is_null() {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use proffer_proto::v1::{TaskInfo, TaskState};
 use proffer_tests::cluster::built;
+use proffer_tests::credential::environment;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -23,7 +24,7 @@ fn start(cluster: &Cluster, line: &str) -> anyhow::Result<Child> {
     Ok(Command::new("bash")
         .args(["-o", "pipefail", "-c", line])
         .env("P", built("proffer-under-test")?)
-        .env("PROFFER_MASTER", cluster.addresses())
+        .envs(environment(&cluster.addresses()))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -5,7 +5,7 @@ use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use serde_json::{Value, json};
 
 use super::Services;
-use crate::{succeed, until};
+use crate::{administer, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyhow::Result<()> {
@@ -32,7 +32,7 @@ async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyho
     services.put("web", &spec).await?;
     services.running(2).await?;
 
-    succeed(&master, &["maintenance", "schedule", "machine0", "--in", "500"]).await?;
+    administer(&master, &["maintenance", "schedule", "machine0", "--in", "500"]).await?;
     let least = leaves(&services, "machine0").await?;
     ensure!(least == 2, "so many were ready at any time: {least}");
     until("nobody to be asked for the machine", async || {
@@ -42,13 +42,13 @@ async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyho
     })
     .await?;
 
-    succeed(&master, &["maintenance", "unschedule", "machine0"]).await?;
+    administer(&master, &["maintenance", "unschedule", "machine0"]).await?;
     let agents = hosts(&master).await?;
     let (_, drained) = agents
         .iter()
         .find(|(host, _)| host == "machine1")
         .context("a machine")?;
-    succeed(&master, &["agents", "drain", drained]).await?;
+    administer(&master, &["agents", "drain", drained]).await?;
     leaves(&services, "machine1").await?;
     let service = services.ask("GET", "/v1/services/web", "", 200).await?;
     let failures = service["instances"].as_array().into_iter().flatten();

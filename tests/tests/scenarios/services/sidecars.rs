@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
+use proffer_tests::credential::environment;
 use proffer_tests::http::request;
 use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
 use rustix::process::{Pid, Signal, kill_process};
@@ -102,7 +103,7 @@ async fn put(services: &Services, step: &str) -> anyhow::Result<()> {
 /// What `proffer service` says to that, if it ends well.
 async fn said(master: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
-    command.env("PROFFER_MASTER", master).arg("service").args(arguments);
+    command.envs(environment(master)).arg("service").args(arguments);
     let output = tokio::time::timeout(2 * DEADLINE, command.output()).await??;
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{arguments:?}: {stderr}");
@@ -135,7 +136,11 @@ async fn pids_of(cluster: &mut Cluster, tasks: &Tasks) -> anyhow::Result<BTreeMa
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_with_a_volume_comes_back_to_it_when_its_sidecar_is_sick() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("services-sick-sidecar").agents(2).start().await?;
+    let mut cluster = Cluster::builder("services-sick-sidecar")
+        .role("db")
+        .agents(2)
+        .start()
+        .await?;
     let services = Services::start_with(&mut cluster, "services", &["--role", "db"]).await?;
     let master = cluster.local().master_address().to_owned();
     let spec = json!({

@@ -1,6 +1,7 @@
 //! Two schedulers of one name: one is active, the other takes over.
 
 use anyhow::ensure;
+use proffer_tests::credential::environment;
 use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
 use rustix::process::Signal;
 
@@ -74,7 +75,7 @@ async fn leads(active: &Services) -> anyhow::Result<()> {
 async fn command(cluster: &mut Cluster, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
     let master = cluster.local().master_address().to_owned();
-    command.env("PROFFER_MASTER", master).arg("service").args(arguments);
+    command.envs(environment(&master)).arg("service").args(arguments);
     let output = tokio::time::timeout(2 * DEADLINE, command.output()).await??;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)

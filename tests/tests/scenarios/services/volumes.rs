@@ -25,7 +25,11 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
         proffer_skip::skip!("{REDIS} and {REDIS_CLI} are not there (Debian: redis-server)");
         return Ok(());
     }
-    let mut cluster = Cluster::builder("services-volumes").agents(2).start().await?;
+    let mut cluster = Cluster::builder("services-volumes")
+        .role("db")
+        .agents(2)
+        .start()
+        .await?;
     let mut services = Services::start_with(&mut cluster, "services", &["--role", "db"]).await?;
     put(&services, 64, 1, "keep").await?;
     let mut database = Database::of(&services, "").await?;

@@ -1,6 +1,7 @@
 //! Several teams on one cluster.
 
 mod colleague;
+mod default_token;
 mod frameworks;
 mod jobs;
 mod leaks;
