@@ -424,7 +424,7 @@ impl Store {
         };
         let fall_back = |known: Got, outage: String| {
             tracing::warn!(
-                image = request.key,
+                image = transport::without_query(&request.key),
                 outage,
                 "the image on disk is used without a check for a newer one"
             );
@@ -468,12 +468,12 @@ impl Store {
                 if let (Some(known), true) = (&known, request.order.cached) {
                     return Ok(known.clone());
                 }
-                let file = Fetched(request.shelf.file());
+                let (file, shown) = (Fetched(request.shelf.file()), transport::without_query(name));
                 match (self.fetch(name, &file.0, budget).await, known) {
                     (Err(transport::Error::Broken(outage)), Some(known)) => {
-                        return fall_back(known, format!("{name}: {outage}"));
+                        return fall_back(known, format!("{shown}: {outage}"));
                     }
-                    (fetched, _) => fetched.map_err(|error| format!("{name}: {error}"))?,
+                    (fetched, _) => fetched.map_err(|error| format!("{shown}: {error}"))?,
                 }
                 let images = aci::read(&file.0, directory)?;
                 let version = images.last().map_or_else(String::new, |image| image.digest.to_string());

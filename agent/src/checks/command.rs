@@ -2,18 +2,17 @@
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use proffer_proto::v1;
 use tokio::io::unix::AsyncFd;
 
-use super::{MESSAGE_BYTES_MAX, Result};
+use super::{Output, Result};
 use crate::containerizer::Streams;
 use crate::core::checks::{CheckOrder, Seen};
 use crate::launcher::Launcher;
 use crate::{shell, task_environment};
 
-pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::CommandInfo) -> Result {
+pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::CommandInfo, output: &Output) -> Result {
     let described = launcher.describe(&order.container, &order.framework, &order.task, None);
     let mut container = described.map_err(|failure| failure.message)?;
     task_environment::override_variables(&mut container.environment, command);
@@ -22,26 +21,17 @@ pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::C
     let mut program = entered.map_err(|error| format!("{} failed: {}", error.stage, error.reason))?;
     drop(program.input.take());
     // Read to the end: a program that cannot write would not end.
-    let said = Arc::new(Mutex::new(Vec::new()));
-    let streams = [program.output.take(), program.errors.take()].map(|stream| read(stream, Arc::clone(&said)));
-    let ended = async {
-        let [output, errors] = streams;
-        tokio::join!(output, errors, program.wait()).2
-    };
-    let exit = ended.await;
-    let said = std::mem::take(&mut *said.lock().unwrap_or_else(PoisonError::into_inner));
-    let said = String::from_utf8_lossy(&said).trim().to_owned();
+    let [stdout, stderr] = [program.output.take(), program.errors.take()].map(|stream| read(stream, output));
+    let exit = tokio::join!(stdout, stderr, program.wait()).2;
     match (exit.code, exit.signal) {
-        (Some(0), _) => Ok((Seen::ExitCode(0), said)),
-        (Some(code), _) if said.is_empty() => Ok((Seen::ExitCode(code), format!("exited with code {code}"))),
-        (Some(code), _) => Ok((Seen::ExitCode(code), format!("exited with code {code}: {said}"))),
+        (Some(0), _) => Ok((Seen::ExitCode(0), String::new())),
+        (Some(code), _) => Ok((Seen::ExitCode(code), format!("exited with code {code}"))),
         (None, Some(signal)) => Err(format!("ended by signal {signal}")),
         (None, None) => Err("ended with its container".into()),
     }
 }
 
-/// Keeps the beginning.
-async fn read(stream: Option<OwnedFd>, said: Arc<Mutex<Vec<u8>>>) {
+async fn read(stream: Option<OwnedFd>, output: &Output) {
     let Some(stream) = stream else { return };
     if rustix::io::ioctl_fionbio(&stream, true).is_err() {
         return;
@@ -56,11 +46,7 @@ async fn read(stream: Option<OwnedFd>, said: Arc<Mutex<Vec<u8>>>) {
     let mut buffer = [0; 4096];
     while let Ok(mut ready) = stream.readable().await {
         match ready.try_io(|stream| Ok(rustix::io::read(stream.get_ref(), &mut buffer)?)) {
-            Ok(Ok(length @ 1..)) => {
-                let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
-                let room = MESSAGE_BYTES_MAX.saturating_sub(said.len());
-                said.extend_from_slice(&buffer[..length.min(room)]);
-            }
+            Ok(Ok(length @ 1..)) => output.push(&buffer[..length]),
             Ok(_ended) => return,
             Err(_not_yet) => {}
         }

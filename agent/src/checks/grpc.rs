@@ -9,7 +9,7 @@ use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 use tonic_prost::ProstCodec;
 
-use super::{Result, connect};
+use super::{Output, Result, connect};
 use crate::cgroups::Hierarchy;
 use crate::core::checks::Seen;
 
@@ -30,7 +30,7 @@ pub(super) struct HealthCheckResponse {
 /// `SERVING`.
 const SERVING: i32 = 1;
 
-pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>) -> Result {
+pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>, output: &Output) -> Result {
     let mut stream = Some(TokioIo::new(connect(address, tree).await?));
     let address = SocketAddr::from(address);
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
@@ -65,7 +65,10 @@ pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hie
         Err(status) if status.code() == Code::NotFound => {
             Ok((Seen::Serving(false), format!("service {service:?} is not known")))
         }
-        Err(status) => Err(format!("{address}: {}: {}", status.code(), status.message())),
+        Err(status) => {
+            output.push(status.message().as_bytes());
+            Err(format!("{address}: {}", status.code()))
+        }
     }
 }
 

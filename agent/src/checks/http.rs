@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use axum::body::Body;
 use http::{Request, header};
 use hyper_util::rt::TokioIo;
+use proffer_proto::redact;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{Result, connect, tls};
@@ -22,6 +23,7 @@ pub(super) async fn ask(tls: bool, address: (IpAddr, u16), path: &str, tree: Opt
         },
         false => get(stream, authority, path).await,
     };
+    let path = redact::uri(path);
     let status = status.map_err(|problem| format!("GET {scheme}://{authority}{path}: {problem}"))?;
     Ok((
         Seen::HttpStatus(status),

@@ -9,7 +9,7 @@ mod tls;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -26,17 +26,35 @@ use crate::launcher::Launcher;
 static COMMANDS: Semaphore = Semaphore::const_new(16);
 /// How many questions are under way at once.
 static QUESTIONS: Semaphore = Semaphore::const_new(256);
-/// What is said of a check is no longer than this, in bytes.
+/// The limit of a check's message, and that of its output.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// What was seen, and more of it for people.
+/// The result, and a message that holds nothing of the task's output.
 type Result = std::result::Result<(Seen, String), String>;
+
+/// The beginning of what a check printed, or of a server's error text. It outlasts a timeout.
+#[derive(Debug, Default)]
+struct Output(Mutex<Vec<u8>>);
+
+impl Output {
+    fn push(&self, bytes: &[u8]) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
+        kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    }
+
+    fn into_text(self) -> String {
+        let kept = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&kept).trim().to_owned()
+    }
+}
 
 /// Makes a check and tells the driver.
 pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mpsc::Sender<Event>) {
     let (launcher, events) = (Arc::clone(launcher), events.clone());
     tokio::spawn(async move {
-        let (seen, mut message) = make(&launcher, &order).await;
+        let output = Output::default();
+        let (seen, mut message) = make(&launcher, &order, &output).await;
         let end = (0..=MESSAGE_BYTES_MAX.min(message.len()))
             .rev()
             .find(|at| message.is_char_boundary(*at));
@@ -45,13 +63,14 @@ pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mps
             number: order.number,
             seen,
             message,
+            output: output.into_text(),
         };
         let checked = Input::Checked(order.container, order.kind, answer);
         let _ = events.send(Event::Input(checked)).await;
     });
 }
 
-async fn make(launcher: &Launcher, order: &CheckOrder) -> (Seen, String) {
+async fn make(launcher: &Launcher, order: &CheckOrder, output: &Output) -> (Seen, String) {
     let permits = match order.probe {
         Probe::Command(_) => &COMMANDS,
         _ => &QUESTIONS,
@@ -60,13 +79,13 @@ async fn make(launcher: &Launcher, order: &CheckOrder) -> (Seen, String) {
     let tree = launcher.containerizer.tree();
     let ask = async {
         match &order.probe {
-            Probe::Command(command) => command::ask(launcher, order, command).await,
+            Probe::Command(command) => command::ask(launcher, order, command, output).await,
             Probe::Http { tls, address, path, .. } => http::ask(*tls, *address, path, tree).await,
             Probe::Tcp { address } => match connect(*address, tree).await {
                 Ok(_connected) => Ok((Seen::Connected(true), String::new())),
                 Err(problem) => Ok((Seen::Connected(false), problem)),
             },
-            Probe::Grpc { address, service } => grpc::ask(*address, service, tree).await,
+            Probe::Grpc { address, service } => grpc::ask(*address, service, tree, output).await,
         }
     };
     let (seen, message) = within(order.timeout, ask).await;

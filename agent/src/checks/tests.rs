@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::grpc::{HealthCheckRequest, HealthCheckResponse};
-use super::{connect, grpc, http, within};
+use super::{Output, connect, grpc, http, within};
 use crate::core::checks::Seen;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -42,7 +42,8 @@ async fn a_web_server_is_asked_for_its_status() {
     for (path, status) in [("/good?a=b", 200), ("/bad", 503), ("/none", 404)] {
         let (seen, message) = http::ask(false, (HOST, port), path, None).await.unwrap();
         assert_eq!(seen, Seen::HttpStatus(status), "{message}");
-        assert!(message.ends_with(&format!("{path}: status {status}")), "{message}");
+        let shown = path.trim_end_matches("?a=b");
+        assert!(message.ends_with(&format!("{shown}: status {status}")), "{message}");
     }
     let problem = http::ask(false, (HOST, nobody().await), "/", None).await.unwrap_err();
     assert!(problem.contains("cannot connect to 127.0.0.1:"), "{problem}");
@@ -136,25 +137,31 @@ async fn a_grpc_service_is_asked_whether_it_serves() {
         count.fetch_add(1, Ordering::SeqCst);
     });
     tokio::spawn(async move { axum::serve(listener, router).await });
-    assert_eq!(grpc::ask((HOST, port), "", None).await.unwrap().0, Seen::Serving(true));
+    assert_eq!(
+        grpc::ask((HOST, port), "", None, &Output::default()).await.unwrap().0,
+        Seen::Serving(true)
+    );
     assert_eq!(connections.load(Ordering::SeqCst), 1);
-    let (seen, message) = grpc::ask((HOST, port), "tired", None).await.unwrap();
+    let (seen, message) = grpc::ask((HOST, port), "tired", None, &Output::default())
+        .await
+        .unwrap();
     assert_eq!(
         (seen, message.as_str()),
         (Seen::Serving(false), "not SERVING: status 2")
     );
     assert_eq!(
-        grpc::ask((HOST, port), "unheard", None).await.unwrap().0,
+        grpc::ask((HOST, port), "unheard", None, &Output::default())
+            .await
+            .unwrap()
+            .0,
         Seen::Serving(false)
     );
+    let output = Output::default();
+    let message = grpc::ask((HOST, port), "closed", None, &output).await.unwrap_err();
+    assert!(!message.contains("not for you"), "{message}");
+    assert_eq!(output.into_text(), "not for you");
     assert!(
-        grpc::ask((HOST, port), "closed", None)
-            .await
-            .unwrap_err()
-            .contains("not for you")
-    );
-    assert!(
-        grpc::ask((HOST, nobody().await), "", None)
+        grpc::ask((HOST, nobody().await), "", None, &Output::default())
             .await
             .unwrap_err()
             .contains("cannot connect")
@@ -177,7 +184,7 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
         }
     });
     let limit = Duration::from_millis(50);
-    let (seen, message) = within(limit, grpc::ask((HOST, port), "", None)).await;
+    let (seen, message) = within(limit, grpc::ask((HOST, port), "", None, &Output::default())).await;
     assert_eq!((seen, message.as_str()), (Seen::Nothing, "no answer within 0.05 s"));
     tokio::time::timeout(Duration::from_secs(20), left)
         .await

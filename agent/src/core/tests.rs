@@ -402,6 +402,7 @@ fn checked(container: ContainerId, arguments: &[&str]) -> Input {
         number: arguments[1].parse().unwrap(),
         seen,
         message: message.into(),
+        output: String::new(),
     };
     Input::Checked(container, kind, answer)
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use proffer_proto::link::{Acknowledge, Freed, StatusUpdate, agent_message};
-use proffer_proto::v1;
+use proffer_proto::{redact, v1};
 
 use super::task::{Delivery, is_terminal};
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
@@ -23,6 +23,8 @@ pub(super) struct News {
     pub(super) source: v1::task_status::Source,
     pub(super) reason: Option<v1::task_status::Reason>,
     pub(super) message: Option<String>,
+    /// The output of a check.
+    pub(super) data: Option<Vec<u8>>,
     pub(super) limitation: Option<v1::TaskResourceLimitation>,
     /// How the program ended, as `waitpid` tells it.
     pub(super) exit_status: Option<i32>,
@@ -37,6 +39,7 @@ impl News {
             source,
             reason: None,
             message: None,
+            data: None,
             limitation: None,
             exit_status: None,
             labels: Vec::new(),
@@ -126,7 +129,7 @@ pub(super) fn push_status(
     let state = status.state();
     tracing::info!(
         framework_id = name.framework, task_id = name.task, container_id = %task.container,
-        state = state.as_str_name(), message = status.message.as_deref(), "task changed"
+        state = state.as_str_name(), message = status.message.as_deref().map(redact::text), "task changed"
     );
     let update = Update {
         framework: name.framework.clone(),
@@ -266,7 +269,8 @@ fn status(
     v1::TaskStatus {
         task_id: task.info.task_id.clone(),
         state: news.state.into(),
-        message: news.message,
+        message: news.message.as_deref().map(redact::text),
+        data: news.data,
         agent_id: Some(task.info.agent_id.clone()),
         timestamp: Some(now.seconds()),
         executor_id: Some(v1::ExecutorId {

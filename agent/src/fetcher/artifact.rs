@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use proffer_images::checksum::Checksum;
 use proffer_images::transport;
+use proffer_proto::redact;
 use proffer_proto::v1::command_info::Uri;
 
 /// The longest URI and the longest name.
@@ -16,7 +17,7 @@ const RESERVED: [&str; 5] = ["stdout", "stderr", ".tmp", ".fetched", super::LOG_
 /// One artifact to be put into a sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Artifact {
-    /// As it was written, for messages.
+    /// As it was written, with its credentials. `Display` leaves them out.
     pub(crate) uri: String,
     /// Where it comes from.
     pub(crate) source: Source,
@@ -74,7 +75,7 @@ impl Artifact {
     /// # Errors
     /// What cannot be fetched, and what could be.
     pub(crate) fn parse(uri: &Uri) -> Result<Self, String> {
-        let shown: String = uri.value.chars().take(200).collect();
+        let shown: String = redact::uri(&uri.value).chars().take(200).collect();
         let failed = |problem: String| format!("command.uris: `{}`: {problem}", shown.escape_debug());
         if uri.value.len() > TEXT_BYTES_MAX || uri.value.contains(['\0', '\n', '\r']) {
             return Err(failed(format!(
@@ -120,7 +121,7 @@ impl Artifact {
 
 impl fmt::Display for Artifact {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.uri)
+        formatter.write_str(&redact::uri(&self.uri))
     }
 }
 
@@ -218,13 +219,14 @@ mod tests {
             ("http://h/", "output_file"),
             ("http://", "URL"),
             ("http://me:secret@h/x", "passwords"),
+            ("ftp://me:secret@h/x?secret", "`ftp://h/x`"),
             ("http://h/%2e%2e", "without `..`"),
             ("http://h/x.tar.bz2", "extract"),
             ("http://h/a\nb", "line ends"),
         ] {
             let error = parse(value, |_| {}).unwrap_err();
             assert!(
-                error.starts_with("command.uris: `") && error.contains(says),
+                error.starts_with("command.uris: `") && error.contains(says) && !error.contains("secret"),
                 "{value}: {error}"
             );
         }

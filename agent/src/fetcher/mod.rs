@@ -203,7 +203,7 @@ impl Fetcher {
         let mut budget = Budget::new(most, &wanted);
         for uri in task.uris {
             let artifact = Artifact::parse(uri)?;
-            run.progress.of(&artifact.uri);
+            run.progress.of(&artifact.to_string());
             run.one(&artifact, &mut budget).map_err(|problem| {
                 run.progress.say(&problem);
                 format!("command.uris: `{artifact}`: {problem}")

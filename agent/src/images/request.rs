@@ -2,7 +2,7 @@
 
 use proffer_images::{Order, Source};
 use proffer_proto::v1::container_info::{DockerInfo, Type};
-use proffer_proto::{secrets, v1};
+use proffer_proto::{redact, secrets, v1};
 
 /// The image of a container, as an order and as it is named; none where the container sees the host's files.
 ///
@@ -65,7 +65,7 @@ fn of_mesos(image: &v1::Image) -> Result<(Order, String), String> {
                 cached: image.cached(),
                 credentials: None,
             };
-            Ok((order, appc.name.clone()))
+            Ok((order, redact::uri(&appc.name)))
         }
     }
 }

@@ -9,7 +9,7 @@ use proffer_http::Encoding;
 use proffer_proto::api::agent_operator_server::AgentOperator;
 use proffer_proto::v1::agent::call::{SetLoggingLevel, Type};
 use proffer_proto::v1::agent::{Call, Response, response};
-use proffer_proto::{secrets, v1};
+use proffer_proto::{redact, secrets, v1};
 use tonic::Status;
 
 use super::permit::Permit;
@@ -182,6 +182,9 @@ impl Api {
         }
         let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
         answer.set_type(kind);
+        if matches!(permit, Permit::Pass(_)) {
+            redact_listing(&mut answer);
+        }
         Ok(answer)
     }
 
@@ -255,6 +258,25 @@ fn why_not(kind: Type) -> &'static str {
             "the call is a stream: call AgentOperator.Input, or POST /api/v1 with `Content-Type: application/recordio`"
         }
         _ => "this version does not know the call",
+    }
+}
+
+/// Tasks and executors are listed with a pass for `list`, which shows no environments or output.
+fn redact_listing(answer: &mut Response) {
+    let (tasks, executors) = match &mut answer.get_state {
+        Some(state) => (&mut state.get_tasks, &mut state.get_executors),
+        None => (&mut answer.get_tasks, &mut answer.get_executors),
+    };
+    if let Some(tasks) = tasks {
+        let lists = [
+            &mut tasks.queued_tasks,
+            &mut tasks.launched_tasks,
+            &mut tasks.terminated_tasks,
+        ];
+        lists.into_iter().flatten().for_each(redact::task);
+    }
+    for executor in executors.iter_mut().flat_map(|all| &mut all.executors) {
+        redact::executor(&mut executor.executor_info);
     }
 }
 

@@ -6,23 +6,31 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use proffer_proto::v1;
+use axum::{Extension, Json};
 use proffer_proto::v1::value::{Ranges, Set, Type};
+use proffer_proto::{redact, v1};
 use serde_json::{Map, Value, json};
 
 use super::containers::as_json;
 use super::files::Sandbox;
 use super::health::plain_version;
+use super::permit::Permit;
 use super::{Api, refusal};
 use crate::core::{CAPABILITIES, Core, Task, TaskName};
 use crate::usage::allocation_role;
 
-pub(super) async fn page(State(api): State<Api>) -> Response {
+pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Response {
     match api.inspect(Seen::of).await {
-        Ok(seen) => Json(seen.shown(&api)).into_response(),
+        Ok(seen) => {
+            let mut shown = seen.shown(&api);
+            // This page needs `list`, and the settings need `operate`.
+            if matches!(permit, Permit::Pass(_)) {
+                shown["flags"] = json!({});
+            }
+            Json(shown).into_response()
+        }
         Err(status) => refusal(&status),
     }
 }
@@ -187,7 +195,9 @@ impl Executor {
             true if task.latest == v1::TaskState::TaskStaging => &mut self.queued,
             true => &mut self.tasks,
         };
-        list.push(task.wire(name, None));
+        let mut task = task.wire(name, None);
+        redact::task(&mut task);
+        list.push(task);
     }
 
     /// What it holds, with its tasks.

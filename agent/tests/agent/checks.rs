@@ -86,8 +86,9 @@ async fn health_is_told_kept_over_a_restart_and_ends_the_task_when_it_is_lost() 
         status.healthy == Some(false) && status.state() == TaskRunning
     })
     .await?;
+    assert_eq!(unhealthy.message(), "exited with code 4");
     assert!(
-        unhealthy.message().contains("exited with code 4: ") && unhealthy.message().contains("no mark"),
+        String::from_utf8_lossy(unhealthy.data()).contains("no mark"),
         "{unhealthy:?}"
     );
     let killed = master.update("t", TaskKilled).await?;

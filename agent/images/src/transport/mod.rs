@@ -159,7 +159,8 @@ impl Connections {
             let next = redirected(&url, location.ok_or_else(|| refused("there is none".into()))?).map_err(refused)?;
             if url.scheme_str() == Some("https") && next.scheme_str() == Some("http") && !plain {
                 return Err(Error::Refused(format!(
-                    "is redirected from https to {next}; give a checksum to allow that"
+                    "is redirected from https to {}; give a checksum to allow that",
+                    without_query(&next.to_string())
                 )));
             }
             if Origin::of(&next) != answer.origin {
@@ -353,6 +354,11 @@ pub fn address(text: &str) -> Result<Uri, String> {
     Ok(url)
 }
 
+/// An [`address`] for messages: its query may hold a signature.
+pub(crate) fn without_query(address: &str) -> &str {
+    address.split_once('?').map_or(address, |(before, _)| before)
+}
+
 /// The address that a redirect names, which may leave out scheme and host.
 fn redirected(base: &Uri, location: &str) -> Result<Uri, String> {
     let location = location.split('#').next().unwrap_or(location);
@@ -376,7 +382,7 @@ fn redirected(base: &Uri, location: &str) -> Result<Uri, String> {
     let url = address(&text)?;
     match url.scheme_str() {
         Some("http" | "https") => Ok(url),
-        _ => Err(format!("`{url}` is neither http nor https")),
+        _ => Err(format!("`{}` is neither http nor https", without_query(&text))),
     }
 }
 

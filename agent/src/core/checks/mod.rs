@@ -69,8 +69,10 @@ pub struct CheckAnswer {
     pub number: u64,
     /// What was seen.
     pub seen: Seen,
-    /// More of it, for people.
+    /// The result in words. Callers with `list` see it.
     pub message: String,
+    /// What the check printed. It goes to `TaskStatus.data`, which needs `read`, and is never logged.
+    pub output: String,
 }
 
 /// What a check saw.
@@ -372,14 +374,21 @@ pub(super) fn done(
             kill = task.failures >= failures_max;
         }
     }
-    tell(core, now, name, kind, &answer.message, effects);
+    tell(core, now, name, kind, answer, effects);
     if kill {
         end::unhealthy(core, now, name, effects);
     }
 }
 
 /// Says what has changed. What is held back is said after a later check, when updates were acknowledged.
-fn tell(core: &mut Core, now: Timestamp, name: &TaskName, kind: CheckKind, message: &str, effects: &mut Vec<Effect>) {
+fn tell(
+    core: &mut Core,
+    now: Timestamp,
+    name: &TaskName,
+    kind: CheckKind,
+    answer: &CheckAnswer,
+    effects: &mut Vec<Effect>,
+) {
     let waiting = core.tasks.get(name).map_or(0, |task| task.updates.len());
     let Some(task) = core.checks.tasks.get_mut(name) else {
         return;
@@ -394,9 +403,10 @@ fn tell(core: &mut Core, now: Timestamp, name: &TaskName, kind: CheckKind, messa
         CheckKind::Health => Reason::TaskHealthCheckStatusUpdated,
         CheckKind::Status => Reason::TaskCheckStatusUpdated,
     });
-    if !message.is_empty() {
-        news = news.saying(message);
+    if !answer.message.is_empty() {
+        news = news.saying(&answer.message);
     }
+    news.data = (!answer.output.is_empty()).then(|| answer.output.clone().into_bytes());
     updates::push(core, now, name, news, effects);
 }
 

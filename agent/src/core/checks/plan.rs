@@ -256,7 +256,8 @@ fn path(path: Option<&str>, field: &str) -> Result<String, String> {
         None | Some("") => Ok("/".to_owned()),
         Some(path) if path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(path.to_owned()),
         Some(path) => Err(format!(
-            "{field}: {path:?} is not visible ASCII text that begins with `/`"
+            "{field}: {:?} is not visible ASCII text that begins with `/`",
+            proffer_proto::redact::uri(path)
         )),
     }
 }
