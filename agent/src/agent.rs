@@ -38,7 +38,7 @@ use crate::launcher::{Endpoint, Launcher, Launches};
 use crate::persistent_volumes::Persistent;
 use crate::port::Port;
 use crate::sessions::secret::Secret;
-use crate::{executor_api, identity, link, logging, mesos_paths, networks, server, upkeep};
+use crate::{executor_api, file_modes, identity, link, logging, mesos_paths, networks, server, upkeep};
 
 /// Events waiting for the loop; whoever has more waits.
 const EVENTS_MAX: usize = 4096;
@@ -97,6 +97,7 @@ pub enum Error {
 
 /// Runs the agent as a program: logging, runtime, signals.
 pub fn main_with(args: Args) -> ExitCode {
+    file_modes::set_umask();
     logging::start(&args);
     let stop_tasks = args.stop_tasks_on_exit;
     let result = Config::resolve(args).map_err(Error::from).and_then(|config| {
@@ -135,7 +136,6 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let access_file = layout.access();
     let access = Access::open(access_file.clone()).map_err(system(format!("read {}", access_file.display())))?;
     let identity = Identity::open(layout.certificate(), config.join_token.as_deref(), access.clone())?;
-    warn_of_closed_directories(&layout);
     let (containerizer, notes) = Containerizer::open(containerizer::Config {
         runtime_dir: config.runtime_dir.clone(),
         launcher_dir: layout.launcher(),
@@ -196,6 +196,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let launches_max = (parallel * 2).max(4);
     let fetched = layout.fetched();
     let fetcher = Fetcher::open(config.fetch.settings(fetched.clone()));
+    let is_private = config.policy.hidden_sandboxes.is_some();
+    file_modes::correct(&layout, &config.runtime_dir, &core.containers_alive(), is_private);
+    warn_of_closed_directories(&layout);
     let socket = executor_socket(&layout);
     let endpoint = Endpoint {
         address: reachable(address).to_string(),
@@ -242,7 +245,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     };
     let for_executors = mesos_paths::also(executor_api.clone());
     let local = socket.map(|socket| proffer_http::serve(socket, for_executors, |stream, _| Caller::at_socket(stream)));
-    let router = mesos_paths::also(server::router(api, executor_api));
+    let router = server::router(api, executor_api);
+    tracing::debug!(target: "proffer::routes", ?router, "serving routes");
+    let router = mesos_paths::also(router);
     let port = Port::open(listener, access).map_err(system("learn the address listened on"))?;
     let server = proffer_http::serve(port, router, Caller::at_port);
     if let Some(path) = &config.address_file {

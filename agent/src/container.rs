@@ -399,6 +399,8 @@ pub struct Policy {
     pub writable: Vec<PathBuf>,
     /// What of the host's files containers may mount, with all below it.
     pub host_volumes: Vec<PathBuf>,
+    /// The parent of all sandboxes, if a container sees only its own sandbox or its pod's there.
+    pub hidden_sandboxes: Option<PathBuf>,
     /// The devices that are handed out.
     pub devices: Vec<DeviceUnit>,
     /// How much each container may read from and write to devices.

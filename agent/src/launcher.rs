@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use proffer_network::{Network, Networks};
 use proffer_proto::causes::with_causes;
-use proffer_proto::v1;
+use proffer_proto::{permissions, v1};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::cgroups::Change;
@@ -29,7 +29,7 @@ use crate::event::Event;
 use crate::fetcher::Fetcher;
 use crate::images::{self, Images};
 use crate::persistent_volumes::Persistent;
-use crate::sandbox::{self, files};
+use crate::sandbox::{self, Parent, files};
 use crate::{faults, networks, task_confinement, task_container, task_environment, task_volumes, users};
 
 pub(crate) use launches::Launches;
@@ -241,7 +241,16 @@ impl Launcher {
             bytes,
             bytes_max: bytes.max(bytes_max),
         });
-        sandbox::make(&spec.sandbox, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
+        // The tasks of a pod reach each other's sandboxes.
+        let parent = spec.shared.as_ref().map_or(self.sandbox_parent(), |_| Parent::Open);
+        sandbox::make(&spec.sandbox, parent, &spec.user, &self.disk, limit).map_err(|error| failed(error.to_string()))
+    }
+
+    fn sandbox_parent(&self) -> Parent {
+        match self.config.policy.hidden_sandboxes {
+            Some(_) => Parent::Private,
+            None => Parent::Open,
+        }
     }
 
     /// Looks at a file of a sandbox, by its virtual path.
@@ -313,11 +322,12 @@ impl Launcher {
         }
         if user.uid == 0 && framework.not_as_root() {
             let (named, principal) = (named.escape_debug(), framework.principal());
+            let word = permissions::shell_word(principal);
             return Err(LaunchFailure {
                 kind: FailureKind::Unauthorized,
                 message: format!(
                     "user: `{named}` is root on this host, and tasks of {principal} may not run as root; an administrator can run \
-                     \"proffer access grant {principal} --user root\""
+                     \"proffer access grant {word} --user root\""
                 ),
             });
         }
@@ -436,8 +446,14 @@ impl Launcher {
         if let Some(sandbox) = sandbox {
             let bytes = task_container::disk_bytes(&executor.info.resources).map_err(invalid)?;
             let _alone = self.pods.lock().unwrap_or_else(PoisonError::into_inner);
-            sandbox::make_pod(sandbox, user, &self.disk, bytes.map(Limit::fixed))
-                .map_err(|error| failed(error.to_string()))?;
+            sandbox::make_pod(
+                sandbox,
+                self.sandbox_parent(),
+                user,
+                &self.disk,
+                bytes.map(Limit::fixed),
+            )
+            .map_err(|error| failed(error.to_string()))?;
         }
         let held = self.containerizer.hold_pod_blocking(pod, sum);
         held.map_err(|error| failed(format!("the pod cannot be made: {}", with_causes(&error))))

@@ -20,6 +20,7 @@ mod event;
 mod executor_api;
 pub mod faults;
 mod fetcher;
+mod file_modes;
 mod identity;
 mod images;
 #[cfg(test)]

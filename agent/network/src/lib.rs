@@ -30,3 +30,9 @@ pub use name_files::FILES;
 pub use networks::{Availability, Joined, Network, Networks, Origin, Request, Settings, Wanted};
 pub use ports::{PortMapping, Protocol};
 pub use subnet::Subnet;
+
+/// Creates a directory, with its missing parents, that only its owner can enter.
+fn create_private(directory: &std::path::Path) -> std::io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
+}

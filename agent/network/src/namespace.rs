@@ -138,7 +138,7 @@ impl Stock {
 /// Makes a directory whose files can be networks. What is unmounted there goes from wherever else the host's mounts were copied to:
 /// otherwise any program with mounts of its own would keep the networks of containers that have ended.
 pub(crate) fn prepare(directory: &Path) -> io::Result<()> {
-    std::fs::create_dir_all(directory)?;
+    crate::create_private(directory)?;
     if !is_mounted(directory) {
         mount_bind(directory, directory)?;
     }

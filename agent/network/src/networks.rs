@@ -540,7 +540,7 @@ impl Inner {
         if is_kept {
             namespace::prepare(&self.settings.runtime).map_err(failed)?;
         }
-        std::fs::create_dir_all(&directory).map_err(failed)?;
+        crate::create_private(&directory).map_err(failed)?;
         let path = match is_kept {
             true => {
                 let path = self.kept(container);

@@ -84,7 +84,7 @@ impl Records {
         let outlives = record.networks.iter().any(|network| network.plugins.is_some());
         let mut file = match File::create(&new) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                std::fs::create_dir_all(&self.0)?;
+                crate::create_private(&self.0)?;
                 File::create(&new)?
             }
             file => file?,

@@ -5,27 +5,27 @@
 //! ├── executors.sock                          where executors reach the agent; their tokens say who they are
 //! ├── certificate                             0600, who the agent is to masters and callers
 //! ├── access                                  0600, who may call the agent's port, as the masters last said
-//! ├── lock                                    locked by the running agent
-//! ├── journal                                 what must survive the agent: see `journal`
+//! ├── lock                                    0600, locked by the running agent
+//! ├── journal                                 0600, what must survive the agent: see `journal`
 //! ├── journal.new                             a compaction under way; removed at start
-//! ├── disk-of-others                          how much of the disk others took when the agent first started, in MiB
-//! ├── launcher                                the launcher, where <runtime dir> allows no execution
+//! ├── disk-of-others                          0600, how much of the disk others took when the agent first started, in MiB
+//! ├── launcher                                0700, the launcher, where <runtime dir> allows no execution
 //! ├── images                                  0700, the file systems of sandboxes that are in files: see `disk::image`
-//! ├── networks                                0755, which networks each container is in: see `proffer_network`
+//! ├── networks                                0700, which networks each container is in: see `proffer_network`
 //! ├── fetched                                 0700, downloads that are kept for other tasks: see `fetcher::cache`
 //! ├── layers                                  0700, the files of container images: see `proffer_images`
-//! ├── volumes                                 root:root 0755
+//! ├── volumes                                 0700; tasks reach their volumes through mounts
 //! │   └── <role, its slashes as %2F>
 //! │       └── <id of a persistent volume>     0700 once an image has used it
 //! │           └── <admission>-<version>       the data of one that was made then: see `persistent_volumes`
 //! ├── volume-images                           0700, the file systems of volumes that are in files, at the same paths
-//! └── sandboxes                               root:root 0755
-//!     └── <framework id>
-//!         ├── <task id, or that of a custom executor>    0700 with an image
+//! └── sandboxes                               0711; 0755 with `--shared-sandboxes`
+//!     └── <framework id>                      the same
+//!         ├── <task id, or that of a custom executor>    0700; with `--shared-sandboxes` 0755 unless it has an image
 //!         │   └── <container id>              the sandbox, owned by the task's user, 0750; with an image see `sandbox::share`
 //!         │       ├── stdout
 //!         │       └── stderr
-//!         └── <id of a default executor>
+//!         └── <id of a default executor>      the same
 //!             └── <pod id>                    root:<group of a task's user> 0750
 //!                 ├── shared                  what its tasks share, the same; within the executor's `disk`
 //!                 └── tasks                   root:root 0755
@@ -137,6 +137,19 @@ impl Layout {
     /// Where file systems of volumes in files lie.
     pub fn volume_images(&self) -> PathBuf {
         self.work.join("volume-images")
+    }
+
+    /// The directories that only the agent enters.
+    pub(crate) fn private_directories(&self) -> [PathBuf; 7] {
+        [
+            self.launcher(),
+            self.fetched(),
+            self.networks(),
+            self.images(),
+            self.layers(),
+            self.volumes(),
+            self.volume_images(),
+        ]
     }
 
     /// The data of a volume that was made in the layout `version` of the admission `lineage`.

@@ -23,6 +23,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::capability_info::Capability;
 use proffer_settings::Origins;
 
+use crate::checkpoint::layout::Layout;
 use crate::container::{CAPABILITY_ENUM_BASE, DeviceUnit, LogLimits, Policy};
 use crate::core::Timeouts;
 use crate::disk::{BACK_ENDS, Choice};
@@ -165,6 +166,12 @@ pub struct Args {
         value_name = "DIR,..."
     )]
     pub host_volumes: Vec<PathBuf>,
+    /// Let tasks read each other's sandboxes, if file permissions allow it
+    ///
+    /// Use it only if all teams trust each other: by default their tasks run as the same user.
+    #[arg(long, env = "PROFFER_AGENT_SHARED_SANDBOXES", value_name = "BOOL", value_parser = switch(), action = ArgAction::Set,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
+    pub shared_sandboxes: bool,
     /// Devices that are given to one task at a time, such as `fpgas=/dev/fpga0`
     ///
     /// The name is that of a resource, which counts the devices. Write further nodes of the same device after a `+`. If `gpus` are
@@ -473,7 +480,8 @@ impl Config {
         let named = !isolation.is_empty();
         let (isolation, disk) = isolators(isolation, args.disk_isolation);
         let writable = present("writable", args.writable)?;
-        if isolation.iter().any(|name| name == "filesystem") {
+        let has_own_mounts = isolation.iter().any(|name| name == "filesystem");
+        if has_own_mounts {
             check_seen(&work_dir, &writable)?;
         }
         let mut resources = text::resources(&args.resources)?;
@@ -484,6 +492,7 @@ impl Config {
             unconfined: args.allow_unconfined_tasks,
             writable,
             host_volumes: present("host-volumes", args.host_volumes)?,
+            hidden_sandboxes: (has_own_mounts && !args.shared_sandboxes).then(|| Layout::new(&work_dir).sandboxes()),
             devices: devices::units(&args.devices, &mut resources, Path::new("/dev"))?,
             io_max: devices::io_max(&args.io_max)?,
         };
@@ -566,6 +575,7 @@ impl Config {
             ("allow-unconfined-tasks", self.policy.unconfined.to_string()),
             ("writable", paths(&self.policy.writable)),
             ("host-volumes", paths(&self.policy.host_volumes)),
+            ("shared-sandboxes", self.policy.hidden_sandboxes.is_none().to_string()),
             ("devices", list(&self.policy.devices)),
             ("io-max", self.policy.io_max.len().to_string()),
             ("default-user", self.default_user.clone().unwrap_or_default()),

@@ -1,7 +1,8 @@
 //! Opens artifacts of the host.
 //!
 //! The agent reads as root what the task's user may not be allowed to read: a file is opened only when the mode bits of the
-//! file and of every directory on its way let that user read it.
+//! file and of every directory on its way let that user read it. The files of other tasks are refused whatever their modes, and
+//! so is `/proc`, which has their environments.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -11,11 +12,13 @@ use std::path::Path;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 
 use crate::container::User;
+use crate::file_modes;
 
 /// Opens a file that the user may read.
 pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     let denied = |text: String| io::Error::new(io::ErrorKind::PermissionDenied, text);
     let source = source.canonicalize()?;
+    file_modes::refuse_agent_data(&source, Path::new("/"))?;
     for directory in source.ancestors().skip(1) {
         if !permits(&directory.metadata()?, user, 1) {
             return Err(denied(format!(
@@ -29,7 +32,7 @@ pub(super) fn open(source: &Path, user: &User) -> io::Result<File> {
     let how = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
     let file = File::from(rustix::fs::openat2(CWD, &source, flags, Mode::empty(), how)?);
     let metadata = file.metadata()?;
-    if !metadata.is_file() {
+    if !metadata.is_file() || rustix::fs::fstatfs(&file)?.f_type == rustix::fs::PROC_SUPER_MAGIC {
         return Err(denied("is not a regular file".into()));
     }
     if !permits(&metadata, user, 4) {
@@ -89,5 +92,6 @@ mod tests {
         let error = open(&source, &stranger).unwrap_err().to_string();
         assert!(error.contains("may not pass"), "{error}");
         assert!(open(directory.path(), &me).is_err());
+        assert!(open(Path::new("/proc/self/environ"), &me).is_err());
     }
 }

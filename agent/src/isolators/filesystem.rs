@@ -1,5 +1,5 @@
-//! The host's file system with a `/tmp` and a `/dev` of the container's own, its own `/proc`, and the kernel's control files
-//! read-only.
+//! The host's file system with a `/tmp` and a `/dev` of the container's own, its own `/proc`, the kernel's control files
+//! read-only, and no sandboxes of other tasks.
 //!
 //! A container of an image has the image's files in place of the host's: see [`image`].
 //!
@@ -10,7 +10,7 @@ mod image;
 mod overlay;
 mod program;
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -58,6 +58,8 @@ pub(super) struct FilesystemIsolator {
     read_only: Vec<PathBuf>,
     /// The agent's program, where the container's `/tmp` would cover it.
     program: Option<PathBuf>,
+    /// The parent of all sandboxes, if it is to be hidden and the container's `/tmp` does not cover it.
+    sandboxes: Option<PathBuf>,
 }
 
 impl FilesystemIsolator {
@@ -83,6 +85,11 @@ impl FilesystemIsolator {
             proc_for_root,
             read_only: control_mounts(&mounts),
             program: program::below_tmp(),
+            sandboxes: config
+                .policy
+                .hidden_sandboxes
+                .clone()
+                .filter(|path| !path.starts_with("/tmp")),
         })
     }
 }
@@ -142,6 +149,9 @@ impl Isolator for FilesystemIsolator {
         }
         self.dev.prepare(container, &mut plan.mounts, &plan.devices);
         private_tmp(container, plan)?;
+        if let Some(sandboxes) = &self.sandboxes {
+            hide_sandboxes(sandboxes, container, plan)?;
+        }
         match &self.program {
             Some(program) => program::show(program, container, plan),
             None => Ok(()),
@@ -175,35 +185,51 @@ fn private_tmp(container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), E
         attempted: format!("create {}", tmp.display()),
         source,
     })?;
-    let path = |path: &Path| text("sandbox", path.as_os_str().as_encoded_bytes());
-    // A sandbox below /tmp would be covered: it is kept in hand and attached in its place again.
-    let below_tmp = sandbox.starts_with("/tmp");
-    if below_tmp {
-        plan.mounts.push(&Step::Hold(&path(sandbox)?));
+    let source = sandbox_text(&tmp)?;
+    let bind = mount((&source, c"/tmp"), c"", BIND);
+    if sandbox.starts_with("/tmp") {
+        return cover(Path::new("/tmp"), &bind, own_directory(container), plan);
     }
-    let bind = Step::Mount {
-        source: &path(&tmp)?,
-        target: c"/tmp",
-        kind: c"",
-        flags: BIND,
-        data: c"",
-    };
     plan.mounts.push(&bind);
-    if below_tmp {
-        let mut ancestors: Vec<_> = sandbox
-            .ancestors()
-            .take_while(|path| *path != Path::new("/tmp"))
-            .collect();
-        ancestors.reverse();
-        for ancestor in ancestors {
-            plan.mounts.push(&Step::Directory {
-                path: &path(ancestor)?,
-                mode: 0o755,
-            });
-        }
-        plan.mounts.push(&Step::Attach(&path(sandbox)?));
-    }
     Ok(())
+}
+
+/// Leaves only the container's own sandbox, or its pod's, in the parent of all sandboxes. Tasks often share a Unix user, so file
+/// permissions cannot separate them.
+fn hide_sandboxes(sandboxes: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    let empty = Step::Mount {
+        source: c"tmpfs",
+        target: &sandbox_text(sandboxes)?,
+        kind: c"tmpfs",
+        flags: NO_SUID | NO_DEVICES | NO_EXEC,
+        data: c"mode=755,size=4k,nr_inodes=16",
+    };
+    cover(sandboxes, &empty, own_directory(container), plan)
+}
+
+/// The sandbox, or that of the pod, which encloses it.
+fn own_directory(container: &ContainerSpec) -> &Path {
+    let pod = container.shared.as_deref().and_then(Path::parent);
+    pod.unwrap_or(&container.sandbox)
+}
+
+/// Mounts something on `covered`, and attaches `kept`, which lay below it, at its path again.
+fn cover(covered: &Path, mount: &Step<'_>, kept: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
+    plan.mounts.push(&Step::Hold(&sandbox_text(kept)?));
+    plan.mounts.push(mount);
+    let ancestors: Vec<_> = kept.ancestors().take_while(|path| *path != covered).collect();
+    for ancestor in ancestors.into_iter().rev() {
+        plan.mounts.push(&Step::Directory {
+            path: &sandbox_text(ancestor)?,
+            mode: 0o755,
+        });
+    }
+    plan.mounts.push(&Step::Attach(&sandbox_text(kept)?));
+    Ok(())
+}
+
+fn sandbox_text(path: &Path) -> Result<CString, Error> {
+    text("sandbox", path.as_os_str().as_encoded_bytes())
 }
 
 /// Nothing of the container runs yet, but what was fetched into the sandbox may have left anything there.

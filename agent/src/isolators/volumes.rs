@@ -6,16 +6,18 @@
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use proffer_images::Place;
 use proffer_shim::plan::Step;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::{Config, Error, Isolator, LaunchPlan, text};
 use crate::beneath::{self, Destination};
 use crate::container::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
+use crate::file_modes;
 
 /// `RESOLVE_*` of openat2(2).
 const NO_MAGIC_LINKS: u64 = 0x02;
@@ -43,10 +45,12 @@ impl VolumesIsolator {
     /// Where a volume comes from: a trusted directory, the path below it, and how that is resolved. What is not there yet is made.
     fn source(&self, spec: &ContainerSpec, slot: usize, volume: &Volume) -> io::Result<(PathBuf, PathBuf, u64)> {
         Ok(match &volume.source {
-            VolumeSource::Host { allowed, path } if allowed == Path::new("/") => {
-                (allowed.clone(), path.clone(), IN_ROOT | NO_MAGIC_LINKS)
+            VolumeSource::Host { allowed, path } => {
+                let allowed = allowed.canonicalize()?;
+                let path = resolve_on_host(&allowed, path)?;
+                // A link that takes the place of a part of the checked path fails the launch.
+                (allowed, path, BENEATH | NO_LINKS)
             }
-            VolumeSource::Host { allowed, path } => (allowed.clone(), path.clone(), BENEATH | NO_MAGIC_LINKS),
             VolumeSource::Sandbox { path } => {
                 let sandbox = Destination::open(&spec.sandbox, &spec.user)?;
                 sandbox.directory(path)?;
@@ -88,6 +92,23 @@ impl VolumesIsolator {
             }
         })
     }
+}
+
+/// The path below `allowed`, without links, at which the source of a host volume is.
+fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
+    if path.as_os_str().is_empty() {
+        return Ok(PathBuf::new());
+    }
+    let scope = match allowed == Path::new("/") {
+        true => ResolveFlags::IN_ROOT,
+        false => ResolveFlags::BENEATH,
+    };
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let root = rustix::fs::open(allowed, flags, Mode::empty())?;
+    let source = rustix::fs::openat2(&root, path, flags, Mode::empty(), scope | ResolveFlags::NO_MAGICLINKS)?;
+    let real = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
+    file_modes::refuse_agent_data(&real, allowed)?;
+    Ok(real.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
 }
 
 /// Makes a directory of a pod writable for all its tasks, whose images have different users, and closes it to the host's users.
@@ -204,13 +225,15 @@ impl Isolator for VolumesIsolator {
                 let attempted = format!("{what} the volume {}", volume.target.display());
                 |source| Error::System { attempted, source }
             };
-            let (root, path, resolve) = self.source(spec, slot, volume).map_err(failed("make the source of"))?;
+            let action = match &volume.source {
+                VolumeSource::Host { allowed, path } => format!("find {} for", allowed.join(path).display()),
+                _ => "make the source of".to_owned(),
+            };
+            let (root, path, resolve) = self.source(spec, slot, volume).map_err(failed(&action))?;
             let is_directory = match &volume.source {
                 VolumeSource::Secret(_) => false,
                 VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
-                VolumeSource::Host { .. } => std::fs::metadata(root.join(&path))
-                    .map_err(failed("find the source of"))?
-                    .is_dir(),
+                VolumeSource::Host { .. } => std::fs::metadata(root.join(&path)).map_err(failed(&action))?.is_dir(),
             };
             create_mount_point(spec, volume, is_directory).map_err(failed("make a place for"))?;
             let (target_root, target, target_resolve) = target(spec, volume);

@@ -10,11 +10,13 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use proffer_proto::modes::{self, PRIVATE_DIRECTORY};
 use rustix::fs::Mode;
 
 use crate::checkpoint::layout::{SHARED, TASKS};
 use crate::container::{ContainerSpec, User};
 use crate::disk::{Disk, Limit};
+use crate::file_modes::UNLISTED;
 
 /// A step of making a sandbox failed.
 #[derive(Debug, thiserror::Error)]
@@ -25,17 +27,32 @@ pub(crate) struct Error {
     source: io::Error,
 }
 
+/// Who can pass through the directory that holds a sandbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parent {
+    /// Only the agent. The container reaches the sandbox through a mount.
+    Private,
+    /// The task's user too.
+    Open,
+}
+
 /// Makes the sandbox, owned by the user, with a limit. A sandbox that is there already is an error: a container is launched once.
 ///
 /// # Errors
 /// The step that failed.
-pub(crate) fn make(sandbox: &Path, user: &User, disk: &Disk, limit: Option<Limit>) -> Result<(), Error> {
+pub(crate) fn make(
+    sandbox: &Path,
+    parent: Parent,
+    user: &User,
+    disk: &Disk,
+    limit: Option<Limit>,
+) -> Result<(), Error> {
     let failed = |action, path: &Path| {
         let path = path.to_owned();
         move |source| Error { action, path, source }
     };
     disk.make(sandbox, limit).map_err(failed("make", sandbox))?;
-    reopen_parent(sandbox, user).map_err(failed("open the parent of", sandbox))?;
+    set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     // Last, so that nobody but the agent can touch what is made in it.
     let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
     rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
@@ -64,9 +81,13 @@ pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
     Ok(chmod(&spec.sandbox, 0o705)?)
 }
 
-/// If [`share`] closed the parent for an earlier task of the same id, admits the group of this task's user.
-fn reopen_parent(sandbox: &Path, user: &User) -> io::Result<()> {
+/// Closes the parent, or admits the group of the task's user if it was closed for an earlier task of the same id.
+fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
     let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
+    if wanted == Parent::Private {
+        modes::set(parent, PRIVATE_DIRECTORY)?;
+        return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, UNLISTED);
+    }
     if std::fs::metadata(parent)?.mode() & 0o001 != 0 || !rustix::process::geteuid().is_root() {
         return Ok(());
     }
@@ -99,14 +120,21 @@ pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error
 ///
 /// # Errors
 /// The step that failed.
-pub(crate) fn make_pod(sandbox: &Path, user: &User, disk: &Disk, limit: Option<Limit>) -> Result<(), Error> {
+pub(crate) fn make_pod(
+    sandbox: &Path,
+    parent: Parent,
+    user: &User,
+    disk: &Disk,
+    limit: Option<Limit>,
+) -> Result<(), Error> {
     let failed = |action, path: &Path| {
         let path = path.to_owned();
         move |source| Error { action, path, source }
     };
-    if let Some(parent) = sandbox.parent() {
-        std::fs::create_dir_all(parent).map_err(failed("make the parent of", sandbox))?;
-        reopen_parent(sandbox, user).map_err(failed("open the parent of", sandbox))?;
+    // The running tasks of a pod that an earlier agent made may need the path as it is.
+    if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
+        std::fs::create_dir_all(directory).map_err(failed("make the parent of", sandbox))?;
+        set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
     }
     let shared = sandbox.join(SHARED);
     for (path, made) in [

@@ -8,6 +8,7 @@ mod full_disk;
 mod images;
 mod intruder;
 mod mesos_http;
+mod privacy;
 mod recovery;
 mod sessions;
 mod start_and_stop;

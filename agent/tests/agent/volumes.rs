@@ -16,7 +16,7 @@ use crate::support::{AgentProcess, FakeMaster, can_contain, shell, until};
 /// `nobody`.
 const UID: u32 = 65534;
 
-fn with_volumes(id: &str, command: &str, volumes: Vec<v1::Volume>) -> v1::TaskInfo {
+pub(crate) fn with_volumes(id: &str, command: &str, volumes: Vec<v1::Volume>) -> v1::TaskInfo {
     let mut container = v1::ContainerInfo {
         volumes,
         ..Default::default()
@@ -28,7 +28,7 @@ fn with_volumes(id: &str, command: &str, volumes: Vec<v1::Volume>) -> v1::TaskIn
     }
 }
 
-fn volume(container_path: &str, mode: Mode, source: Source) -> v1::Volume {
+pub(crate) fn volume(container_path: &str, mode: Mode, source: Source) -> v1::Volume {
     v1::Volume {
         container_path: container_path.into(),
         mode: mode.into(),
@@ -37,7 +37,7 @@ fn volume(container_path: &str, mode: Mode, source: Source) -> v1::Volume {
     }
 }
 
-fn host(path: &std::path::Path) -> Source {
+pub(crate) fn host(path: &std::path::Path) -> Source {
     Source {
         r#type: Some(Type::HostPath.into()),
         host_path: Some(HostPath {
@@ -59,7 +59,7 @@ fn sandbox(path: &str) -> Source {
     }
 }
 
-fn secret(data: &[u8]) -> Source {
+pub(crate) fn secret(data: &[u8]) -> Source {
     Source {
         r#type: Some(Type::Secret.into()),
         secret: Some(secrets::of(data)),

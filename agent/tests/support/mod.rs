@@ -276,6 +276,8 @@ pub struct AgentProcess {
     pub flags: Vec<String>,
     /// A file that stands for the machine's boot id.
     pub boot_id: Option<PathBuf>,
+    /// The umask that it inherits, in octal.
+    pub umask: Option<&'static str>,
     pub child: Option<Child>,
 }
 
@@ -313,6 +315,7 @@ impl AgentProcess {
             resources: "cpus:4;mem:1024;disk:1024;ports:[31900-31909]".into(),
             flags: Vec::new(),
             boot_id: None,
+            umask: None,
             program: program(),
             directory,
             cgroup_root,
@@ -334,9 +337,14 @@ impl AgentProcess {
             .append(true)
             .open(self.path("log"))?;
         let program = &self.program;
-        let mut command = match &self.boot_id {
-            None => Command::new(program),
-            Some(boot_id) => {
+        let mut command = match (&self.boot_id, self.umask) {
+            (None, None) => Command::new(program),
+            (None, Some(umask)) => {
+                let mut command = Command::new("sh");
+                command.args(["-c", "umask $0 && exec \"$@\"", umask]).arg(program);
+                command
+            }
+            (Some(boot_id), _) => {
                 let bind = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
                 let mut command = Command::new("unshare");
                 command.args(["--mount", "sh", "-c", bind]).arg(boot_id).arg(program);

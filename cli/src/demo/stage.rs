@@ -224,7 +224,11 @@ fn agent(first_port: u16, directory: &Path) -> AgentOptions {
     let last_port = first_port + PORTS_PER_AGENT - 1;
     AgentOptions {
         resources: Some(format!("cpus:2;mem:1024;disk:4096;ports:[{first_port}-{last_port}]")),
-        args: vec![format!("--image-dir={}", image::directory(directory).display())],
+        args: vec![
+            format!("--image-dir={}", image::directory(directory).display()),
+            // The job reads the access logs in the service's sandboxes.
+            "--shared-sandboxes".to_owned(),
+        ],
         ..AgentOptions::default()
     }
 }
