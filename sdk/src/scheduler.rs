@@ -514,8 +514,12 @@ impl<M> Context<M> {
     pub fn update_framework(&mut self, framework: impl Into<FrameworkInfo>) {
         self.framework = framework.into();
         self.framework.id = self.framework_id.clone();
-        // The masters refuse a suppressed role that the framework does not have.
-        self.suppressed.retain(|role| self.framework.roles.contains(role));
+        // The masters refuse a suppressed or constrained role that the framework does not have.
+        let roles = &self.framework.roles;
+        self.suppressed.retain(|role| roles.contains(role));
+        if let Some(constraints) = &mut self.constraints {
+            constraints.role_constraints.retain(|role, _| roles.contains(role));
+        }
         self.tell();
     }
 
