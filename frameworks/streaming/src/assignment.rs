@@ -19,7 +19,7 @@ pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 /// What a worker is to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The job's id: 1 to 128 of `a-z A-Z 0-9 . _ -`, and no dot at its beginning.
+    /// The job's [id](proffer_stream_engine::job_id): 1 to 128 of `a-z A-Z 0-9 . _ -`, and no dot at its beginning.
     pub job: String,
     /// The attempt: greater than that of any worker before.
     pub attempt: u64,
@@ -150,7 +150,7 @@ pub enum Ended {
 /// What the keys begin with that [`snapshot_key`] gives.
 pub(crate) const SNAPSHOT: &str = "snapshot/";
 
-/// The key under which it is said which snapshot of a job counts.
+/// The key of the entry that names a job's committed snapshot. `job` is the job's id.
 pub fn snapshot_key(job: &str) -> String {
     format!("{SNAPSHOT}{job}")
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`scheduler`] | the framework: launches the workers of each [`scheduler::JobSpec`], and restarts them from the latest snapshot when something fails |
 //! | `control` | its API over HTTP |
+//! | `redact` | a job's status without contents, for callers who may only list it |
 //! | [`worker`] | what runs in each task: one process, with one thread for the dataflow of `proffer-stream-engine` |
 //! | [`assignment`], [`report`] | what the scheduler tells a worker, and what a worker reports |
 //! | [`main`] | makes a program of a job in Rust |
@@ -17,6 +18,7 @@ pub mod assignment;
 mod control;
 mod metrics;
 mod program;
+mod redact;
 pub mod report;
 pub mod scheduler;
 pub mod worker;

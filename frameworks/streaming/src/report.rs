@@ -8,7 +8,8 @@
 //! POST /v1/stop        a StopRequest; answered at once with 202. The end is told by Current::ended     worker 0 only
 //! ```
 //!
-//! A POST needs the attempt's token, as `Authorization: Bearer TOKEN`. What is refused is answered with `{"error": ...}`. A wish
+//! A POST needs the attempt's token, as `Authorization: Bearer TOKEN`. Without it a status has no error texts and no paths.
+//! What is refused is answered with `{"error": ...}`. A wish
 //! to stop is known to its attempt only: who made it repeats it to the next one where the job is started anew meanwhile.
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use crate::assignment::Savepoint;
 /// How a job does.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// The job's id.
+    /// The job's name.
     pub job: String,
     /// The attempt.
     pub attempt: u64,

@@ -232,9 +232,16 @@ impl Cluster {
         self.wait("the job to run", is_running).await
     }
 
+    /// The id of the job.
+    async fn id(&self) -> String {
+        let entry = self.state().get("job/clicks").await.unwrap().unwrap();
+        let stored: serde_json::Value = serde_json::from_slice(&entry.value).unwrap();
+        stored["id"].as_str().unwrap_or("clicks").to_owned()
+    }
+
     /// Writes what worker 0 would.
     async fn write(&self, change: impl FnOnce(&mut Current)) {
-        let (state, key) = (self.state(), snapshot_key("clicks"));
+        let (state, key) = (self.state(), snapshot_key(&self.id().await));
         let entry = state.get(&key).await.unwrap().unwrap();
         let mut current: Current = serde_json::from_slice(&entry.value).unwrap();
         change(&mut current);
@@ -255,7 +262,8 @@ fn assignment(task: &TaskInfo) -> Assignment {
         .iter()
         .find(|variable| variable.name == ASSIGNMENT_VARIABLE)
         .unwrap();
-    serde_json::from_str(text.value()).unwrap()
+    assert_eq!(text.value, None, "the token in it is a secret");
+    serde_json::from_slice(&text.secret.as_ref().unwrap().value.as_ref().unwrap().data).unwrap()
 }
 
 const CLICKS: &str = "{name: clicks, program: [./clicks, --fast], workers: 2}";
@@ -279,7 +287,7 @@ async fn a_job_is_launched_whole_and_its_workers_know_each_other() {
     assert_eq!(told[0].peers, told[1].peers);
     assert_eq!((told[0].index, told[1].index, told[0].attempt), (0, 1, 1));
     assert_eq!(tasks[0].command.as_ref().unwrap().arguments, ["./clicks", "--fast"]);
-    let entry = cluster.state().get(snapshot_key("clicks")).await.unwrap().unwrap();
+    let entry = cluster.state().get(snapshot_key(&told[0].job)).await.unwrap().unwrap();
     assert_eq!(entry.version, told[0].version);
     assert_eq!(serde_json::from_slice::<Current>(&entry.value).unwrap(), told[0].begin);
     let job = cluster.until_running(&tasks, 1).await;
@@ -560,7 +568,7 @@ async fn a_job_ends_when_its_input_does_when_it_is_stopped_and_when_it_cannot_be
         at_ms: 1,
     };
     let value = serde_json::to_vec(&words).unwrap();
-    cluster.state().put(last_words_key("clicks"), value).await.unwrap();
+    cluster.state().put(last_words_key(&told.job), value).await.unwrap();
     let job = cluster.wait("the end", |job| job.outcome.is_some()).await;
     let reason = "worker 1: line 1, column 8: no column `x`".to_owned();
     assert_eq!(job.outcome, Some(Outcome::Failed(reason)));
@@ -600,19 +608,72 @@ async fn a_job_that_fails_by_itself_again_and_again_is_given_up() {
     );
 }
 
+/// The entries of a stopped job, in the format of release 2a75d4a.
+const RELEASED_JOB: [(&str, &str); 2] = [
+    (
+        "job/clicks",
+        r#"{"version":1,"at_ms":1,"program_version":1,"updates":true,"spec":{"name":"clicks","program":["./clicks"],"workers":1,
+        "cpus":0.5,"mem":256.0,"epoch_ms":1000,"restart":{"failures_max":5,"backoff_ms":100,"backoff_max_ms":10000},"silence_ms":3000},
+        "history":[],"workers":1,"wish":"stop","begin":null,"attempt":{"number":1,"program_version":1,"token":"t","at_ms":1,"workers":
+        [{"task_id":"clicks.0.1-0a1b2c3d","agent_id":"a","host":"a","port":31000}],"over":false},"restarts":0,"last_failure":null,
+        "last_gap_ms":null,"outcome":"stopped","ended_ms":2}"#,
+    ),
+    (
+        "snapshot/clicks",
+        r#"{"attempt":1,"epoch":9,"manifest":"clicks/attempt-1/9.json","savepoints":[{"epoch":9,"manifest":"clicks/attempt-1/9.json",
+        "at_ms":2}],"ended":"savepoint"}"#,
+    ),
+];
+
 #[tokio::test]
-async fn the_last_hundred_jobs_that_ended_are_kept() {
+async fn a_job_of_the_release_keeps_its_id_and_a_later_one_of_its_name_shares_nothing_with_it() {
+    let mut cluster = Cluster::start().await;
+    for (key, value) in RELEASED_JOB {
+        cluster.state().put(key, value.to_owned()).await.unwrap();
+    }
+    cluster.fail_over().await;
+    let spec = "{name: clicks, program: [./clicks]}";
+    let update = Change::Update(Box::new(JobSpec::from_yaml(spec).unwrap()));
+    cluster.change(update).await.unwrap();
+    cluster.offer(1).await;
+    let told = assignment(&cluster.launched().await[0]);
+    assert_eq!(
+        (&*told.job, &*told.store, told.attempt),
+        ("clicks", scheduler::STORE, 2)
+    );
+    assert_eq!(told.begin.manifest.unwrap(), "clicks/attempt-1/9.json");
+    assert_eq!(told.begin.savepoints.len(), 1);
+
+    cluster.change(Change::Forget).await.unwrap();
+    cluster.master.call(call::Type::Suppress).await;
+    let tasks = cluster.run(spec, 1).await;
+    let told = assignment(&tasks[0]);
+    assert!(
+        told.job.starts_with("clicks.") && told.begin.manifest.is_none(),
+        "{told:?}"
+    );
+    // The workers of the removed job still have a token for its keys.
+    let (key, value) = RELEASED_JOB[1];
+    cluster.state().put(key, value.to_owned()).await.unwrap();
+    cluster.write(|current| current.epoch = 3).await;
+    let job = cluster.wait("its own snapshot", |job| job.committed == 3).await;
+    assert_eq!((job.phase, job.savepoints.len()), (JobPhase::Running, 0));
+}
+
+#[tokio::test]
+async fn the_last_hundred_jobs_that_ended_are_kept_for_each_role() {
     let cluster = Cluster::start().await;
     let names: Vec<String> = (100..203).map(|number| format!("job-{number}")).collect();
     for (index, name) in names.iter().enumerate() {
-        let spec = JobSpec::from_yaml(&format!("{{name: {name}, program: [./job]}}")).unwrap();
+        let role = if index == 1 { "other" } else { "web" };
+        let spec = JobSpec::from_yaml(&format!("{{name: {name}, role: {role}, program: [./job]}}")).unwrap();
         // The oldest one goes on.
         let changes = [Some(Change::Run(Box::new(spec))), (index > 0).then_some(Change::Cancel)];
         for change in changes.into_iter().flatten() {
             cluster.remote().change(name, change).await.unwrap().unwrap();
         }
     }
-    let kept = || names[..1].iter().chain(&names[3..]);
+    let kept = || names[..2].iter().chain(&names[3..]);
     let waiting = cluster.remote().wait_for(|catalogue| catalogue.jobs.keys().eq(kept()));
     tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
 }

@@ -116,7 +116,7 @@ fn ended(name: &str, outcome: &Outcome) -> Result<(), Failure> {
 }
 
 async fn status(client: &Client, name: &str) -> Result<JobStatus, Failure> {
-    let value = client.ask("GET", &format!("/v1/jobs/{name}"), None).await?;
+    let value = client.ask("GET", &super::job_path(name), None).await?;
     serde_json::from_value(value).map_err(|error| anyhow::Error::from(error).into())
 }
 

@@ -34,17 +34,19 @@ struct Job {
     lag_ms: Option<i64>,
     /// What stands in its way.
     trouble: Option<String>,
+    role: Option<String>,
 }
 
 impl Row for Job {
     const TITLES: &'static [&'static str] = &[
-        "NAME", "PHASE", "WORKERS", "VERSION", "ATTEMPT", "RESTARTS", "EPOCH", "LAG", "TROUBLE",
+        "NAME", "PHASE", "WORKERS", "VERSION", "ATTEMPT", "RESTARTS", "EPOCH", "LAG", "ROLE", "TROUBLE",
     ];
     fn cells(&self) -> Vec<String> {
         let numbers = [self.version, self.attempt, self.restarts, self.epoch];
         let mut cells = vec![self.name.clone(), self.phase.clone(), self.workers.to_string()];
         cells.extend(numbers.map(|number| number.to_string()));
         cells.push(self.lag_ms.map(time).unwrap_or_default());
+        cells.push(self.role.clone().unwrap_or_default());
         cells.push(self.trouble.clone().unwrap_or_default());
         cells
     }
@@ -75,6 +77,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
             epoch: epoch(&job),
             lag_ms: lags.filter_map(|vertex| vertex.lag_ms).max(),
             trouble: problems(&job).next(),
+            role: job.versions.spec.role.clone(),
         });
     }
     Ok(rows(output.output, &listed)?)
@@ -145,6 +148,8 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
             lines.push(format!("{name:<14}{value}"));
         }
     };
+    line("role", job.versions.spec.role.clone());
+    line("user", job.versions.spec.user.clone());
     line("waits for", job.waits_for.clone());
     line("missing", job.shortfall.clone());
     line("restarts", (job.restarts > 0).then(|| job.restarts.to_string()));

@@ -168,7 +168,7 @@ pub(crate) enum StreamCommand {
 pub(crate) struct JobsArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Name of the framework.
+    /// Name or id of the scheduler's framework.
     #[arg(long, default_value = "streaming", value_name = "NAME")]
     framework: String,
     /// Address of the scheduler's control API; by default the masters are asked for it.
@@ -200,7 +200,7 @@ impl JobsArgs {
     }
 
     async fn job(&self, name: &str) -> Result<Value, Failure> {
-        self.find().await?.ask("GET", &format!("/v1/jobs/{name}"), None).await
+        self.find().await?.ask("GET", &job_path(name), None).await
     }
 }
 
@@ -209,14 +209,14 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Run { jobs, spec, detach } => {
             let spec = spec.read()?;
             let client = jobs.find().await?;
-            let path = format!("/v1/jobs/{}?new=true", spec.name);
+            let path = format!("{}?new=true", job_path(&spec.name));
             let accepted = client.ask("PUT", &path, Some(json!(spec))).await?;
             match detach {
                 true => follow::accepted(&spec.name, &accepted),
                 false => follow::until_ended(&client, &spec.name).await,
             }
         }
-        StreamCommand::Plan { spec } => local::plan(&spec.read()?),
+        StreamCommand::Plan { spec } => local::plan(&spec.read_unchecked()?),
         StreamCommand::Peek { file } => local::peek(&file),
         StreamCommand::Try { args } => local::run(&args).await,
         StreamCommand::Ls { jobs, output } => {
@@ -231,7 +231,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Savepoints { jobs, output, name } => listing::savepoints(&output, &jobs.job(&name).await?),
         StreamCommand::Savepoint { jobs, format, name } => {
             let client = jobs.find().await?;
-            let path = format!("/v1/jobs/{name}/savepoint");
+            let path = format!("{}/savepoint", job_path(&name));
             let savepoint = client.ask_within(follow::SAVEPOINT, "POST", &path, None).await?;
             match format.output {
                 Format::Table => listing::print(&format!("{name}: savepoint {}\n", savepoint["epoch"])),
@@ -256,7 +256,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Update { jobs, spec, wait } => {
             let spec = spec.read()?;
             let client = jobs.find().await?;
-            let path = format!("/v1/jobs/{}", spec.name);
+            let path = job_path(&spec.name);
             let accepted = client.ask("PUT", &path, Some(json!(spec))).await?;
             follow::until_done(&client, &spec.name, &accepted, wait.wait).await
         }
@@ -264,7 +264,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Stop { jobs, name, wait } => change(&jobs, &name, "stop", None, &wait).await,
         StreamCommand::Cancel { jobs, name, forget } => {
             let client = jobs.find().await?;
-            let path = format!("/v1/jobs/{name}");
+            let path = job_path(&name);
             match forget {
                 true => client.ask("DELETE", &path, None).await?,
                 false => client.ask("POST", &format!("{path}/cancel"), None).await?,
@@ -282,11 +282,31 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) 
         control: std::env::var("PROFFER_STREAMING").ok(),
     };
     let client = Client::find_registered(&jobs.scheduler()).await?;
-    listing::why(output, &client.ask("GET", &format!("/v1/jobs/{name}"), None).await?)
+    listing::why(output, &client.ask("GET", &job_path(name), None).await?)
+}
+
+/// The path of a job in the scheduler's API. The name is percent-encoded, so that it cannot name another route or job.
+fn job_path(name: &str) -> String {
+    let encoded = name.bytes().map(|byte| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    format!("/v1/jobs/{}", encoded.collect::<String>())
 }
 
 async fn change(jobs: &JobsArgs, name: &str, what: &str, body: Option<Value>, wait: &WaitArgs) -> Result<(), Failure> {
     let client = jobs.find().await?;
-    let accepted = client.ask("POST", &format!("/v1/jobs/{name}/{what}"), body).await?;
+    let accepted = client.ask("POST", &format!("{}/{what}", job_path(name)), body).await?;
     follow::until_done(&client, name, &accepted, wait.wait).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_segment_of_the_path() {
+        assert_eq!(job_path("clicks_2-b"), "/v1/jobs/clicks_2-b");
+        assert_eq!(job_path("a/../b?c#é "), "/v1/jobs/a%2F%2E%2E%2Fb%3Fc%23%C3%A9%20");
+    }
 }

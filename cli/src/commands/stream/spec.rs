@@ -31,10 +31,10 @@ pub(crate) struct SpecArgs {
     /// Memory for each worker, in MiB.
     #[arg(long)]
     mem: Option<f64>,
-    /// Role whose resources are used.
+    /// Role of the job; by default your only role, else the scheduler's. An update keeps the role.
     #[arg(long)]
     role: Option<String>,
-    /// User that runs the workers.
+    /// Unix user of the workers; by default the scheduler's if you may use it, else your first.
     #[arg(long)]
     user: Option<String>,
     /// Image that the workers run from.
@@ -74,13 +74,21 @@ impl ParameterArgs {
 }
 
 impl SpecArgs {
-    /// Reads the file, and puts the flags over it.
+    /// Reads the job for a cluster.
     pub(super) fn read(&self) -> Result<JobSpec, Failure> {
+        let spec = self.read_unchecked()?;
+        spec.validate().map_err(|rejection| self.rejected(&rejection))?;
+        Ok(spec)
+    }
+
+    fn rejected(&self, why: &dyn std::fmt::Display) -> Failure {
+        Failure::new(FailureKind::Rejected, format!("{}: {why}", self.file.display()))
+    }
+
+    /// Reads the file, and applies the flags. The planner takes longer scripts than a cluster does.
+    pub(super) fn read_unchecked(&self) -> Result<JobSpec, Failure> {
         let text = text(&self.file)?;
-        let rejected = |why: &dyn std::fmt::Display| {
-            let text = format!("{}: {why}", self.file.display());
-            Failure::new(FailureKind::Rejected, text)
-        };
+        let rejected = |why: &dyn std::fmt::Display| self.rejected(why);
         let mut spec = match is_script(&self.file) {
             true => JobSpec::sql(name_of(&self.file), text),
             false => JobSpec::from_yaml(&text).map_err(|rejection| rejected(&rejection))?,
@@ -106,7 +114,6 @@ impl SpecArgs {
             spec.volumes.clone_from(&self.volumes);
         }
         spec.store = self.store.clone().or(spec.store);
-        spec.validate().map_err(|rejection| rejected(&rejection))?;
         Ok(spec)
     }
 }

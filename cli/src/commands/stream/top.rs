@@ -54,7 +54,7 @@ impl Row for Step {
 pub(super) async fn run(client: &Client, output: &OutputArgs, name: Option<&str>) -> Result<(), Failure> {
     let again = output.output == Format::Table && std::io::stdout().is_terminal();
     loop {
-        let path = name.map_or("/v1/jobs".to_owned(), |name| format!("/v1/jobs/{name}"));
+        let path = name.map_or("/v1/jobs".to_owned(), super::job_path);
         let value = client.ask("GET", &path, None).await?;
         if again {
             text(CLEAR)?;

@@ -11,6 +11,7 @@
 //! | [`connect`], [`format`] | where rows come from and go, and how their bytes are read and written |
 //! | [`operator`] | the computation: pure, driven by batches and watermarks, with state that can be written |
 //! | [`state`] | how state is written and found again, and which of it counts |
+//! | [`job_id`] | ids that are unique across schedulers and clusters |
 
 // What is derived names this crate, also within it.
 extern crate self as proffer_stream_engine;
@@ -27,9 +28,11 @@ pub mod format;
 #[path = "../../../../tests/imports.rs"]
 mod imports;
 mod intake;
+pub mod job_id;
 pub mod key;
 pub mod local;
 mod lower;
+mod modes;
 pub mod operator;
 pub mod operators;
 mod options;

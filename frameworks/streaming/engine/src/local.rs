@@ -2,7 +2,7 @@
 //! by a file beside them. For tests, benchmarks, and jobs that need no cluster.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,6 +14,7 @@ use timely::CommunicationConfig;
 
 use crate::dataflow::{self, End, Event, Graph, Loss, Losses, Measures, Order, Restore, Settings, WrittenEpoch};
 use crate::key;
+use crate::modes::PRIVATE;
 use crate::state::manifest::{Gathering, Manifest, Report};
 use crate::state::store::{Store, StoreError};
 
@@ -185,6 +186,7 @@ impl Local {
             .as_ref()
             .map(|path| Store::open(&path.to_string_lossy()))
             .transpose()?;
+        store.iter().try_for_each(|store| store.protect(&self.job))?;
         let begun = match (&store, self.current()?) {
             (Some(store), Some(path)) => Some(store.read_manifest(&path)?),
             _ => None,
@@ -407,8 +409,9 @@ impl Local {
             return Ok(());
         };
         let new = path.with_extension("new");
-        let written = fs::write(&new, text)
-            .and_then(|()| fs::File::open(&new)?.sync_all())
+        let written = PRIVATE
+            .open(fs::File::options().create(true).truncate(true), &new)
+            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
             .and_then(|()| fs::rename(&new, &path));
         written.map_err(|source| LocalError::Current { path, source })
     }

@@ -16,35 +16,120 @@
 //! ```
 //!
 //! A rejection is a status 400 with `{"error": ..., "field": ...}`; what is not possible as things are is a 409.
+//!
+//! Each request is authorized by the role of its job. A job that the caller may not list is answered like one that does not exist.
+
+use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request, State};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use proffer_http::guard::{Hosts, check_page};
+use proffer_sdk::Asker;
 use proffer_sdk::proto::Rejection;
+use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::causes::with_causes;
-use proffer_sdk::{Asker, hide_contents};
+use proffer_sdk::proto::permissions::ALL;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::metrics;
-use crate::scheduler::{Accepted, Catalogue, Change, ChangeError, JobSpec, Remote};
+use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Refusal, Remote};
+use crate::{metrics, redact};
 
 /// The longest specification that is read, in bytes.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Where specifications may have secrets: connectors have passwords in SQL.
-const CONTENTS: [&str; 2] = ["env", "sql"];
+/// The state of the handlers.
+#[derive(Clone)]
+struct Api {
+    remote: Remote,
+    /// The role of stored jobs that name none.
+    default_role: Arc<str>,
+}
+
+/// The jobs as one caller sees them.
+struct Jobs {
+    api: Api,
+    asker: Asker,
+}
+
+impl FromRequestParts<Api> for Jobs {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, Infallible> {
+        let (api, asker) = (api.clone(), Asker::from_request_parts(parts, &()).await?);
+        Ok(Self { api, asker })
+    }
+}
+
+impl Jobs {
+    fn role<'a>(&'a self, job: &'a JobStatus) -> &'a str {
+        job.versions.spec.role_or(&self.api.default_role)
+    }
+
+    /// The jobs that the caller may list.
+    fn listed(&self) -> Vec<Arc<JobStatus>> {
+        let catalogue = self.api.remote.catalogue();
+        let listed = catalogue
+            .jobs
+            .values()
+            .filter(|job| self.asker.lists_in(self.role(job)));
+        listed.cloned().collect()
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<JobStatus>> {
+        let job = self.api.remote.catalogue().jobs.get(name).cloned();
+        job.filter(|job| self.asker.lists_in(self.role(job)))
+    }
+
+    /// A job as JSON, with its contents if the caller may read them.
+    fn show(&self, job: &JobStatus) -> serde_json::Value {
+        match self.asker.reads_in(self.role(job)) {
+            true => json!(job),
+            false => json!(redact::job(job)),
+        }
+    }
+
+    async fn change(&self, name: &str, change: Change) -> Response {
+        let changed = match self.api.remote.change_as(self.asker.clone(), name, change).await {
+            Ok(changed) => changed,
+            Err(ended) => return unavailable(&ended),
+        };
+        match changed {
+            Ok(accepted) => Json(accepted).into_response(),
+            Err(error @ (Refusal::Forbidden(_) | Refusal::NotServed(_))) => {
+                (StatusCode::FORBIDDEN, Json(json!({ "error": error.to_string() }))).into_response()
+            }
+            Err(Refusal::Change(ChangeError::Rejected(rejection))) => rejected(&rejection),
+            Err(Refusal::Change(ChangeError::Unknown(name))) => self.unknown(&name),
+            Err(Refusal::Change(ChangeError::Conflict(text))) => conflict(&text),
+            Err(error @ (Refusal::Masters(_) | Refusal::Change(ChangeError::Store(_)))) => unavailable(&error),
+        }
+    }
+
+    fn unknown(&self, name: &str) -> Response {
+        let listed = self.listed();
+        let known: Vec<&str> = listed.iter().take(20).map(|job| job.name()).collect();
+        let error = match known.is_empty() {
+            true => format!("no job `{name}`; there are none"),
+            false => format!("no job `{name}`; there are: {}", known.join(", ")),
+        };
+        (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "name" }))).into_response()
+    }
+}
 
 /// What answers at the control port of an active scheduler.
-pub(crate) fn router(remote: Remote) -> Router {
+pub(crate) fn router(remote: Remote, default_role: String) -> Router {
+    let default_role = default_role.into();
     Router::new()
-        .route("/v1/jobs", get(jobs))
+        .route("/v1/jobs", get(list))
         .route("/v1/jobs/{name}", get(job).put(put).delete(forget))
         .route("/v1/jobs/{name}/rescale", post(rescale))
         .route("/v1/jobs/{name}/restart", post(restart))
@@ -55,9 +140,8 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/metrics", get(show_metrics))
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn(|request, next| hide_contents(&CONTENTS, request, next)))
         .layer(from_fn(refuse_foreign_pages))
-        .with_state(remote)
+        .with_state(Api { remote, default_role })
 }
 
 /// Keeps pages of other sites from changing jobs with the browser of somebody who may.
@@ -68,21 +152,16 @@ async fn refuse_foreign_pages(request: Request, next: Next) -> Response {
     }
 }
 
-async fn jobs(State(remote): State<Remote>) -> Response {
-    let catalogue = remote.catalogue();
-    let jobs: serde_json::Map<_, _> = catalogue
-        .jobs
-        .iter()
-        .map(|(name, job)| (name.clone(), json!(**job)))
-        .collect();
-    Json(jobs).into_response()
+async fn list(jobs: Jobs) -> Response {
+    let listed = jobs.listed();
+    let shown = listed.iter().map(|job| (job.name().to_owned(), jobs.show(job)));
+    Json(shown.collect::<serde_json::Map<_, _>>()).into_response()
 }
 
-async fn job(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    let catalogue = remote.catalogue();
-    match catalogue.jobs.get(&name) {
-        Some(job) => Json(&**job).into_response(),
-        None => unknown(&name, &catalogue),
+async fn job(jobs: Jobs, Path(name): Path<String>) -> Response {
+    match jobs.find(&name) {
+        Some(job) => Json(jobs.show(&job)).into_response(),
+        None => jobs.unknown(&name),
     }
 }
 
@@ -94,28 +173,16 @@ struct Meant {
     new: bool,
 }
 
-async fn put(
-    State(remote): State<Remote>,
-    Path(name): Path<String>,
-    Query(meant): Query<Meant>,
-    asker: Option<Extension<Asker>>,
-    body: Bytes,
-) -> Response {
+async fn put(jobs: Jobs, Path(name): Path<String>, Query(meant): Query<Meant>, body: Bytes) -> Response {
     let spec = match read(&name, &body) {
         Ok(spec) => Box::new(spec),
         Err(rejection) => return rejected(&rejection),
     };
-    if let (Some(Extension(asker)), Some(role)) = (asker, &spec.role)
-        && !asker.runs_in(role)
-    {
-        let error = format!("you may not run jobs in the role {role}");
-        return (StatusCode::FORBIDDEN, Json(json!({ "error": error, "field": "role" }))).into_response();
-    }
     let change = match meant.new {
         true => Change::Run(spec),
         false => Change::Update(spec),
     };
-    make(&remote, &name, change).await
+    jobs.change(&name, change).await
 }
 
 #[derive(Deserialize)]
@@ -124,9 +191,9 @@ struct Workers {
     workers: usize,
 }
 
-async fn rescale(State(remote): State<Remote>, Path(name): Path<String>, body: Bytes) -> Response {
+async fn rescale(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
     match small::<Workers>(&body, "{\"workers\": N}") {
-        Ok(Workers { workers }) => make(&remote, &name, Change::Rescale(workers)).await,
+        Ok(Workers { workers }) => jobs.change(&name, Change::Rescale(workers)).await,
         Err(rejection) => rejected(&rejection),
     }
 }
@@ -137,36 +204,40 @@ struct From {
     savepoint: Option<u64>,
 }
 
-async fn restart(State(remote): State<Remote>, Path(name): Path<String>, body: Bytes) -> Response {
+async fn restart(jobs: Jobs, Path(name): Path<String>, body: Bytes) -> Response {
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
     match small::<From>(body, "nothing, or {\"savepoint\": EPOCH}") {
-        Ok(From { savepoint }) => make(&remote, &name, Change::Restart(savepoint)).await,
+        Ok(From { savepoint }) => jobs.change(&name, Change::Restart(savepoint)).await,
         Err(rejection) => rejected(&rejection),
     }
 }
 
-async fn drain(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    make(&remote, &name, Change::Drain).await
+async fn drain(jobs: Jobs, Path(name): Path<String>) -> Response {
+    jobs.change(&name, Change::Drain).await
 }
 
-async fn stop(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    make(&remote, &name, Change::Stop).await
+async fn stop(jobs: Jobs, Path(name): Path<String>) -> Response {
+    jobs.change(&name, Change::Stop).await
 }
 
-async fn cancel(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    make(&remote, &name, Change::Cancel).await
+async fn cancel(jobs: Jobs, Path(name): Path<String>) -> Response {
+    jobs.change(&name, Change::Cancel).await
 }
 
-async fn forget(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    make(&remote, &name, Change::Forget).await
+async fn forget(jobs: Jobs, Path(name): Path<String>) -> Response {
+    jobs.change(&name, Change::Forget).await
 }
 
-async fn savepoint(State(remote): State<Remote>, Path(name): Path<String>) -> Response {
-    let catalogue = remote.catalogue();
-    if !catalogue.jobs.contains_key(&name) {
-        return unknown(&name, &catalogue);
+async fn savepoint(jobs: Jobs, Path(name): Path<String>) -> Response {
+    // The contact comes first, so that it cannot belong to a job that took the name after the check.
+    let contact = jobs.api.remote.contact(&name).await;
+    let Some(job) = jobs.find(&name) else {
+        return jobs.unknown(&name);
+    };
+    if let Err(forbidden) = jobs.asker.require(Right::Run, jobs.role(&job)) {
+        return forbidden.into_response();
     }
-    let contact = match remote.contact(&name).await {
+    let contact = match contact {
         Ok(Some(contact)) => contact,
         Ok(None) => return conflict(&format!("`{name}` does not run, so it has nothing new to write down")),
         Err(ended) => return unavailable(&ended),
@@ -177,27 +248,16 @@ async fn savepoint(State(remote): State<Remote>, Path(name): Path<String>) -> Re
     }
 }
 
-async fn make(remote: &Remote, name: &str, change: Change) -> Response {
-    let accepted: Result<Accepted, ChangeError> = match remote.change(name, change).await {
-        Ok(accepted) => accepted,
-        Err(ended) => return unavailable(&ended),
-    };
-    match accepted {
-        Ok(accepted) => Json(accepted).into_response(),
-        Err(ChangeError::Rejected(rejection)) => rejected(&rejection),
-        Err(ChangeError::Unknown(name)) => unknown(&name, &remote.catalogue()),
-        Err(error @ ChangeError::Conflict(_)) => conflict(&error.to_string()),
-        Err(error @ ChangeError::Store(_)) => unavailable(&error),
+async fn show_metrics(jobs: Jobs) -> Response {
+    if let Err(forbidden) = jobs.asker.require(Right::List, ALL) {
+        return forbidden.into_response();
     }
-}
-
-async fn show_metrics(State(remote): State<Remote>) -> Response {
-    let text = metrics::of_jobs(remote.catalogue().jobs.values().map(|job| &**job));
+    let text = metrics::of_jobs(jobs.listed().iter().map(|job| &**job));
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
-async fn health(State(remote): State<Remote>) -> Response {
-    let connected = remote.catalogue().connected;
+async fn health(State(api): State<Api>) -> Response {
+    let connected = api.remote.catalogue().connected;
     let status = match connected {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
@@ -229,15 +289,6 @@ fn rejected(rejection: &Rejection) -> Response {
 
 fn conflict(text: &str) -> Response {
     (StatusCode::CONFLICT, Json(json!({ "error": text }))).into_response()
-}
-
-fn unknown(name: &str, catalogue: &Catalogue) -> Response {
-    let known: Vec<_> = catalogue.jobs.keys().take(20).map(String::as_str).collect();
-    let error = match known.is_empty() {
-        true => format!("no job `{name}`; there are none"),
-        false => format!("no job `{name}`; there are: {}", known.join(", ")),
-    };
-    (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "name" }))).into_response()
 }
 
 fn unavailable(error: &dyn std::error::Error) -> Response {

@@ -44,12 +44,10 @@ impl Streaming {
             let addresses = attempt.workers.iter().map(Worker::address).collect();
             attended.hosts = Some(follow::hosts(name.to_owned(), number, addresses, sender.clone()));
         }
-        if attended.snapshot.is_none()
-            && let Some(manifest) = job.snapshot_of_one_host()
-        {
+        if attended.snapshot.is_none() && job.snapshot_of_one_host().is_some() {
             let store = job.record().spec().store.as_ref().unwrap_or(&self.config.store);
-            let manifest = manifest.to_owned();
-            attended.snapshot = Some(follow::snapshot(name.to_owned(), number, store, manifest, sender));
+            let id = self.store.id(name);
+            attended.snapshot = Some(follow::snapshot(name.to_owned(), number, store, id, sender));
         }
         self.attended.insert(name.to_owned(), attended);
         self.place_soon(context);

@@ -55,6 +55,7 @@ pub enum ChangeError {
 }
 
 impl Streaming {
+    /// Makes a change that was authorized and validated.
     pub(super) async fn change(
         &mut self,
         context: &mut Context<Message>,
@@ -62,7 +63,6 @@ impl Streaming {
         change: Change,
     ) -> Result<Accepted, ChangeError> {
         if let Change::Run(spec) | Change::Update(spec) = &change {
-            spec.validate()?;
             script::check(spec)?;
         }
         let now = self.now();
@@ -73,9 +73,8 @@ impl Streaming {
             return match change {
                 Change::Run(spec) | Change::Update(spec) => {
                     let mut record = Record::new(*spec, version, now);
-                    // What its workers wrote may have outlived it.
                     record.begin = Some(Begin::Anew);
-                    self.store.keep(&record).await?;
+                    self.store.create(&record).await?;
                     tracing::info!(job = name, version, "job wanted");
                     self.jobs.insert(name.to_owned(), super::job::Job::new(record, now));
                     self.step(context, name, |_, _, _| {}).await;
@@ -97,7 +96,8 @@ impl Streaming {
                 return Ok(accepted);
             }
             Change::Run(_) if !has_ended => {
-                let text = format!("`{name}` runs already; `proffer stream update` changes it, and keeps its state");
+                let text =
+                    format!("`{name}` runs already; to change it and keep its state, use `update` in place of `run`");
                 return Err(ChangeError::Conflict(text));
             }
             Change::Run(spec) => {
@@ -156,7 +156,9 @@ impl Streaming {
     /// Lets a job go on that has ended before its input did.
     fn resume(&self, name: &str, record: &mut Record) -> Result<(), ChangeError> {
         if record.outcome == Some(Outcome::Finished) && record.begin.is_none() {
-            let text = format!("`{name}` has read all of its input; `proffer stream run` begins it anew");
+            let text = format!(
+                "`{name}` has read all of its input; to start it again without state, submit its file with `run`"
+            );
             return Err(ChangeError::Conflict(text));
         }
         record.outcome = None;

@@ -7,6 +7,9 @@ use crate::report::{Exit, LastWords};
 /// An attempt that has computed for so long was no failure from the start.
 const HEALTHY_MS: Millis = 10_000;
 
+/// The longest error of a worker that is stored with its job.
+const TEXT_CHARS_MAX: usize = 8_192;
+
 /// Whose fault a failure is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -39,7 +42,8 @@ impl Failure {
     /// What a worker said of it.
     pub fn said(words: &LastWords) -> Self {
         let fault = fault_of(i32::from(words.code));
-        Self::new(fault, format!("worker {}: {}", words.worker, words.text))
+        let text: String = words.text.chars().take(TEXT_CHARS_MAX).collect();
+        Self::new(fault, text).of_worker(words.worker)
     }
 
     /// A worker ended with this code.

@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::framework::Message;
 use super::job::Knock;
-use super::store::parse;
+use super::store::{guarded_id, parse};
 use super::worker::Contact;
 use crate::assignment::SNAPSHOT;
 use crate::report::Phase;
@@ -53,6 +53,7 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
         let mut watch = state.watch(prefix);
         let error = loop {
             let entry = match watch.next().await {
+                Ok(Change::Put(entry)) if guarded_id(&entry).is_some() => continue,
                 Ok(Change::Put(entry)) => entry,
                 Ok(Change::Deleted { .. } | Change::Current) => continue,
                 Err(error) => break error,
@@ -71,15 +72,15 @@ async fn watch(state: State, prefix: &'static str, sender: Sender<Message>) {
 }
 
 fn message(prefix: &str, entry: &Entry) -> Option<Message> {
-    let name = entry.key.strip_prefix(prefix)?.to_owned();
+    let id = entry.key.strip_prefix(prefix)?.to_owned();
     match prefix == PREFIXES[0] {
         true => Some(Message::Counts {
-            name,
+            id,
             current: parse(entry).ok()?,
             version: entry.version,
         }),
         false => Some(Message::LastWords {
-            name,
+            id,
             words: parse(entry).ok()?,
         }),
     }
@@ -91,7 +92,9 @@ pub(super) fn worker(name: String, contact: Contact, sender: Sender<Message>) ->
         let mut asked = 0;
         let mut computes = false;
         loop {
-            if let Ok(status) = contact.status().await {
+            if let Ok(mut status) = contact.status().await {
+                // Older workers report the job's id, and no worker may label another job's metrics.
+                status.job.clone_from(&name);
                 computes |= status.phase != Phase::Starting;
                 let (name, status) = (name.clone(), Box::new(status));
                 if sender.send(Message::Heard { name, status }).is_err() {
@@ -136,16 +139,16 @@ pub(super) fn hosts(name: String, attempt: u64, addresses: Vec<String>, sender: 
 }
 
 /// Looks whether a snapshot is where this host would find it.
-pub(super) fn snapshot(name: String, attempt: u64, store: &str, manifest: String, sender: Sender<Message>) -> Follower {
+pub(super) fn snapshot(name: String, attempt: u64, store: &str, id: &str, sender: Sender<Message>) -> Follower {
+    // A path that a worker wrote could lead the scheduler anywhere.
+    let of_attempt = format!("{id}/attempt-{attempt}");
     let place: Result<Place, _> = store.parse();
     Follower(tokio::spawn(async move {
         // What is in a bucket everybody sees.
         let Ok(Place::Directory(directory)) = place else { return };
-        // Newer snapshots take the place of older ones in the directory of the attempt.
-        let path = directory.join(manifest);
-        let path = path.parent().unwrap_or(&directory);
+        let path = directory.join(of_attempt);
         let begun = Instant::now();
-        while let Ok(false) = tokio::fs::try_exists(path).await {
+        while let Ok(false) = tokio::fs::try_exists(&path).await {
             if begun.elapsed() >= SEEN_WITHIN {
                 let place = directory.display().to_string();
                 let _ = sender.send(Message::Unseen { name, attempt, place });

@@ -7,26 +7,30 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use proffer_sdk::proto::v1::scheduler::{Call, call};
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
-use proffer_sdk::{Context, Framework, KnownTask, Offers, Scheduler};
+use proffer_sdk::{Asker, Context, Framework, KnownTask, Offers, Scheduler};
+use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
 use super::attend::Attended;
 use super::catalogue::{Catalogue, JobStatus};
-use super::change::{Accepted, Change, ChangeError};
+use super::change::{Accepted, Change};
 use super::follow::{self, Follower};
 use super::job::{Effect, Job, Knock, News};
+use super::permissions::Refusal;
 use super::record::Millis;
+use super::roles::Turns;
 use super::shortfall::Shortfall;
 use super::silence::SilentAgents;
 use super::store::{Recovered, Store, StoreError};
 use super::worker::{Contact, grace};
 use super::{Config, reports, task_updates, worker};
 use crate::assignment::Current;
+use crate::redact;
 use crate::report::{LastWords, Status};
 
 /// How often the jobs are looked at though nothing happened.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// So many jobs that have ended are remembered.
+/// The number of ended jobs that are kept for each role.
 const ENDED_MAX: usize = 100;
 
 /// What the scheduler is told from elsewhere in the process.
@@ -36,18 +40,15 @@ pub enum Message {
     Change {
         name: String,
         change: Change,
-        answer: oneshot::Sender<Result<Accepted, ChangeError>>,
+        asker: Asker,
+        answer: oneshot::Sender<Result<Accepted, Refusal>>,
     },
     /// Where worker 0 of a job is.
     Contact(String, oneshot::Sender<Option<Contact>>),
     /// What counts of a job's snapshots has changed.
-    Counts {
-        name: String,
-        current: Current,
-        version: u64,
-    },
+    Counts { id: String, current: Current, version: u64 },
     /// A worker has said why it cannot go on.
-    LastWords { name: String, words: LastWords },
+    LastWords { id: String, words: LastWords },
     /// Worker 0 of a job has said how it does.
     Heard { name: String, status: Box<Status> },
     /// Somebody has knocked at a worker of an attempt.
@@ -67,7 +68,7 @@ pub enum Message {
 #[derive(Debug)]
 pub struct Streaming {
     pub(super) config: Config,
-    framework: Framework,
+    pub(super) framework: Framework,
     pub(super) store: Store,
     clock: Clock,
     pub(super) jobs: BTreeMap<String, Job>,
@@ -82,8 +83,9 @@ pub struct Streaming {
     pub(super) held_since: Instant,
     /// Offers on which jobs go on that are being stopped for it.
     pub(super) reserved: HashMap<String, Vec<OfferId>>,
-    /// Whether offers are wanted.
-    pub(super) wants_offers: bool,
+    /// The role that is not suppressed.
+    pub(super) offered_role: Option<String>,
+    pub(super) turns: Turns,
     pub(super) is_placing: bool,
     /// Agents to which nothing is to go for a while.
     pub(super) silent: SilentAgents,
@@ -91,7 +93,12 @@ pub struct Streaming {
     pub(super) shortfalls: HashMap<String, Shortfall>,
     /// Agents that are going to be taken away, with the inverse offers that were not answered yet.
     leaving: BTreeMap<String, Vec<OfferId>>,
-    roles: BTreeSet<String>,
+    /// The roles of the subscription.
+    pub(super) roles: BTreeSet<String>,
+    /// The permissions of the scheduler's own credential, once they are known.
+    pub(super) permissions: Option<Asker>,
+    /// The earliest time at which a missing role makes the scheduler ask for its permissions again.
+    pub(super) recheck_at: Millis,
 }
 
 impl Streaming {
@@ -139,7 +146,10 @@ impl Streaming {
             held: Vec::new(),
             held_since: Instant::now(),
             reserved: HashMap::new(),
-            wants_offers: false,
+            offered_role: None,
+            turns: Turns::default(),
+            permissions: None,
+            recheck_at: 0,
             is_placing: false,
             silent: SilentAgents::default(),
             shortfalls: HashMap::new(),
@@ -168,10 +178,10 @@ impl Streaming {
         happens(job, now, &mut effects);
         let phase = job.phase();
         if phase != before {
-            let why = job.record().last_failure.as_deref();
+            let why = job.record().last_failure.as_ref().map(|why| redact::failure(name, why));
             tracing::info!(job = name, ?phase, last_failure = why, "job");
             if let Some((kind, why)) = reports::event(job, before) {
-                context.report(kind, name, why);
+                context.report(kind, name, &redact::failure(name, why));
             }
         }
         if let Some(trouble) = job.trouble().filter(|_| !was_troubled) {
@@ -276,28 +286,21 @@ impl Streaming {
         self.note(context, kept.map(drop), "cannot save the framework id")
     }
 
-    /// Subscribes to the roles that jobs name.
-    fn take_roles(&mut self, context: &mut Context<Message>) {
-        let running = self.jobs.values().filter(|job| !job.has_ended());
-        let mut roles: BTreeSet<String> = running.filter_map(|job| job.record().spec().role.clone()).collect();
-        roles.insert(self.config.role.clone());
-        if roles != self.roles {
-            self.roles = roles;
-            context.update_framework(self.framework.clone().roles(self.roles.iter().cloned()));
-        }
+    /// The name of the job that has this id. Workers of a removed job can still write under their id.
+    fn name_of(&self, id: &str) -> Option<String> {
+        let name = job_id::name(id);
+        (self.jobs.contains_key(name) && self.store.id(name) == id).then(|| name.to_owned())
     }
 
-    /// Forgets the oldest jobs that have ended.
+    /// Removes the oldest ended job of a role that has too many.
     async fn forget_old(&mut self, context: &mut Context<Message>) {
-        let ended = self.jobs.values().filter(|job| job.has_ended());
-        let mut ended: Vec<(Option<Millis>, String)> = ended
-            .map(|job| (job.record().ended_ms, job.record().name().to_owned()))
-            .collect();
-        if ended.len() <= ENDED_MAX {
-            return;
+        let mut ended: BTreeMap<&str, Vec<(Option<Millis>, &str)>> = BTreeMap::new();
+        for record in self.jobs.values().filter(|job| job.has_ended()).map(Job::record) {
+            let of_role = ended.entry(record.spec().role_or(&self.config.role)).or_default();
+            of_role.push((record.ended_ms, record.name()));
         }
-        ended.sort();
-        for (_, name) in ended.drain(..1) {
+        let surplus = ended.into_values().filter(|jobs| jobs.len() > ENDED_MAX);
+        if let Some(name) = surplus.flatten().min().map(|(_, name)| name.to_owned()) {
             self.forget(context, &name).await;
         }
     }
@@ -362,7 +365,7 @@ impl Scheduler for Streaming {
         }
         self.connected(true);
         self.watches = follow::written(self.store.state(), &context.sender());
-        self.take_roles(context);
+        self.update_roles(context).await;
         let names: Vec<String> = self.jobs.keys().cloned().collect();
         for name in names {
             let Some(job) = self.jobs.get(&name) else { continue };
@@ -388,13 +391,12 @@ impl Scheduler for Streaming {
         self.held.clear();
         self.reserved.clear();
         self.leaving.values_mut().for_each(Vec::clear);
-        if self.wants_offers {
-            context.revive();
-        }
+        self.place_soon(context);
     }
 
-    async fn disconnected(&mut self, _: &mut Context<Message>) {
+    async fn disconnected(&mut self, context: &mut Context<Message>) {
         self.connected(false);
+        self.reset_roles(context);
         self.held.clear();
         self.reserved.clear();
     }
@@ -474,13 +476,22 @@ impl Scheduler for Streaming {
 
     async fn message(&mut self, context: &mut Context<Message>, message: Message) {
         match message {
-            Message::Change { name, change, answer } => {
-                let changed = self.change(context, &name, change).await;
-                self.take_roles(context);
+            Message::Change {
+                name,
+                mut change,
+                asker,
+                answer,
+            } => {
+                let framework_id = context.framework_id().cloned();
+                let changed = match self.authorize(framework_id, &asker, &name, &mut change).await {
+                    Ok(()) => self.change(context, &name, change).await.map_err(Refusal::from),
+                    Err(refusal) => Err(refusal),
+                };
                 let _ = answer.send(changed);
             }
             Message::Contact(name, answer) => drop(answer.send(self.contact(&name))),
-            Message::Counts { name, current, version } => {
+            Message::Counts { id, current, version } => {
+                let Some(name) = self.name_of(&id) else { return };
                 let known = self.counts.get(&name).map_or(0, |(_, version)| *version);
                 if version <= known {
                     return;
@@ -490,7 +501,8 @@ impl Scheduler for Streaming {
                 self.step(context, &name, |job, now, effects| job.counts(now, current, effects))
                     .await;
             }
-            Message::LastWords { name, words } => {
+            Message::LastWords { id, words } => {
+                let Some(name) = self.name_of(&id) else { return };
                 self.step(context, &name, |job, now, effects| job.last_words(now, &words, effects))
                     .await;
             }
@@ -537,6 +549,12 @@ impl Scheduler for Streaming {
     }
 
     async fn rejected(&mut self, context: &mut Context<Message>, call: &Call, reason: &str) {
+        if call.update_framework.is_some() {
+            // A role was revoked since the scheduler last asked.
+            let recheck_at = self.recheck_at;
+            self.reset_roles(context);
+            (self.permissions, self.recheck_at) = (None, recheck_at);
+        }
         let gang = call.accept.as_ref().and_then(|accept| accept.gang.as_ref());
         let Some((name, _)) = gang.and_then(|gang| gang.id.split_once('.')) else {
             return;

@@ -3,12 +3,14 @@
 //! Before an attempt is launched it is written down: first under the key that says which snapshot counts, so that no older
 //! attempt can commit anything from then on, then in the job's record, so that no task is unknown to the next scheduler.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use proffer_sdk::offers::{Matcher, Placement};
 use proffer_sdk::operator::AccessClient;
 use proffer_sdk::proto::v1::{Filters, FrameworkId, Offer, OfferId};
 use proffer_sdk::{Context, Gang, Masters};
+use proffer_stream_engine::job_id;
 
 use super::framework::{Message, Streaming};
 use super::job::{Need, Outlook};
@@ -35,22 +37,30 @@ impl Streaming {
         if !context.is_connected() {
             return;
         }
+        self.update_roles(context).await;
         let now = self.now();
         let needs = self.jobs.iter().map(|(name, job)| (name.clone(), job.need(now)));
         let needs: Vec<(String, Need)> = needs.filter(|(_, need)| *need != Need::Nothing).collect();
         self.forget_shortfalls(&needs);
-        let (mut wants, mut used) = (false, false);
+        let (mut waiting, mut used) = (BTreeSet::new(), false);
         for (name, need) in needs {
+            let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
             match need {
                 Need::Nothing => {}
                 Need::These(places) => {
                     let offers = self.reserved.remove(&name).unwrap_or_default();
                     self.launch(context, &name, places, offers, SUCCESSION).await;
                 }
+                _ if !self.roles.contains(&role) => {
+                    if let Some(why) = self.missing_grant(&role) {
+                        self.shortfalls.insert(name.clone(), Shortfall::because(now, why));
+                        self.publish(&name);
+                    }
+                }
                 Need::Places { least, most } => {
                     let places = self.find(&name, (least, most), &[]);
                     if places.len() < least {
-                        wants = true;
+                        waiting.insert(role);
                         self.explain(&name, least, &places);
                         continue;
                     }
@@ -61,7 +71,7 @@ impl Streaming {
                 Need::More { kept, missing } => {
                     let places = self.find(&name, (missing, missing), &kept);
                     if places.len() < missing {
-                        wants = true;
+                        waiting.insert(role);
                         self.explain(&name, missing, &places);
                         continue;
                     }
@@ -74,19 +84,23 @@ impl Streaming {
                 }
             }
         }
-        self.ask(context, wants, used);
+        self.ask(context, &waiting, used);
     }
 
-    /// Wants offers, or no more.
-    fn ask(&mut self, context: &mut Context<Message>, wants: bool, used: bool) {
-        if !wants {
+    /// Asks for offers for one of the roles whose jobs wait, and suppresses the others.
+    fn ask(&mut self, context: &mut Context<Message>, waiting: &BTreeSet<String>, used: bool) {
+        let now = self.now();
+        let role = self.turns.role(now, waiting);
+        let before = std::mem::replace(&mut self.offered_role, role.clone());
+        if before.is_some() && before != role {
             self.give_offers_back(context, Duration::ZERO);
-            if std::mem::replace(&mut self.wants_offers, false) {
-                context.suppress();
-            }
-        } else if !self.wants_offers || used {
-            self.wants_offers = true;
-            context.revive();
+            context.suppress();
+        }
+        let Some(role) = role else {
+            return self.give_offers_back(context, Duration::ZERO);
+        };
+        if before != self.offered_role || used {
+            context.revive_roles(vec![role]);
         } else if !self.held.is_empty() && self.held_since.elapsed() >= HOLD {
             tracing::debug!(offers = self.held.len(), "offers have no room for what is wanted");
             self.give_offers_back(context, REFUSE);
@@ -140,10 +154,14 @@ impl Streaming {
         let spec = job.record().spec();
         let search = Search {
             spec,
-            role: spec.role.as_deref().unwrap_or(&self.config.role),
+            role: spec.role_or(&self.config.role),
             wanted,
             found,
         };
+        if self.offered_role.as_deref() != Some(search.role) && self.shortfalls.contains_key(name) {
+            // Another role has the turn, so the lack of offers means nothing.
+            return;
+        }
         let known = self.shortfalls.remove(name);
         let is_silent = |agent_id: &str| self.silent.is_out(now, agent_id);
         let shortfall = Shortfall::now(now, known, &search, self.held.iter(), is_silent);
@@ -202,7 +220,8 @@ impl Streaming {
         };
         self.counts.insert(name.to_owned(), (current.clone(), version));
         let (masters, framework_id) = (self.config.masters.clone(), context.framework_id().cloned());
-        let credential = match credential(masters, framework_id, &self.config.namespace(), name).await {
+        let id = self.store.id(name).to_owned();
+        let credential = match credential(masters, framework_id, &self.config.namespace(), &id).await {
             Ok(credential) => credential,
             Err(error) => return self.postpone(context, name, offers, Err(error)),
         };
@@ -219,7 +238,7 @@ impl Streaming {
         }
         let spec = record.spec();
         let mut assignment = Assignment {
-            job: name.to_owned(),
+            job: id,
             attempt: attempt.number,
             index: 0,
             peers: attempt.workers.iter().map(Worker::address).collect(),
@@ -237,7 +256,7 @@ impl Streaming {
             version,
             tuning: worker::tuning(spec),
         };
-        let role = spec.role.clone().unwrap_or_else(|| self.config.role.clone());
+        let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
             .max_wait(patience);
@@ -319,17 +338,17 @@ async fn credential(
     masters: Masters,
     framework_id: Option<FrameworkId>,
     namespace: &str,
-    job: &str,
+    id: &str,
 ) -> Result<Option<String>, StoreError> {
     let (Ok(Some(_)), Some(framework_id)) = (masters.credential(), framework_id) else {
         return Ok(None);
     };
-    let keys = vec![snapshot_key(job), last_words_key(job)];
+    let keys = vec![snapshot_key(id), last_words_key(id)];
     let token = AccessClient::new(masters)
         .task_token(&framework_id, namespace, keys)
         .await;
     token.map(Some).map_err(|source| StoreError::Token {
-        job: job.to_owned(),
+        job: job_id::name(id).to_owned(),
         source,
     })
 }

@@ -8,6 +8,7 @@
 //! | [`silence`], [`shortfall`] | pure: agents that are left out for a while; why a job finds no places |
 //! | `task_updates`, `worker` | what an update means; the tasks of workers, and how worker 0 is asked |
 //! | `framework`, `launching`, `attend`, `change` | shell: the loop on the SDK |
+//! | `permissions`, `roles` | shell: authorization of changes; the roles of the framework |
 //! | `store`, `memory`, `follow` | shell: what survives the process, also where masters lose it, and what workers write beside it |
 //! | [`catalogue`] | what runs where, as others see it |
 //! | `subjects` | what the masters are told, for the web pages |
@@ -22,9 +23,11 @@ mod framework;
 pub mod job;
 mod launching;
 mod memory;
+mod permissions;
 mod program;
 pub mod record;
 mod reports;
+mod roles;
 pub mod scaling;
 pub mod script;
 mod seat;
@@ -46,6 +49,7 @@ use proffer_sdk::{Masters, RunError, program as shell};
 pub use self::catalogue::{Catalogue, JobStatus};
 pub use self::change::{Accepted, Change, ChangeError};
 pub use self::job::JobPhase;
+pub(crate) use self::permissions::Refusal;
 pub use self::program::{Args, main_with};
 pub use self::record::Outcome;
 pub use self::seat::{Handle, HasEnded, Remote, Seat, StreamingProgram, listen};
@@ -66,7 +70,7 @@ pub struct Config {
     pub masters: Masters,
     /// The name of the framework; the masters keep its state under `streaming/<name>`.
     pub name: String,
-    /// The role of jobs that name none.
+    /// The role of jobs that name none, unless their caller has only one role.
     pub role: String,
     /// The user as whom workers run unless their job names one; the user of this process where absent.
     pub user: Option<String>,
@@ -109,6 +113,7 @@ impl Config {
         config.failover_timeout = self.failover_timeout;
         config.control = self.control;
         config.namespace = self.namespace();
+        config.is_shared = true;
         config
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_sdk::program::{self, Program, Turn, insist};
-use proffer_sdk::{Driver, Options, Sender};
+use proffer_sdk::{Asker, Driver, Options, Sender};
 use tokio::sync::{oneshot, watch};
 
 use super::catalogue::Catalogue;
 use super::change::{Accepted, Change, ChangeError};
 use super::framework::{Message, Streaming, TICK};
 use super::memory::Memory;
+use super::permissions::Refusal;
 use super::store::Store;
 use super::worker::Contact;
 use super::{Config, Error, subjects};
@@ -80,7 +81,7 @@ impl Program for StreamingProgram {
             self.config.role.clone(),
         ));
         let remote = Remote { sender, catalogue };
-        turn.answer(control::router(remote.clone()));
+        turn.answer(control::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
     }
 
@@ -102,14 +103,33 @@ pub struct Remote {
 pub struct HasEnded;
 
 impl Remote {
-    /// Changes a job.
+    /// Changes a job, with all permissions.
     ///
     /// # Errors
     /// The scheduler has ended; within, why the change was not made.
     pub async fn change(&self, name: &str, change: Change) -> Result<Result<Accepted, ChangeError>, HasEnded> {
+        let changed = self.change_as(Asker::unrestricted(), name, change).await?;
+        Ok(changed.map_err(|refusal| match refusal {
+            Refusal::Change(error) => error,
+            refusal => ChangeError::Conflict(refusal.to_string()),
+        }))
+    }
+
+    /// Changes a job, if the caller may.
+    pub(crate) async fn change_as(
+        &self,
+        asker: Asker,
+        name: &str,
+        change: Change,
+    ) -> Result<Result<Accepted, Refusal>, HasEnded> {
         let (answer, answered) = oneshot::channel();
         let name = name.to_owned();
-        self.send(Message::Change { name, change, answer })?;
+        self.send(Message::Change {
+            name,
+            change,
+            asker,
+            answer,
+        })?;
         answered.await.map_err(|_| HasEnded)
     }
 

@@ -70,6 +70,12 @@ impl Shortfall {
         Self { text, at }
     }
 
+    /// A reason that does not depend on offers.
+    pub(super) fn because(now: Millis, text: String) -> Self {
+        let text = Some(text);
+        Self { text, at: now }
+    }
+
     /// For people; none before something was found out.
     pub fn text(&self) -> Option<&str> {
         self.text.as_deref()

@@ -67,10 +67,11 @@ pub struct JobSpec {
     /// Memory for each worker, in MiB.
     #[serde(default = "defaults::mem")]
     pub mem: f64,
-    /// The role whose resources are used; that of the scheduler where absent.
+    /// Its role. The default is the caller's only role, else the scheduler's. An update without it keeps the role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The user as whom its workers run; that of the scheduler where absent.
+    /// The Unix user of its workers. The default is the scheduler's if the caller may use that, else the caller's first user. An
+    /// update without it keeps the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// How long an epoch is, in milliseconds: how often results become visible, and how much is computed again after a failure.
@@ -179,6 +180,11 @@ impl JobSpec {
             .map_err(|error| Rejection::new("", format!("cannot be understood ({error})"), accepted))?;
         spec.validate()?;
         Ok(spec)
+    }
+
+    /// Its role, or the scheduler's if it has none.
+    pub(crate) fn role_or<'a>(&'a self, default: &'a str) -> &'a str {
+        self.role.as_deref().unwrap_or(default)
     }
 
     /// With how few workers it may run.
@@ -320,7 +326,7 @@ impl JobSpec {
         for (name, value) in &self.env {
             let right = !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0');
             let accepted = "names without `=`, and text without zero bytes";
-            check(right, "env", format_args!("{name:?} with {value:?}"), accepted)?;
+            check(right, "env", format_args!("invalid at {name:?}"), accepted)?;
         }
         Ok(())
     }

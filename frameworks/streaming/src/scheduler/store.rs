@@ -3,10 +3,16 @@
 //! ```text
 //! leader                which scheduler is the active one
 //! framework-id
-//! job/<name>            a Record
-//! snapshot/<name>       what counts of its snapshots: written by its workers, and by the scheduler before it launches new ones
-//! last-words/<name>     why its workers could not go on: written by them
+//! job/<name>            a Record, and the job's id
+//! snapshot/<id>         what counts of its snapshots: written by its workers, and by the scheduler before it launches new ones
+//! last-words/<id>       why its workers could not go on: written by them
+//! snapshot/<name>       a guard, where the id is not the name
 //! ```
+//!
+//! The token of a job's workers covers the two keys with its id, so it is useless for a later job of the same name.
+//!
+//! An older scheduler knows no ids. It would find no snapshot under the job's name, and start the job without state. It cannot parse
+//! the guard, so it launches nothing instead. It also drops the id from a record that it writes, so the guard has a copy.
 //!
 //! An active scheduler claims the jobs before it reads anything else, so that a predecessor that is only slow can write none of
 //! them any more, and stops.
@@ -16,16 +22,19 @@ use std::collections::HashMap;
 use proffer_sdk::CallError;
 use proffer_sdk::leadership::{self, Fence, LeadershipError};
 use proffer_sdk::state::{Entry, Outcome, State, StateError};
-use serde::Serialize;
+use proffer_stream_engine::job_id;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::memory::Memory;
 use super::record::Record;
-use crate::assignment::{Current, snapshot_key};
+use crate::assignment::{Current, SNAPSHOT, snapshot_key};
 use crate::report::last_words_key;
 
 pub(super) const FRAMEWORK_ID: &str = "framework-id";
 pub(super) const JOB: &str = "job/";
+/// The start of a guard, which is a JSON string. An older scheduler logs it as the value that it cannot parse.
+const GUARD: &str = "this job needs a newer scheduler; its id is ";
 
 /// Why something could not be kept, or found.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +90,15 @@ pub(super) struct Recovered {
     pub(super) jobs: Vec<Record>,
 }
 
+/// The entry of a job.
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredJob<R> {
+    #[serde(flatten)]
+    record: R,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+}
+
 /// The state of the active scheduler.
 #[derive(Debug)]
 pub(super) struct Store {
@@ -89,6 +107,8 @@ pub(super) struct Store {
     memory: Memory,
     /// The versions that the keys of jobs have there: who does not know the last one may not write.
     written: HashMap<String, u64>,
+    /// The ids of jobs, by name. A job without an entry has its name as its id.
+    ids: HashMap<String, String>,
 }
 
 impl Store {
@@ -98,9 +118,20 @@ impl Store {
         tell_restored(restored.map_err(failed("restore", JOB))?.as_deref());
         let jobs = leadership::claim(&state, JOB).await.map_err(failed("claim", JOB))?;
         let id = state.get(FRAMEWORK_ID).await.map_err(failed("get", FRAMEWORK_ID))?;
+        let (mut records, mut ids) = (Vec::new(), HashMap::new());
+        for entry in &jobs {
+            let StoredJob::<Record> { record, mut id } = parse(entry)?;
+            if id.is_none() {
+                let key = snapshot_key(record.name());
+                let guard = state.get(&key).await.map_err(failed("get", &key))?;
+                id = guard.as_ref().and_then(guarded_id);
+            }
+            ids.extend(id.map(|id| (record.name().to_owned(), id)));
+            records.push(record);
+        }
         let recovered = Recovered {
             framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
-            jobs: jobs.iter().map(parse).collect::<Result<_, _>>()?,
+            jobs: records,
         };
         for job in &jobs {
             memory.written(&job.key, job.value.clone(), job.version);
@@ -111,6 +142,7 @@ impl Store {
             fence,
             memory,
             written,
+            ids,
         };
         Ok((store, recovered))
     }
@@ -137,14 +169,34 @@ impl Store {
         Ok(restored.is_some())
     }
 
+    /// The id of a job.
+    pub(super) fn id<'a>(&'a self, name: &'a str) -> &'a str {
+        self.ids.get(name).map_or(name, String::as_str)
+    }
+
+    /// Stores a new job with a new id.
+    pub(super) async fn create(&mut self, record: &Record) -> Result<(), StoreError> {
+        // Each half of a UUID has a few fixed bits.
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+        let id = job_id::new(record.name(), high ^ low);
+        let (key, guard) = (snapshot_key(record.name()), encode(&format!("{GUARD}{id}")));
+        self.fence.check().await?;
+        let version = self.state.put(&key, guard.clone()).await.map_err(failed("put", &key))?;
+        self.memory.written(&key, guard, version);
+        self.ids.insert(record.name().to_owned(), id);
+        self.keep(record).await
+    }
+
     /// What counts of a job's snapshots was seen there.
     pub(super) fn seen(&self, name: &str, current: &Current, version: u64) {
-        self.memory.written(&snapshot_key(name), encode(current), version);
+        self.memory
+            .written(&snapshot_key(self.id(name)), encode(current), version);
     }
 
     /// Keeps a job; when it returns it survives.
     pub(super) async fn keep(&mut self, record: &Record) -> Result<(), StoreError> {
-        let (key, value) = (format!("{JOB}{}", record.name()), encode(record));
+        let id = self.ids.get(record.name()).cloned();
+        let (key, value) = (format!("{JOB}{}", record.name()), encode(&StoredJob { record, id }));
         let expected = self.written.get(&key).copied().unwrap_or_default();
         let outcome = self.state.compare_and_set(&key, expected, value.clone()).await;
         let Outcome::Done { version } = outcome.map_err(failed("set", &key))?.settle(&value) else {
@@ -174,7 +226,8 @@ impl Store {
         }
         self.written.remove(&key);
         self.memory.deleted(&key, expected);
-        for key in [snapshot_key(name), last_words_key(name)] {
+        let id = self.ids.remove(name).unwrap_or_else(|| name.to_owned());
+        for key in [snapshot_key(&id), last_words_key(&id), snapshot_key(name)] {
             self.state.delete(&key).await.map_err(failed("delete", &key))?;
             self.memory.deleted(&key, expected);
         }
@@ -199,7 +252,7 @@ impl Store {
         known: Option<(Current, u64)>,
         next: impl Fn(&Current) -> Option<Current>,
     ) -> Result<Result<(Current, u64), Current>, StoreError> {
-        let key = snapshot_key(name);
+        let key = snapshot_key(self.id(name));
         let (mut current, mut version) = known.unwrap_or_default();
         loop {
             let Some(wanted) = next(&current) else {
@@ -233,6 +286,13 @@ fn tell_restored(restored: Option<&[String]>) {
             "the masters have gone back to an earlier state: what they had lost of the jobs was written again"
         );
     }
+}
+
+/// The id in an entry, if the entry is a guard.
+pub(super) fn guarded_id(entry: &Entry) -> Option<String> {
+    let (name, text): (_, String) = (entry.key.strip_prefix(SNAPSHOT)?, parse(entry).ok()?);
+    let id = text.strip_prefix(GUARD)?;
+    (job_id::name(id) == name).then(|| id.to_owned())
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -272,6 +332,26 @@ mod tests {
 
     fn record(name: &str) -> Record {
         Record::new(JobSpec::sql(name, "x"), 1, 0)
+    }
+
+    #[tokio::test]
+    async fn an_id_is_never_reused_and_survives_an_older_scheduler() {
+        let master = FakeMaster::start().await;
+        let (mut store, _) = open(&master, &Memory::default()).await;
+        store.create(&record("clicks")).await.unwrap();
+        let removed = store.id("clicks").to_owned();
+        store.forget("clicks").await.unwrap();
+        store.create(&record("clicks")).await.unwrap();
+        let id = store.id("clicks").to_owned();
+        assert!(id != removed && id != "clicks" && job_id::name(&id) == "clicks", "{id}");
+        assert_eq!(open(&master, &Memory::default()).await.0.id("clicks"), id);
+
+        // An older scheduler reads the record, finds no snapshot entry that it can use, and writes the record without the id.
+        let entry = async |key| store.state.get(key).await.unwrap().unwrap();
+        let record: Record = parse(&entry("job/clicks").await).unwrap();
+        assert!(parse::<Current>(&entry("snapshot/clicks").await).is_err());
+        store.state.put("job/clicks", encode(&record)).await.unwrap();
+        assert_eq!(open(&master, &Memory::default()).await.0.id("clicks"), id);
     }
 
     #[tokio::test]

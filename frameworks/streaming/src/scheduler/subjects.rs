@@ -17,6 +17,7 @@ use self::past::{Past, Present};
 use super::catalogue::{Catalogue, JobStatus};
 use super::job::JobPhase;
 use super::record::Outcome;
+use crate::redact;
 use crate::report::{Status, Vertex};
 
 /// The kind of all of them.
@@ -93,6 +94,8 @@ struct Told {
 }
 
 fn subject(job: &JobStatus, past: &Past, role: &str) -> Subject {
+    // The masters show `details` only to callers with `read`, and the rest with `list`.
+    let (last_failure, job) = (&job.last_failure, &redact::job(job));
     let (spec, report) = (&job.versions.spec, job.report.as_ref());
     let told = told(job, past);
     let vertices: &[Vertex] = report.map_or(&[], |report| &report.vertices);
@@ -145,7 +148,7 @@ fn subject(job: &JobStatus, past: &Past, role: &str) -> Subject {
         "attempt": job.attempt.as_ref().map(|attempt| attempt.number),
         "steps": steps.collect::<Vec<_>>(),
         "savepoints": savepoints.map(|savepoint| json!({ "epoch": savepoint.epoch, "at_ms": savepoint.at_ms })).collect::<Vec<_>>(),
-        "last_failure": job.last_failure,
+        "last_failure": last_failure,
         "history": past.history(),
     });
     let workers = job.attempt.iter().filter(|attempt| !attempt.over);
@@ -161,7 +164,7 @@ fn subject(job: &JobStatus, past: &Past, role: &str) -> Subject {
     Subject {
         kind: KIND.to_owned(),
         name: spec.name.clone(),
-        role: Some(spec.role.clone().unwrap_or_else(|| role.to_owned())),
+        role: Some(spec.role_or(role).to_owned()),
         condition: Some(told.condition.into()),
         state: Some(told.state.to_owned()),
         text: Some(told.text),

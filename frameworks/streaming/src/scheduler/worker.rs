@@ -38,7 +38,7 @@ pub(super) fn command(program: &Path) -> Vec<String> {
 
 /// What a worker needs of an agent.
 pub(super) fn shape(spec: &JobSpec, role: &str) -> TaskShape {
-    let role = spec.role.as_deref().unwrap_or(role);
+    let role = spec.role_or(role);
     TaskShape::default()
         .cpus(spec.cpus)
         .mem(spec.mem)
@@ -60,13 +60,14 @@ pub(super) fn task(
         false => &spec.program,
     };
     let text = serde_json::to_string(assignment).expect("it has only text and numbers in it");
-    let told = std::iter::once((ASSIGNMENT_VARIABLE.to_owned(), text));
-    let variables = spec.env.clone().into_iter().chain(told);
-    let variables = variables.map(|(name, value)| environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
+    let own = spec.env.clone().into_iter();
+    let variables = own
+        .filter(|(name, _)| name != ASSIGNMENT_VARIABLE)
+        .map(|(name, value)| environment::Variable {
+            name,
+            value: Some(value),
+            ..Default::default()
+        });
     let uris = spec.artifacts.iter().map(|artifact| command_info::Uri {
         value: artifact.uri.clone(),
         executable: Some(artifact.executable),
@@ -81,7 +82,7 @@ pub(super) fn task(
         value: words.first().cloned(),
         arguments: words.clone(),
         environment: Some(Environment {
-            variables: variables.collect(),
+            variables: variables.chain([secret_variable(ASSIGNMENT_VARIABLE, &text)]).collect(),
         }),
         uris: uris.collect(),
         user: spec.user.clone(),
@@ -133,30 +134,33 @@ fn volumes(spec: &JobSpec, store: &str) -> Vec<Volume> {
 pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) -> TaskInfo {
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut())
-        && credential.is_some()
+        && let Some(credential) = credential
         && environment.variables.iter().all(|own| own.name != CREDENTIAL_VARIABLE)
     {
-        environment.variables.push(environment::Variable {
-            name: CREDENTIAL_VARIABLE.to_owned(),
-            value: credential,
-            ..Default::default()
-        });
+        environment
+            .variables
+            .push(secret_variable(CREDENTIAL_VARIABLE, &credential));
     }
     task
 }
 
-/// The task with what only the workers of its attempt know. Lists of tasks do not show it.
+/// The task with what only the workers of its attempt know.
 pub(super) fn with_secret(mut task: TaskInfo, secret: &str) -> TaskInfo {
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut()) {
-        environment.variables.push(environment::Variable {
-            name: SECRET_VARIABLE.to_owned(),
-            r#type: Some(environment::variable::Type::Secret.into()),
-            secret: Some(secrets::of(secret.as_bytes())),
-            value: None,
-        });
+        environment.variables.push(secret_variable(SECRET_VARIABLE, secret));
     }
     task
+}
+
+/// A variable that masters and agents never show. The tokens of workers control their job, which `read` does not allow.
+fn secret_variable(name: &str, value: &str) -> environment::Variable {
+    environment::Variable {
+        name: name.to_owned(),
+        r#type: Some(environment::variable::Type::Secret.into()),
+        secret: Some(secrets::of(value.as_bytes())),
+        value: None,
+    }
 }
 
 /// How long a task may take to end.
@@ -169,7 +173,7 @@ pub(super) fn grace(time: Duration) -> KillPolicy {
 
 /// The place of a worker that an earlier scheduler launched, as far as it is known.
 pub(super) fn place(spec: &JobSpec, role: &str, worker: &Worker) -> Placement {
-    let role = spec.role.as_deref().unwrap_or(role).to_owned();
+    let role = spec.role_or(role).to_owned();
     let of = |name: &str, kind: value::Type| Resource {
         name: name.to_owned(),
         r#type: kind.into(),

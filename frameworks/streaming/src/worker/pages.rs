@@ -21,8 +21,8 @@ use tokio::time::timeout;
 
 use super::shell::Input;
 use crate::assignment::Savepoint;
-use crate::metrics;
 use crate::report::{Status, Stop, StopRequest};
+use crate::{metrics, redact};
 
 const HEADERS_WITHIN: Duration = Duration::from_secs(15);
 const BODY_WITHIN: Duration = Duration::from_secs(5);
@@ -95,7 +95,13 @@ impl Pages {
     async fn answer(&self, request: Request<Incoming>) -> Result<Page, Refusal> {
         let path = request.uri().path().to_owned();
         match (request.method(), &*path) {
-            (&Method::GET, "/v1/status") => Ok(json_page(StatusCode::OK, &self.ask(Question::Status).await?)),
+            (&Method::GET, "/v1/status") => {
+                let mut status = self.ask(Question::Status).await?;
+                if self.check(&request).is_err() {
+                    redact::report(&mut status);
+                }
+                Ok(json_page(StatusCode::OK, &status))
+            }
             (&Method::GET, "/metrics") => {
                 let text = metrics::of_reports(&[&self.ask(Question::Status).await?]);
                 Ok(page(StatusCode::OK, "text/plain; version=0.0.4", text.into()))

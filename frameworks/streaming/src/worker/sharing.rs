@@ -23,10 +23,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Says what is wrong with the place of snapshots where that ends with this task.
 pub(super) fn check_outlives_task(store: &str) -> Result<(), String> {
-    match (directory(store), std::env::var_os(SANDBOX_VARIABLE)) {
-        (Some(store), Some(sandbox)) => check_is_outside(&store, Path::new(&sandbox)),
-        _ => Ok(()),
+    let (Some(store), Some(sandbox)) = (directory(store), std::env::var_os(SANDBOX_VARIABLE)) else {
+        return Ok(());
+    };
+    if sandbox == SANDBOX_IN_IMAGE && store.read_dir().is_ok() {
+        tracing::warn!(
+            store = %store.display(),
+            "tasks with images can list the store and read these snapshots; give it to root, with the mode 1733"
+        );
     }
+    check_is_outside(&store, Path::new(&sandbox))
 }
 
 /// Says what is wrong with a script that names files in `/tmp`, or writes into the task's image, where nobody else sees them.

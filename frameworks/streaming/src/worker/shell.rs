@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use proffer_sdk::state::State;
 use proffer_stream_engine::dataflow::{End, Event, Graph, Order};
+use proffer_stream_engine::job_id;
 use proffer_stream_engine::state::manifest::Report;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -503,7 +504,7 @@ impl Shell {
             vertex.inputs.clone_from(inputs);
         }
         Status {
-            job: self.assignment.job.clone(),
+            job: job_id::name(&self.assignment.job).to_owned(),
             attempt: self.assignment.attempt,
             index: self.assignment.index,
             phase: self.phase,

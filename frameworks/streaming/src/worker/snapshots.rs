@@ -3,6 +3,7 @@
 //! What cannot be written is tried again for as long as the worker lives: the job goes on meanwhile, and its epochs wait.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -31,6 +32,9 @@ pub const SNAPSHOT_WRITE: Place = Place("streaming-snapshot-before-write");
 /// Reads what this worker needs of the snapshot from which the attempt begins. Tries again until `deadline`.
 pub(super) fn restore(assignment: &Assignment, deadline: Instant) -> Result<Restore, StoreError> {
     let (index, peers) = (assignment.index, assignment.peers.len());
+    if index == 0 {
+        protect(assignment)?;
+    }
     let Some(path) = &assignment.begin.manifest else {
         return Ok(Restore::new(0, key::owned(index, peers)));
     };
@@ -47,6 +51,21 @@ pub(super) fn restore(assignment: &Assignment, deadline: Instant) -> Result<Rest
             restored => return restored,
         }
     }
+}
+
+/// Makes the job's existing snapshots private. Fails only for lack of permission: a store that is away is retried later.
+fn protect(assignment: &Assignment) -> Result<(), StoreError> {
+    let Ok(store) = Store::open(&assignment.store) else {
+        return Ok(());
+    };
+    match store.protect(&assignment.job) {
+        Err(StoreError::Directory { path, source }) if source.kind() == ErrorKind::PermissionDenied => {
+            return Err(StoreError::Directory { path, source });
+        }
+        Err(error) => tracing::warn!(error = with_causes(&error), "cannot make older snapshots private"),
+        Ok(()) => {}
+    }
+    Ok(())
 }
 
 /// Retries until it succeeds. The watchdog reports each failure, and an attempt that hangs.

@@ -277,7 +277,7 @@ impl Job {
     }
 
     pub(crate) fn status(&self, worker: usize) -> Option<Status> {
-        let (code, body) = self.ask(worker, "GET", "/v1/status", "", "")?;
+        let (code, body) = self.ask(worker, "GET", "/v1/status", TOKEN, "")?;
         assert_eq!(code, 200, "{body}");
         Some(parse(&body))
     }

@@ -11,6 +11,7 @@
 #[cfg(feature = "s3")]
 mod ca_bundle;
 pub mod codec;
+mod directory;
 pub mod manifest;
 pub mod place;
 mod restore;
@@ -19,6 +20,7 @@ mod written;
 
 use std::ops::Range;
 
+pub use self::directory::SHARED_STORE_MODE;
 pub use self::restore::Restore;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 use crate::key::{KEY_GROUPS, KeyGroup};

@@ -32,7 +32,7 @@ impl Place {
     pub(super) fn open(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
         match self {
             Place::Directory(path) => {
-                std::fs::create_dir_all(path).map_err(|source| StoreError::Directory {
+                super::directory::create_store(path).map_err(|source| StoreError::Directory {
                     path: path.clone(),
                     source,
                 })?;

@@ -1,8 +1,8 @@
 //! How snapshots are kept in a [`Place`].
 //!
 //! ```text
-//! <store>/<job>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
-//! <store>/<job>/attempt-<n>/<epoch>.json       the manifest of an epoch
+//! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
+//! <store>/<job id>/attempt-<n>/<epoch>.json       the manifest of an epoch
 //! ```
 
 use std::fmt;
@@ -16,8 +16,9 @@ use tokio::runtime::Runtime;
 
 use super::manifest::{Manifest, PartPlace, Report};
 use super::place::Place;
-use super::{Restore, WrittenEpoch, concerns};
+use super::{Restore, WrittenEpoch, concerns, directory};
 use crate::key;
+use crate::modes::PRIVATE;
 
 /// Why snapshots could not be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +64,8 @@ pub enum StoreError {
 pub struct Store {
     runtime: Runtime,
     objects: Arc<dyn ObjectStore>,
-    /// Large objects are sent in parts, several at a time.
-    in_parts: bool,
+    /// `None` for a bucket, to which large objects are sent in parts.
+    directory: Option<PathBuf>,
 }
 
 /// How large a part is of an object that is sent in parts, and how many are under way at a time.
@@ -88,8 +89,21 @@ impl Store {
         Ok(Store {
             runtime: runtime.map_err(StoreError::Runtime)?,
             objects: place.open()?,
-            in_parts: matches!(place, Place::Bucket { .. }),
+            directory: match place {
+                Place::Directory(path) => Some(path),
+                Place::Bucket { .. } => None,
+            },
         })
+    }
+
+    /// Makes the existing snapshots of a job private to their Unix user. New ones always are.
+    ///
+    /// # Errors
+    /// Their directory belongs to another user, or cannot be read.
+    pub fn protect(&self, job: &str) -> Result<(), StoreError> {
+        let Some(store) = &self.directory else { return Ok(()) };
+        let path = local_path(store, job);
+        directory::protect(&path).map_err(|source| StoreError::Directory { path, source })
     }
 
     /// Writes what is new of an epoch on a worker. May be repeated.
@@ -229,9 +243,25 @@ impl Store {
     }
 
     fn put(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
+        let Some(store) = &self.directory else {
+            return self.put_object(path, bytes);
+        };
+        let file = local_path(store, path);
+        let parent = file.parent().unwrap_or(store);
+        let unusable = |source| StoreError::Directory {
+            path: parent.to_owned(),
+            source,
+        };
+        // The directory is private before a file with the mode of the umask appears in it.
+        directory::create_private(parent).map_err(unusable)?;
+        self.put_object(path, bytes)?;
+        PRIVATE.apply(&file).map_err(unusable)
+    }
+
+    fn put_object(&self, path: &str, bytes: PutPayload) -> Result<(), StoreError> {
         let object = Path::from(path);
         let put = async {
-            if !self.in_parts || bytes.content_length() <= PART_BYTES {
+            if self.directory.is_some() || bytes.content_length() <= PART_BYTES {
                 return self.objects.put(&object, bytes).await;
             }
             let upload = self.objects.put_multipart(&object).await?;
@@ -251,6 +281,11 @@ impl Store {
         let done = self.runtime.block_on(put);
         done.map(drop).map_err(|source| failed("write", path, source))
     }
+}
+
+/// The file of an object. Its name has the same escapes as the object's.
+fn local_path(store: &std::path::Path, object: &str) -> PathBuf {
+    store.join(Path::from(object).to_string())
 }
 
 fn failed(what: &'static str, path: &str, source: object_store::Error) -> StoreError {
@@ -303,6 +338,30 @@ mod tests {
         assert_eq!(store.restore(&manifest, 0, 1).unwrap().count("count"), 4);
         assert_eq!(store.restore(&manifest, 0, 4).unwrap().count("count"), 2);
         assert_eq!(store.restore(&manifest, 1, 4).unwrap().count("count"), 0);
+    }
+
+    #[test]
+    fn snapshots_are_private_and_older_ones_become_so() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let set = |path: &str, mode| {
+            std::fs::set_permissions(dir.path().join(path), std::fs::Permissions::from_mode(mode)).unwrap()
+        };
+        let mode = |path: &str| dir.path().join(path).metadata().unwrap().permissions().mode() & 0o7777;
+        set("", 0o1777);
+        let store = Store::open(dir.path().join("store").to_str().unwrap()).unwrap();
+        store.protect("job").unwrap();
+        store.write("job", 1, 0, &written(1, true, 1)).unwrap();
+        let paths = ["store/job", "store/job/attempt-1", "store/job/attempt-1/1-0"];
+        assert_eq!((mode("store"), paths.map(mode)), (0o1733, [0o700, 0o700, 0o600]));
+        for path in paths {
+            set(path, 0o755);
+        }
+        store.protect("job").unwrap();
+        assert_eq!(paths.map(mode), [0o700, 0o700, 0o600]);
+        // A name with characters that objects escape.
+        store.write("zählen #1", 1, 0, &written(1, true, 1)).unwrap();
+        assert_eq!(dir.path().join("store").read_dir().unwrap().count(), 2);
     }
 
     #[test]

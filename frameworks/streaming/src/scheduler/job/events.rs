@@ -4,6 +4,7 @@ use proffer_sdk::offers::Placement;
 
 use super::{Active, Effect, Job, Knock, News, Outlook, Stage, Task};
 use crate::assignment::{Current, Ended};
+use crate::redact::LAUNCH_REFUSED;
 use crate::report::{LastWords, Phase, Status, Vertex};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, Begin, Millis, Outcome, Record, Wish};
@@ -22,7 +23,7 @@ impl Job {
         let kept = current.savepoints.iter();
         let kept = kept.filter(|savepoint| Some(savepoint.epoch) != self.passing);
         Outlook::GoesOn(Current {
-            attempt: current.attempt.max(last) + 1,
+            attempt: current.attempt.max(last).saturating_add(1),
             epoch,
             manifest,
             savepoints: kept.cloned().collect(),
@@ -57,7 +58,7 @@ impl Job {
 
     /// The master refuses its attempt. That its tasks are dropped is told by their updates.
     pub fn refused(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        self.record.last_failure = Some(format!("the master refuses to launch it: {reason}"));
+        self.record.last_failure = Some(format!("{LAUNCH_REFUSED}{reason}"));
         effects.push(Effect::Keep);
     }
 

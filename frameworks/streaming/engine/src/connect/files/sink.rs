@@ -2,8 +2,11 @@
 //! knows of it.
 //!
 //! ```text
-//! DIRECTORY/.JOB.SINK.STARTED.INDEX.NUMBER.json.ATTEMPT.part ── snapshot counts ──▶ DIRECTORY/JOB.SINK.STARTED.INDEX.NUMBER.json
+//! DIRECTORY/.NAME.ATTEMPT.part ── snapshot counts ──▶ DIRECTORY/NAME
+//! NAME = JOB.SINK.STARTED.INDEX.NUMBER[.UID].json
 //! ```
+//! The job's [uid](crate::job_id) keeps jobs of one name from replacing or removing each other's files.
+//!
 //! A file may go on over several epochs. The handle of each epoch then says how long it was at its end, so that an attempt
 //! which begins there can cut off what no snapshot has.
 
@@ -19,9 +22,14 @@ use super::staged::{Entry, Staged, read_handle, sync_directory, trouble, write_h
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
+use crate::job_id;
+use crate::modes::Mode;
 
 /// A Parquet file is made in memory, and ends when it is that large.
 const PARQUET_BYTES_MAX: u64 = 32 << 20;
+
+/// The mode of files without the option `mode`. Other programs read them, often as other users.
+const DEFAULT_MODE: Mode = Mode::AtMost(0o644);
 
 /// What a sink of files was asked for.
 #[derive(Debug)]
@@ -32,6 +40,7 @@ pub(in crate::connect) struct SinkConfig {
     /// A file ends at the end of the epoch in which it is that old, or that large.
     roll_after: Duration,
     roll_bytes: u64,
+    mode: Mode,
 }
 
 /// What is in the files.
@@ -50,6 +59,9 @@ impl SinkConfig {
         }
         let roll_bytes = options.parsed("roll_bytes", "a number of bytes")?.unwrap_or(128 << 20);
         let partitions = Partitions::parse(schema, options)?;
+        let mode = options
+            .text("mode")
+            .map_or(Ok(DEFAULT_MODE), |text| parse_mode(&text))?;
         if options.take_if("format", "parquet") {
             return Ok(SinkConfig {
                 directory,
@@ -57,6 +69,7 @@ impl SinkConfig {
                 partitions,
                 roll_after: Duration::ZERO,
                 roll_bytes: roll_bytes.min(PARQUET_BYTES_MAX),
+                mode,
             });
         }
         let roll_ms = options.parsed("roll_ms", "a number of milliseconds")?.unwrap_or(0);
@@ -66,12 +79,14 @@ impl SinkConfig {
             partitions,
             roll_after: Duration::from_millis(roll_ms),
             roll_bytes,
+            mode,
         })
     }
 
     pub(in crate::connect) fn open(self, context: &SinkContext) -> FileSink {
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let owner = format!("{}.{}.", plain(&context.job), plain(&context.sink));
+        let (job, uid) = job_id::split(&context.job);
+        let owner = format!("{}.{}.", plain(job), plain(&context.sink));
         let (extension, encoder) = match &self.content {
             Content::Lines(encoding) => (encoding.extension(), Some(encoding.encoder())),
             Content::Parquet(_) => ("parquet", None),
@@ -79,6 +94,7 @@ impl SinkConfig {
         FileSink {
             stem: format!("{owner}{}.{}", started.as_millis(), context.index),
             owner,
+            uid: uid.map(|uid| format!(".{uid}")).unwrap_or_default(),
             extension,
             attempt: context.attempt,
             encoder,
@@ -92,6 +108,12 @@ impl SinkConfig {
             made: false,
         }
     }
+}
+
+fn parse_mode(text: &str) -> Result<Mode, OptionError> {
+    let bits = u32::from_str_radix(text, 8).ok();
+    let bits = bits.filter(|bits| bits & !0o066 == 0o600).map(Mode::Exact);
+    bits.ok_or_else(|| OptionError::new("mode", "an octal mode from '0600' to '0666', without execute bits"))
 }
 
 /// A name without anything that has a meaning in names of files.
@@ -112,6 +134,8 @@ pub(in crate::connect) struct FileSink {
     config: SinkConfig,
     /// What the names of this job's and sink's files begin with.
     owner: String,
+    /// The job's uid after a dot, or nothing.
+    uid: String,
     stem: String,
     extension: &'static str,
     attempt: u64,
@@ -136,9 +160,14 @@ impl FileSink {
         if self.growing.contains_key(partition) {
             return Ok(());
         }
-        let name = format!("{}.{}.{}", self.stem, self.number, self.extension);
+        let name = format!("{}.{}{}.{}", self.stem, self.number, self.uid, self.extension);
         self.number += 1;
-        let mut staged = Staged::create(&self.config.directory.join(partition), &name, self.attempt)?;
+        let mut staged = Staged::create(
+            &self.config.directory.join(partition),
+            &name,
+            self.attempt,
+            self.config.mode,
+        )?;
         match (&self.config.content, &mut self.encoder) {
             (Content::Parquet(schema), _) => staged.parquet = Some(ParquetBuffer::new(schema)?),
             (Content::Lines(encoding), Some(encoder)) if encoding.has_header() => {
@@ -193,7 +222,13 @@ impl FileSink {
     fn is_left_over(&self, path: &Path) -> bool {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let rest = name.strip_prefix('.').and_then(|name| name.strip_prefix(&*self.owner));
+        // It follows STARTED.INDEX.NUMBER. In the name of a job without a uid, the extension is there.
+        let field = rest
+            .and_then(|rest| rest.split('.').nth(3))
+            .map(|field| format!(".{field}"));
+        let uid = field.filter(|field| job_id::split(field).1.is_some());
         let attempt = rest
+            .filter(|_| uid.unwrap_or_default() == self.uid)
             .and_then(|rest| rest.strip_suffix(".part"))
             .and_then(|rest| rest.rsplit_once('.'));
         attempt.is_some_and(|(_, attempt)| attempt.parse().is_ok_and(|attempt: u64| attempt < self.attempt))
@@ -244,7 +279,11 @@ impl Sink for FileSink {
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
         if !self.made {
             // A directory that cannot be made is told of before the first row comes.
-            let made = fs::create_dir_all(&self.config.directory);
+            let made = self
+                .config
+                .mode
+                .for_directories()
+                .create_directories(&self.config.directory);
             made.map_err(|error| trouble("create", &self.config.directory, error))?;
             self.made = true;
         }

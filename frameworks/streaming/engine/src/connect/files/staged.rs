@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use super::parquet::ParquetBuffer;
 use crate::connect::ConnectError;
+use crate::modes::Mode;
 use crate::state::codec::{Reader, put_bytes};
 
 /// A file that is being written.
@@ -25,9 +27,10 @@ pub(super) struct Staged {
 
 impl Staged {
     /// Begins a file that is to be called `name`.
-    pub(super) fn create(directory: &Path, name: &str, attempt: u64) -> Result<Staged, ConnectError> {
+    pub(super) fn create(directory: &Path, name: &str, attempt: u64, mode: Mode) -> Result<Staged, ConnectError> {
         let hidden = directory.join(format!(".{name}.{attempt}.part"));
-        let created = fs::create_dir_all(directory).and_then(|()| File::create_new(&hidden));
+        let created = mode.for_directories().create_directories(directory);
+        let created = created.and_then(|()| mode.open(File::options().create_new(true), &hidden));
         Ok(Staged {
             file: created.map_err(|error| trouble("create", &hidden, error))?,
             shown: directory.join(name),
@@ -156,7 +159,8 @@ impl Entry {
         // What is left of it belongs to no attempt, and is removed by the next.
         copy.push(".0.part");
         let copied = File::open(&self.hidden).and_then(|file| {
-            let mut copied = File::create(&copy)?;
+            let mode = Mode::Exact(file.metadata()?.mode() & 0o777);
+            let mut copied = mode.open(File::options().create(true).truncate(true), copy.as_ref())?;
             io::copy(&mut file.take(self.bytes), &mut copied)?;
             copied.sync_all()?;
             fs::rename(&copy, &self.hidden)

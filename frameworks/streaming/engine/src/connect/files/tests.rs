@@ -307,8 +307,54 @@ fn many_files_are_read_without_keeping_what_was_read_ahead() {
 }
 
 fn sink(directory: &Path, attempt: u64, pairs: &[(&str, &str)]) -> Box<dyn Sink> {
+    sink_of("a job", directory, attempt, pairs)
+}
+
+#[test]
+fn jobs_of_one_name_remove_only_their_own_staged_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let ids = [
+        crate::job_id::new("clicks", 1),
+        crate::job_id::new("clicks", 2),
+        "clicks".to_owned(),
+    ];
+    for id in &ids {
+        sink_of(id, dir.path(), 1, &[]).write(&batch(&[1])).unwrap();
+    }
+    for (index, id) in ids.iter().rev().enumerate() {
+        sink_of(id, dir.path(), 2, &[]).sweep().unwrap();
+        assert_eq!(seen(dir.path()).1, 2 - index, "{id}");
+    }
+}
+
+#[test]
+fn files_have_the_uid_of_their_job_and_the_mode_of_their_sink() {
+    use std::os::unix::fs::MetadataExt as _;
+    for (mode, expected) in [("0600", (0o700, 0o600)), ("666", (0o777, 0o666))] {
+        let dir = tempfile::tempdir().unwrap();
+        let out = dir.path().join("out");
+        let mut sink = sink_of(&crate::job_id::new("clicks", 255), &out, 1, &[("mode", mode)]);
+        sink.write(&batch(&[1])).unwrap();
+        let handle = sink.prepare(1).unwrap().unwrap();
+        sink.commit(&handle).unwrap();
+        let file = out.read_dir().unwrap().next().unwrap().unwrap();
+        let name = file.file_name().into_string().unwrap();
+        assert!(
+            name.starts_with("clicks.out.") && name.ends_with(".0.0.00000000000000ff.json"),
+            "{name}"
+        );
+        let bits = |path: &Path| path.metadata().unwrap().mode() & 0o777;
+        assert_eq!((bits(&out), bits(&file.path())), expected);
+    }
+    for mode in ["0400", "0755", "4600", "rw"] {
+        let wrong = options(&[("connector", "files"), ("path", "/out"), ("mode", mode)]);
+        assert!(crate::connect::check_sink(&schema(), &wrong).is_err(), "{mode}");
+    }
+}
+
+fn sink_of(job: &str, directory: &Path, attempt: u64, pairs: &[(&str, &str)]) -> Box<dyn Sink> {
     let context = SinkContext {
-        job: "a job".to_owned(),
+        job: job.to_owned(),
         attempt,
         sink: "out".to_owned(),
         index: 0,

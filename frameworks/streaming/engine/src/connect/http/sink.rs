@@ -18,6 +18,7 @@ use crate::connect::network::{Address, Background};
 use crate::connect::outbox::{Outbox, Outgoing, outbox};
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
+use crate::job_id;
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(10);
@@ -67,7 +68,8 @@ impl SinkConfig {
     pub(in crate::connect) fn open(mut self, context: &SinkContext) -> Result<HttpSink, ConnectError> {
         let (outbox, outgoing) = outbox();
         for (name, value) in [
-            ("proffer-job", context.job.clone()),
+            ("proffer-job", job_id::name(&context.job).to_owned()),
+            ("proffer-job-id", context.job.clone()),
             ("proffer-sink", context.sink.clone()),
             ("proffer-worker", context.index.to_string()),
             ("proffer-attempt", context.attempt.to_string()),

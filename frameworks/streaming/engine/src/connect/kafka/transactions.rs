@@ -250,6 +250,7 @@ mod tests {
             "proffer.job.2.out.12.3.0.1",
             "proffer.job.2.out.+1.3.0",
             "proffer.job.2.outs.1.2.3",
+            "proffer.job.2.00000000000000ff.out.1.2.3",
         ] {
             assert_eq!(Name::parse("proffer.job.2.out", id), None, "{id}");
         }

@@ -1,0 +1,84 @@
+//! The modes in a snapshot store that is a directory.
+//!
+//! ```text
+//! <store>              1733   every user can add a job, and nobody can list, replace or remove those of others
+//! <store>/<job id>/    0700   and its attempts
+//! <store>/<job id>/**  0600
+//! ```
+//! Workers with images share their user ids across teams, so modes do not separate them. They cannot list the store, and cannot
+//! guess the id of another job.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use rustix::fs::{Access, access};
+
+use crate::modes::{Mode, PRIVATE};
+
+/// The mode of a store that several users share.
+pub const SHARED_STORE_MODE: u32 = 0o1733;
+
+/// Creates a missing store. Below a directory that all users share, such as `/var/tmp`, they can share the store, too.
+pub(super) fn create_store(store: &Path) -> io::Result<()> {
+    if store.is_dir() {
+        return Ok(());
+    }
+    let parent = store.parent().unwrap_or(store);
+    Mode::Exact(0o755).create_directories(parent)?;
+    let is_shared = fs::metadata(parent).is_ok_and(|parent| parent.mode() & 0o1002 == 0o1002);
+    Mode::Exact(if is_shared { SHARED_STORE_MODE } else { 0o755 }).create_directories(store)
+}
+
+/// Creates a missing directory of a job or an attempt, durably.
+pub(super) fn create_private(directory: &Path) -> io::Result<()> {
+    let missing = directory.ancestors().take_while(|path| !path.is_dir()).count();
+    if missing == 0 {
+        return Ok(());
+    }
+    PRIVATE.for_directories().create_directories(directory)?;
+    for path in directory.ancestors().take(missing + 1) {
+        match File::open(path) {
+            // The store cannot be listed. Journaling file systems commit its new entry with the directory that it names.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            opened => opened?.sync_all()?,
+        }
+    }
+    Ok(())
+}
+
+/// Makes the existing snapshots of a job private, and checks that this process can write more.
+pub(super) fn protect(job: &Path) -> io::Result<()> {
+    let owner = match fs::metadata(job) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found?.uid(),
+    };
+    let user = rustix::process::geteuid().as_raw();
+    if owner != user && access(job, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
+        let text = format!(
+            "it belongs to the user id {owner}, and this job runs as {user}; run the job as its former user, change the \
+             owner of the directory, or remove the job and submit it again"
+        );
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    protect_tree(job)
+}
+
+fn protect_tree(directory: &Path) -> io::Result<()> {
+    PRIVATE.for_directories().apply(directory)?;
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let protected = entry.file_type().and_then(|kind| match kind {
+            kind if kind.is_dir() => protect_tree(&entry.path()),
+            kind if kind.is_file() => PRIVATE.apply(&entry.path()),
+            _ => Ok(()),
+        });
+        match protected {
+            // A worker of an earlier attempt has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            protected => protected?,
+        }
+    }
+    Ok(())
+}

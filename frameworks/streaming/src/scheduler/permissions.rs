@@ -1,0 +1,185 @@
+//! Authorization of changes: the caller's permissions, and those of the scheduler's own credential.
+//!
+//! The masters check tasks against the scheduler's credential only. So the scheduler checks each job against its caller, after the
+//! role and the Unix user are filled in.
+
+use std::time::Duration;
+
+use proffer_sdk::operator::{AccessClient, OperatorClient};
+use proffer_sdk::proto::access::Right;
+use proffer_sdk::proto::causes::with_causes;
+use proffer_sdk::proto::roles;
+use proffer_sdk::proto::v1::FrameworkId;
+use proffer_sdk::{Asker, CallError, Forbidden};
+
+use super::change::{Change, ChangeError};
+use super::framework::Streaming;
+use super::spec::JobSpec;
+
+/// The timeout of a question to the masters.
+const MASTERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a caller's change was not made.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    /// The caller lacks a permission.
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    /// The scheduler's own credential lacks a permission.
+    #[error("the scheduler cannot run this job: {0}")]
+    NotServed(Forbidden),
+    /// The masters did not answer a question about permissions.
+    #[error("cannot ask the masters for the scheduler's permissions: {}", with_causes(.0))]
+    Masters(CallError),
+    /// The change is permitted, and failed.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
+
+impl Streaming {
+    /// Checks a change, and fills in the role and the user of its specification.
+    pub(super) async fn authorize(
+        &mut self,
+        framework_id: Option<FrameworkId>,
+        asker: &Asker,
+        name: &str,
+        change: &mut Change,
+    ) -> Result<(), Refusal> {
+        let default_role = self.config.role.clone();
+        let existing = self.jobs.get(name).map(|job| job.record().spec().clone());
+        let is_taken = existing.is_some();
+        let existing = existing.filter(|spec| asker.lists_in(spec.role_or(&default_role)));
+        if let Some(existing) = &existing {
+            asker.require(Right::Run, existing.role_or(&default_role))?;
+        }
+        let spec: &JobSpec = match (change, &existing) {
+            (Change::Run(spec) | Change::Update(spec), _) => {
+                spec.validate().map_err(ChangeError::from)?;
+                // A caller without a name is the administrator, or in an open cluster, and may run as any user.
+                let inherited = match asker.name() {
+                    Some(_) if spec.image.is_none() => Some(self.framework_user(framework_id).await?),
+                    _ => None,
+                };
+                fill_in(spec, existing.as_ref(), asker, &default_role, inherited.as_deref())?;
+                if is_taken && existing.is_none() {
+                    return Err(
+                        ChangeError::Conflict(format!("the name `{name}` is taken; choose another one")).into(),
+                    );
+                }
+                spec
+            }
+            (_, None) => return Err(ChangeError::Unknown(name.to_owned()).into()),
+            (Change::Restart(_) | Change::Rescale(_), Some(existing)) => existing,
+            (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
+        };
+        let own = self.refresh_permissions().await.map_err(Refusal::Masters)?;
+        let user = spec.user.as_deref().filter(|_| spec.image.is_none());
+        let served = own.run_as(spec.role_or(&default_role), user, user);
+        served.map(drop).map_err(Refusal::NotServed)
+    }
+
+    /// Asks the masters for the permissions of the scheduler's own credential.
+    pub(super) async fn refresh_permissions(&mut self) -> Result<&Asker, CallError> {
+        let masters = self.config.masters.clone();
+        let own = match masters.credential() {
+            Ok(Some(_)) => match AccessClient::new(masters).timeout(MASTERS_TIMEOUT).whoami().await {
+                Ok(me) => Asker::new(me.name.unwrap_or_default(), me.grants),
+                // Older masters know no credentials.
+                Err(CallError::Rejected(_)) if self.permissions.is_none() => Asker::unrestricted(),
+                Err(error) => return Err(error),
+            },
+            Ok(None) | Err(_) => Asker::unrestricted(),
+        };
+        Ok(self.permissions.insert(own))
+    }
+
+    /// The user of tasks that name none. The masters fix it at the first subscription, so the configuration can differ.
+    pub(super) async fn framework_user(&self, framework_id: Option<FrameworkId>) -> Result<String, Refusal> {
+        let mut operator = OperatorClient::new(self.config.masters.clone()).timeout(MASTERS_TIMEOUT);
+        let frameworks = operator.get_frameworks().await.map_err(Refusal::Masters)?.frameworks;
+        let mut infos = frameworks.into_iter().map(|framework| framework.framework_info);
+        let own = infos.find(|info| info.id == framework_id);
+        own.map(|info| info.user)
+            .ok_or_else(|| Refusal::Masters(CallError::NotSubscribed("its framework is not subscribed".to_owned())))
+    }
+}
+
+/// Fills in the role and the user of a specification, and checks them. `inherited` is the framework's user, or `None` where the
+/// user needs no check.
+///
+/// An existing job keeps the role and the user that the specification leaves out. Its snapshots belong to that user.
+fn fill_in(
+    spec: &mut JobSpec,
+    existing: Option<&JobSpec>,
+    asker: &Asker,
+    default_role: &str,
+    inherited: Option<&str>,
+) -> Result<(), Refusal> {
+    match (&spec.role, existing) {
+        (Some(role), _) => roles::check(role, "role").map_err(ChangeError::from)?,
+        (None, Some(existing)) => spec.role.clone_from(&existing.role),
+        (None, None) => spec.role = Some(asker.default_role(default_role).to_owned()),
+    }
+    let role = spec.role_or(default_role).to_owned();
+    // The users of an image are not those of the host.
+    match existing.filter(|existing| existing.image.is_some() == spec.image.is_some()) {
+        Some(existing) => {
+            spec.user = spec.user.take().or_else(|| existing.user.clone());
+            asker.run_as(&role, spec.user.as_deref().or(inherited), inherited)?;
+        }
+        None => {
+            let user = asker.run_as(&role, spec.user.as_deref(), inherited)?.user;
+            spec.user = user.or(inherited.map(str::to_owned));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_sdk::proto::access::{Grant, Grants};
+
+    use super::*;
+
+    /// Returns `role/user` of the job that anna submits, or the refusal. She has the user `daemon`; the framework has `nobody`.
+    fn submit(roles: &[&str], existing: Option<&str>, fields: &str) -> String {
+        let run = Grant {
+            right: Right::Run.into(),
+            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+        };
+        let grants = Grants {
+            rights: vec![run],
+            users: vec!["daemon".to_owned()],
+            namespaces: Vec::new(),
+        };
+        let read = |fields| JobSpec::from_yaml(&format!("{{name: job, sql: x, {fields}}}")).unwrap();
+        let (mut spec, existing) = (read(fields), existing.map(read));
+        let inherited = spec.image.is_none().then_some("nobody");
+        let anna = Asker::new("anna", grants);
+        match fill_in(&mut spec, existing.as_ref(), &anna, "shared", inherited) {
+            Ok(()) => format!("{}/{}", spec.role_or("shared"), spec.user.as_deref().unwrap_or("-")),
+            Err(refusal) => refusal.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_new_job_gets_the_only_role_and_a_granted_user_of_its_caller() {
+        assert_eq!(submit(&["a"], None, ""), "a/daemon");
+        assert_eq!(submit(&["a", "shared"], None, ""), "shared/daemon");
+        assert!(submit(&["a", "b"], None, "").starts_with("anna may not run the role shared"));
+        assert!(submit(&["a"], None, "role: b").starts_with("anna may not run the role b"));
+        assert!(submit(&["a"], None, "role: 'a/../b'").starts_with("`role` "));
+        assert!(submit(&["a"], None, "user: nobody").contains("grant anna --user nobody"));
+        assert_eq!(submit(&["a"], None, "image: x, user: root"), "a/root");
+    }
+
+    #[test]
+    fn an_update_keeps_the_role_and_the_user_and_checks_them() {
+        let own = Some("role: b, user: daemon");
+        assert_eq!(submit(&["a", "b"], own, ""), "b/daemon");
+        assert_eq!(submit(&["a", "b"], own, "role: a"), "a/daemon");
+        assert!(submit(&["b"], Some("role: b, user: www-data"), "").contains("--user www-data"));
+        assert!(submit(&["b"], Some("role: b"), "").contains("--user nobody"));
+        assert_eq!(submit(&["b"], Some("role: b, image: x, user: root"), ""), "b/daemon");
+    }
+}
