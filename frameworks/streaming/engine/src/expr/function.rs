@@ -156,6 +156,30 @@ pub enum Function {
 }
 
 impl Function {
+    /// An estimate of the memory that its constant parameters take.
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Function::In(set) => set
+                .values
+                .iter()
+                .map(|value| 2 * (size_of_val(value) + value.heap_bytes()))
+                .sum(),
+            Function::Matches(matcher) | Function::Extract(matcher, _) | Function::ReplaceMatches(matcher) => {
+                2 * matcher.text.len()
+            }
+            Function::Json { steps, .. } => {
+                let bytes = |step: &Step| match step {
+                    Step::Key(key) => size_of_val(step) + key.len(),
+                    Step::Index(_) => size_of_val(step),
+                };
+                steps.iter().map(bytes).sum()
+            }
+            // Each character becomes a field.
+            Function::Format(pattern) | Function::Parse(pattern) => 24 * pattern.as_str().len(),
+            _ => 0,
+        }
+    }
+
     /// Whether the result depends on nothing but the arguments.
     pub(super) fn is_constant(&self) -> bool {
         !matches!(self, Function::Now | Function::Random | Function::Uuid)

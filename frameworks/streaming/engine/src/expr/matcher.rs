@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use regex::{Regex, RegexBuilder};
 
+use super::budget::{self, Charge};
+
 /// How much memory a pattern may take.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -132,7 +134,21 @@ fn plain(parts: &[Wild]) -> Option<Way> {
 }
 
 fn compile(pattern: &str) -> Result<Arc<Regex>, String> {
-    let regex = RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
+    // The size limit applies only after parsing, where each Unicode class such as `\w` takes some kilobytes.
+    let _parsing = Charge::new(256 * pattern.len() + (8 << 10) * pattern.matches('\\').count());
+    // A `Regex` does not report its size. The smallest limit that it fits is what counts for the budget.
+    let mut limit = if budget::is_active() {
+        PATTERN_BYTES_MAX / 64
+    } else {
+        PATTERN_BYTES_MAX
+    };
+    let regex = loop {
+        match RegexBuilder::new(pattern).size_limit(limit).build() {
+            Err(regex::Error::CompiledTooBig(_)) if limit < PATTERN_BYTES_MAX => limit *= 4,
+            built => break built,
+        }
+    };
+    budget::retain(limit);
     regex.map(Arc::new).map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => "this pattern is too large".to_owned(),
         // The first lines repeat the pattern, with a caret under the place.

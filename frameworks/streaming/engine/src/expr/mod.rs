@@ -4,6 +4,7 @@
 //! NULL: a number that does not fit, a division by zero, a text that is no number.
 
 pub(crate) mod accepted;
+pub(crate) mod budget;
 mod call;
 mod function;
 mod kernel;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use arrow_array::{Array, ArrayRef, RecordBatchOptions, UInt64Array, new_null_array};
 use arrow_select::take::take;
 
+use self::budget::Charge;
 pub use self::call::{CallError, function_names};
 pub(crate) use self::call::{unit, unit_names, whole};
 pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
@@ -42,6 +44,7 @@ pub struct Expr {
     kind: Kind,
     data_type: DataType,
     nullable: bool,
+    charge: Charge,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -61,44 +64,42 @@ impl Expr {
         Expr::column_of(index, field.name(), field.data_type().clone(), field.is_nullable())
     }
 
-    /// A column that no schema has yet.
-    pub(crate) fn column_of(index: usize, name: &str, data_type: DataType, nullable: bool) -> Expr {
+    fn new(kind: Kind, data_type: DataType, nullable: bool) -> Expr {
+        let heap_bytes = match &kind {
+            Kind::Column { name, .. } => name.len(),
+            Kind::Literal(value) => value.heap_bytes(),
+            Kind::Call { function, .. } => function.heap_bytes(),
+        };
         Expr {
-            kind: Kind::Column {
-                index,
-                name: name.to_owned(),
-            },
+            charge: Charge::new(size_of::<Expr>() + heap_bytes),
+            kind,
             data_type,
             nullable,
         }
+    }
+
+    /// A column that no schema has yet.
+    pub(crate) fn column_of(index: usize, name: &str, data_type: DataType, nullable: bool) -> Expr {
+        let name = name.to_owned();
+        Expr::new(Kind::Column { index, name }, data_type, nullable)
     }
 
     /// A value.
     pub fn literal(value: Value) -> Expr {
-        Expr {
-            data_type: value.data_type().unwrap_or(DataType::Null),
-            nullable: value == Value::Null,
-            kind: Kind::Literal(value),
-        }
+        let (data_type, nullable) = (value.data_type().unwrap_or(DataType::Null), value == Value::Null);
+        Expr::new(Kind::Literal(value), data_type, nullable)
     }
 
     /// NULL of a type.
     pub fn null(data_type: DataType) -> Expr {
-        Expr {
-            kind: Kind::Literal(Value::Null),
-            data_type,
-            nullable: true,
-        }
+        Expr::new(Kind::Literal(Value::Null), data_type, true)
     }
 
     /// A function of arguments that have the types which it wants already. Where all of them are values, so is the result.
     fn typed(function: Function, arguments: Vec<Expr>, data_type: DataType, nullable: bool) -> Expr {
+        budget::check_type(&data_type);
         let constant = function.is_constant() && arguments.iter().all(|argument| argument.as_literal().is_some());
-        let expr = Expr {
-            kind: Kind::Call { function, arguments },
-            data_type,
-            nullable,
-        };
+        let expr = Expr::new(Kind::Call { function, arguments }, data_type, nullable);
         if constant { expr.folded() } else { expr }
     }
 
@@ -108,11 +109,8 @@ impl Expr {
             return self;
         };
         let value = Value::from_array(&self.evaluate(&row), 0);
-        Expr {
-            nullable: value == Value::Null,
-            kind: Kind::Literal(value),
-            data_type: self.data_type,
-        }
+        let nullable = value == Value::Null;
+        Expr::new(Kind::Literal(value), self.data_type, nullable)
     }
 
     /// The type of the results.

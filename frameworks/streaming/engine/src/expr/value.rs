@@ -50,6 +50,15 @@ pub enum Value {
 pub const INTERVAL: DataType = DataType::Duration(TimeUnit::Millisecond);
 
 impl Value {
+    /// The memory that it takes beside its own size.
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Value::Text(text) => text.len(),
+            Value::Nested(array) => array.get_array_memory_size(),
+            _ => 0,
+        }
+    }
+
     /// An array of one row: this value, as a column of the type would hold it. NULL where it is of another type.
     pub fn to_array(&self, data_type: &DataType) -> ArrayRef {
         let array: ArrayRef = match self {

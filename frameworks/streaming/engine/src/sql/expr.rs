@@ -16,7 +16,7 @@ use super::relation::{self, Column, Ranking};
 use super::window;
 use crate::batch::{DataType, EVENT_TIME, Field};
 use crate::expr::{
-    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, Zone, list_of, unit, unit_names, whole,
+    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, Zone, budget, list_of, unit, unit_names, whole,
 };
 use crate::plan::Descending;
 
@@ -67,7 +67,10 @@ impl<'a> Binder<'a> {
             Ast::Identifier(name) => self.column(std::slice::from_ref(name)),
             Ast::CompoundIdentifier(path) => self.column(path),
             Ast::Nested(inner) => self.bind(inner),
-            Ast::Value(value) => literal(&value.value, value.span),
+            Ast::Value(value) => {
+                budget::at(value.span.start);
+                literal(&value.value, value.span)
+            }
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
@@ -366,6 +369,9 @@ impl<'a> Binder<'a> {
 
     /// A column, or a field of one that is a ROW.
     fn column(&self, path: &[Ident]) -> Result<Expr, Refusal> {
+        if let Some(name) = path.first() {
+            budget::at(name.span.start);
+        }
         let refusal = match relation::column(self.columns, path) {
             Ok(column) => return Ok(column.expr.clone()),
             Err(refusal) => refusal,

@@ -40,6 +40,7 @@ pub use self::error::SqlError;
 use self::planner::{Loose, Planner};
 pub use self::substitute::substitute;
 use crate::expr::accepted;
+use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
 use crate::plan::Plan;
 
 /// Reading recurses, with frames that are large in a debug build: its stack must not depend on who calls.
@@ -67,7 +68,7 @@ pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
 /// # Errors
 /// Those of [`plan`].
 pub fn plan_accepted(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Refused, true, accepted::begin)
+    plan_all(script, Loose::Refused, true, as_accepted)
 }
 
 /// As [`plan_accepted`], of a script that was accepted by a version whose queries without windows answered at the end of their input:
@@ -76,7 +77,13 @@ pub fn plan_accepted(script: &str) -> Result<Plan, SqlError> {
 /// # Errors
 /// Those of [`plan`].
 pub fn plan_at_end(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Refused, false, accepted::begin)
+    plan_all(script, Loose::Refused, false, as_accepted)
+}
+
+/// A stored job must start again, so the budget does not apply to it.
+fn as_accepted() {
+    accepted::begin();
+    budget::lift();
 }
 
 fn plan_all(script: &str, loose: Loose, updates: bool, prepare: impl FnOnce() + Send) -> Result<Plan, SqlError> {
@@ -145,9 +152,22 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> 
         let start = sqlparser::tokenizer::Location::new(1, 1);
         Refusal::new(start, "no thread can be started to read this: the machine has too many")
     };
+    let work = || budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
     thread::scope(|scope| {
         let reader = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
         let reader = reader.spawn_scoped(scope, work).map_err(busy)?;
         reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+fn over_budget(Exceeded { limit, at }: Exceeded) -> Refusal {
+    let message = match limit {
+        Limit::Memory => format!(
+            "the script is too complex: planning takes at most {} MiB. CASE x WHEN, BETWEEN and NULLIF copy their operand; \
+             compute a large operand in a view",
+            LIVE_BYTES_MAX >> 20
+        ),
+        Limit::TypeFields => format!("this type is too large: it has at most {TYPE_FIELDS_MAX} fields at all levels"),
+    };
+    Refusal::new(at, message)
 }

@@ -2,7 +2,7 @@
 //!
 //! Nothing that is parsed is deep: whoever walks through it may do so by recursion.
 
-use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query};
+use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query, Select};
 use sqlparser::dialect::Dialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -11,12 +11,15 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use super::error::{Refusal, listed};
 use super::foreign::hinted;
 use super::types::parse_type;
+use crate::expr::{accepted, budget};
 
 /// The longest script, in bytes.
 pub(super) const BYTES_MAX: usize = 1 << 20;
 /// How deep parentheses and operators may be nested.
 const DEPTH_MAX: usize = 250;
 const RECURSION_MAX: usize = 50;
+/// The most entries of the lists at one level of parentheses. The planner compares columns and keys with each other.
+const ENTRIES_MAX: usize = 5_000;
 
 /// What we take of the language that sqlparser knows.
 #[derive(Debug)]
@@ -164,11 +167,19 @@ pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
         let message = format!("the script has {} bytes: at most {BYTES_MAX} are read", script.len());
         return Err(Refusal::new(Location::new(1, 1), message));
     }
-    let tokens = Tokenizer::new(&Streams, script)
-        .tokenize_with_location()
+    let mut tokens = Vec::new();
+    Tokenizer::new(&Streams, script)
+        .tokenize_with_location_into_buf_with_mapper(&mut tokens, charged)
         .map_err(|error| Refusal::new(error.location, error.message))?;
-    shallow(&tokens)?;
     let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
+    // Each blank is a token, so indentation would take more memory than the statements.
+    let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
+    tokens.dedup_by(|next, before| is_blank(next) && is_blank(before));
+    tokens.shrink_to_fit();
+    shallow(&tokens)?;
+    if !accepted::is_accepted() {
+        short_lists(&tokens)?;
+    }
     let parser = Parser::new(&Streams).with_recursion_limit(RECURSION_MAX);
     let mut reading = Reading {
         parser: parser.with_tokens_with_locations(without_emit(within_windows(tokens.clone()))),
@@ -180,6 +191,20 @@ pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
         statements,
         explain: reading.explain,
     })
+}
+
+/// Counts what a token becomes for the budget: two copies of it, the blanks around it, and its share of the syntax tree.
+fn charged(token: TokenWithSpan) -> TokenWithSpan {
+    let tree_bytes = match &token.token {
+        Token::Whitespace(_) => return token,
+        Token::Word(word) if matches!(word.keyword, Keyword::SELECT | Keyword::VALUES) => {
+            size_of::<Query>() + size_of::<Select>()
+        }
+        _ => size_of::<Expr>() / 2,
+    };
+    budget::at(token.span.start);
+    budget::retain(3 * size_of::<TokenWithSpan>() + tree_bytes);
+    token
 }
 
 /// What is open at one level of parentheses.
@@ -227,6 +252,36 @@ fn shallow(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
             );
             return Err(Refusal::new(token.span, message));
         }
+    }
+    Ok(())
+}
+
+/// Refuses a list with too many entries. Only the budget limits the values of IN and of ARRAY.
+fn short_lists(tokens: &[TokenWithSpan]) -> Result<(), Refusal> {
+    // The commas at each open level; none where they are not counted.
+    let mut levels = vec![Some(0)];
+    let mut follows_in = false;
+    for token in tokens {
+        let keyword = match &token.token {
+            Token::Whitespace(_) => continue,
+            Token::Word(word) => word.keyword,
+            _ => Keyword::NoKeyword,
+        };
+        let innermost = levels.len() - 1;
+        match &token.token {
+            Token::LParen => levels.push((!follows_in).then_some(0)),
+            Token::LBracket => levels.push(None),
+            Token::RParen | Token::RBracket if innermost > 0 => levels.truncate(innermost),
+            Token::Comma => levels[innermost] = levels[innermost].map(|commas| commas + 1),
+            Token::SemiColon => levels[innermost] = Some(0),
+            _ if keyword == Keyword::SELECT => levels[innermost] = Some(0),
+            _ => {}
+        }
+        if levels.last().is_some_and(|commas| *commas >= Some(ENTRIES_MAX)) {
+            let message = format!("this list is too long: it has at most {ENTRIES_MAX} entries");
+            return Err(Refusal::new(token.span, message));
+        }
+        follows_in = keyword == Keyword::IN;
     }
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! Moves conditions towards the sources, as far as they say the same there: rows that nobody wants are not joined, grouped or
-//! sent to others.
+//! Predicate pushdown: filters move towards the sources, so that unwanted rows are not joined, grouped or sent to other workers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,6 +7,9 @@ use super::planner::{all, conjuncts};
 use super::relation::uses;
 use crate::expr::Expr;
 use crate::plan::{JoinKind, Kind, Node, Plan};
+
+/// Inlining a projection can double a condition. It stops moving before it grows past this many nodes.
+const INLINED_NODES_MAX: usize = 1_000;
 
 /// Moves the conditions of a plan. Nodes may have other places afterwards; `roots` follow them.
 pub(super) fn push(plan: Plan, roots: &mut BTreeSet<usize>) -> Plan {
@@ -105,7 +107,8 @@ impl Pushing {
         let outer = match &node.kind {
             Kind::Project(exprs) => {
                 let over = condition.replaced(&mut |expr| exprs.get(expr.as_column()?).cloned());
-                return vec![(0, over)];
+                let fits = over.size() <= condition.size().max(INLINED_NODES_MAX);
+                return if fits { vec![(0, over)] } else { Vec::new() };
             }
             Kind::Union => return (0..node.inputs.len()).map(|port| (port, condition.clone())).collect(),
             Kind::Assign(_) | Kind::Unnest { .. } if only(&|column| column < width(0)) => {

@@ -209,6 +209,85 @@ fn views_of_views_do_not_grow_without_end() {
     assert!(plan.len() < 20_000, "{} bytes", plan.len());
 }
 
+#[test]
+fn a_script_that_expands_past_the_budget_is_refused() {
+    let nested = |levels, wrap: &dyn Fn(String) -> String| (0..levels).fold("price".to_owned(), |inner, _| wrap(inner));
+    let branches: String = (0..50).map(|n| format!(" WHEN {n} THEN {n}")).collect();
+    let select = |expr: String| format!("INSERT INTO output SELECT {expr} AS x FROM bid");
+    let list = |item: &str, count| vec![item; count].join(", ");
+    let views = |first: &str, next: &str, last: &str| {
+        let view = |n: usize| format!("CREATE VIEW v{n} AS SELECT {next} AS x FROM v{};", n - 1);
+        let views: String = (1..60).map(view).collect();
+        format!("CREATE VIEW v0 AS SELECT {first} AS x FROM bid; {views} INSERT INTO output {last}")
+    };
+    let folded = "REPEAT('x', 1000000)";
+    for (script, limit) in [
+        (
+            select(nested(4, &|inner| format!("CASE {inner}{branches} END"))),
+            "too complex",
+        ),
+        (
+            select(nested(40, &|inner| format!("NULLIF({inner}, 1)"))),
+            "too complex",
+        ),
+        (
+            select(nested(22, &|inner| format!("CAST({inner} BETWEEN 1 AND 2 AS INT)"))),
+            "too complex",
+        ),
+        (select(format!("url IN ({})", list(folded, 100))), "too complex"),
+        (
+            select(format!(
+                "CASE url IN ({folded}, '') {} END",
+                "WHEN TRUE THEN 1 ".repeat(100)
+            )),
+            "too complex",
+        ),
+        (
+            select(format!("REGEXP_LIKE(url, '{}')", r"\w".repeat(100_000))),
+            "too complex",
+        ),
+        (
+            select(format!("ARRAY[{}]", list("REGEXP_LIKE(url, 'a{9000}')", 100))),
+            "too complex",
+        ),
+        (select(format!("price IN ({})", list("1", 300_000))), "too complex"),
+        (views("price", "ROW(x, x)", "SELECT x FROM v59"), "type is too large"),
+        (select(list("1", 20_000)), "list is too long"),
+        (
+            select(format!("price IN (SELECT {})", list("1", 20_000))),
+            "list is too long",
+        ),
+    ] {
+        let script = format!("{TABLES}{script}");
+        let error = sql::plan(&script).map(drop).expect_err(&script[TABLES.len()..][..80]);
+        assert!(error.message.contains(limit), "{error}");
+        assert!(error.line >= TABLES.lines().count(), "{error}");
+    }
+    // Predicate pushdown would double the condition in each view.
+    let pushed = views("price", "x + x", "SELECT x FROM v59 WHERE x > 1");
+    let plan = sql::plan(&format!("{TABLES}{pushed}")).unwrap_or_else(|error| panic!("{error}"));
+    assert!(plan.explain().len() < 50_000);
+}
+
+#[test]
+fn large_scripts_fit_the_budget_and_stored_ones_are_exempt() {
+    let ids: Vec<String> = (0..20_000).map(|id| id.to_string()).collect();
+    let columns: Vec<String> = (0..900).map(|n| format!("price * {n} + bidder AS c{n}")).collect();
+    let views: String = (1..10)
+        .map(|n| format!("CREATE VIEW v{n} AS SELECT * FROM v{};", n - 1))
+        .collect();
+    let script = format!(
+        "{TABLES}CREATE VIEW v0 AS SELECT {} FROM bid WHERE auction IN ({}); {views} INSERT INTO output SELECT * FROM v9",
+        columns.join(",\n        "),
+        ids.join(", ")
+    );
+    sql::plan(&script).unwrap_or_else(|error| panic!("{error}"));
+    let constants = vec!["REPEAT('x', 1000000)"; 50].join(", ");
+    let stored = format!("{TABLES}INSERT INTO output SELECT url FROM bid WHERE url IN ({constants})");
+    assert!(sql::plan(&stored).is_err());
+    sql::plan_accepted(&stored).unwrap_or_else(|error| panic!("{error}"));
+}
+
 /// Words of the language, and what goes wrong with them.
 const WORDS: &[&str] = &[
     "SELECT",

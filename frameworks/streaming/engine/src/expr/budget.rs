@@ -1,0 +1,144 @@
+//! The memory and work budget for planning one SQL script.
+//!
+//! A short script can expand without bound: CASE, BETWEEN and NULLIF copy an operand, views and predicate pushdown inline
+//! expressions, and constant folding builds large values. So every expression node holds a [`Charge`], which counts it wherever it
+//! is built or cloned. `Clone` cannot fail, so an exhausted budget unwinds the planning thread to [`limited`].
+//!
+//! Outside of [`limited`] nothing is counted.
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use sqlparser::tokenizer::Location;
+
+use crate::batch::DataType;
+
+/// The most memory that the syntax tree, expressions, constants and patterns of a script take at one time.
+pub(crate) const LIVE_BYTES_MAX: usize = 48 << 20;
+/// The most that planning allocates in all. This bounds its time.
+const TOTAL_BYTES_MAX: usize = 256 << 20;
+/// The most fields, at all levels, of the type of an expression.
+pub(crate) const TYPE_FIELDS_MAX: usize = 10_000;
+
+thread_local! {
+    static BUDGET: Cell<Option<Budget>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy)]
+struct Budget {
+    live_bytes: usize,
+    total_bytes: usize,
+    at: Location,
+}
+
+/// A limit that a script exceeds, and the place that was being planned.
+pub(crate) struct Exceeded {
+    pub(crate) limit: Limit,
+    pub(crate) at: Location,
+}
+
+pub(crate) enum Limit {
+    Memory,
+    TypeFields,
+}
+
+/// Memory that is counted until the value is dropped. A clone counts again. All charges are equal.
+#[derive(Debug)]
+pub(crate) struct Charge(usize);
+
+impl Charge {
+    pub(crate) fn new(bytes: usize) -> Charge {
+        retain(bytes);
+        Charge(bytes)
+    }
+}
+
+impl Clone for Charge {
+    fn clone(&self) -> Charge {
+        Charge::new(self.0)
+    }
+}
+
+impl PartialEq for Charge {
+    fn eq(&self, _: &Charge) -> bool {
+        true
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        update(|budget| budget.live_bytes = budget.live_bytes.saturating_sub(self.0));
+    }
+}
+
+/// Runs `plan` within the budget.
+pub(crate) fn limited<T>(plan: impl FnOnce() -> T) -> Result<T, Exceeded> {
+    BUDGET.set(Some(Budget {
+        live_bytes: 0,
+        total_bytes: 0,
+        at: Location::new(1, 1),
+    }));
+    let planned = catch_unwind(AssertUnwindSafe(plan));
+    lift();
+    planned.map_err(|payload| *payload.downcast().unwrap_or_else(|panic| resume_unwind(panic)))
+}
+
+/// Stops counting, until the next [`limited`].
+pub(crate) fn lift() {
+    BUDGET.set(None);
+}
+
+/// Returns whether memory is being counted.
+pub(super) fn is_active() -> bool {
+    BUDGET.get().is_some()
+}
+
+/// Records the place that a refusal points to.
+pub(crate) fn at(location: Location) {
+    if location.line > 0 {
+        update(|budget| budget.at = location);
+    }
+}
+
+/// Counts memory that stays until planning ends.
+pub(crate) fn retain(bytes: usize) {
+    let budget = update(|budget| {
+        budget.live_bytes += bytes;
+        budget.total_bytes += bytes;
+    });
+    if budget.is_some_and(|budget| budget.live_bytes > LIVE_BYTES_MAX || budget.total_bytes > TOTAL_BYTES_MAX) {
+        exceed(Limit::Memory);
+    }
+}
+
+/// Checks the size of a type. Nested types share their parts, so `ROW(r, r)` doubles a type without taking memory.
+pub(super) fn check_type(data_type: &DataType) {
+    fn fields(data_type: &DataType) -> usize {
+        match data_type {
+            DataType::Struct(row) => row.iter().map(|field| 1 + fields(field.data_type())).sum(),
+            DataType::List(element) => 1 + fields(element.data_type()),
+            _ => 0,
+        }
+    }
+    if is_active() && data_type.is_nested() {
+        let count = fields(data_type);
+        if count > TYPE_FIELDS_MAX {
+            exceed(Limit::TypeFields);
+        }
+        drop(Charge::new(count * size_of::<DataType>()));
+    }
+}
+
+fn update(change: impl FnOnce(&mut Budget)) -> Option<Budget> {
+    let mut budget = BUDGET.get()?;
+    change(&mut budget);
+    BUDGET.set(Some(budget));
+    Some(budget)
+}
+
+fn exceed(limit: Limit) {
+    if let Some(Budget { at, .. }) = BUDGET.take() {
+        // Unlike `panic!`, this does not run the panic hook, so nothing is printed.
+        resume_unwind(Box::new(Exceeded { limit, at }));
+    }
+}
