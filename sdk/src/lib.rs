@@ -123,6 +123,8 @@ pub mod task;
 mod tasks;
 pub mod testing;
 pub mod wishes;
+#[cfg(feature = "yaml")]
+pub mod yaml;
 
 pub use asker::{Asker, Forbidden, RunAs};
 pub use calls::{CallError, Calls, STREAM_ID_METADATA};

@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use proffer_proto::access::NamedGrants;
-use proffer_sdk::CallError;
+use proffer_sdk::{CallError, yaml};
 use serde_json::json;
 
 use super::AccessArgs;
@@ -80,6 +80,8 @@ fn read(file: &Path) -> Result<String, Failure> {
 }
 
 fn parse(file: &Path, text: &str) -> Result<Entries, Failure> {
+    yaml::check_limits(text)
+        .map_err(|error| Failure::new(FailureKind::Usage, format!("{}: {error}", file.display())))?;
     serde_yaml_ng::from_str::<Option<Entries>>(text)
         .map(Option::unwrap_or_default)
         .map_err(|error| {
@@ -121,7 +123,7 @@ mod tests {
         );
         assert_eq!(line("`principals[1].name` is wrong"), Some(2));
         assert_eq!(line("something else"), None);
-        for wrong in ["anna: {lists: [all]}", "a: {}\nanna:\n  list: web"] {
+        for wrong in ["anna: {lists: [all]}", "a: {}\nanna:\n  list: web", &"[".repeat(50_000)] {
             let refused = parse(file, wrong).unwrap_err().to_string();
             assert!(refused.starts_with("access.yaml:"), "{refused}");
         }

@@ -1,6 +1,7 @@
 //! Reads a text: by a reader of JSON where it begins as JSON does, by one of YAML else.
 
-use proffer_proto::Rejection;
+use proffer_proto::{Rejection, expansion};
+use proffer_sdk::yaml;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize as _, de};
 use serde_json::Value;
@@ -21,6 +22,9 @@ impl<'a> Document<'a> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let inside = text.trim_start().strip_prefix(['{', '[']);
         let refused = |problem: String| Rejection::new("", problem, ACCEPTED);
+        if inside.is_some() {
+            expansion::check_json(text.as_bytes())?;
+        }
         let json = match inside.map(|_| serde_json::from_str(text)) {
             Some(Ok(value)) => return Ok(Self { value, yaml: None }),
             // To YAML it would be a part of the next name.
@@ -30,6 +34,7 @@ impl<'a> Document<'a> {
             Some(Err(error)) => Some(error),
             None => None,
         };
+        yaml::check_limits(text)?;
         let error = match serde_yaml_ng::from_str(text) {
             Ok(value) => {
                 return Ok(Self {
@@ -160,6 +165,8 @@ mod tests {
             ("{\"id\": \"x\", /* web */ \"a\": 1}", "has no comments"),
             ("{id: x", "is not YAML"),
             ("a: b: c", "is not YAML"),
+            (&"[".repeat(50_000), "too many levels"),
+            (&"{\"apps\": [".repeat(5_000), "too many levels"),
         ] {
             let rejection = Document::parse(text).unwrap_err();
             assert!(rejection.problem.contains(problem), "{text}: {rejection}");

@@ -1,0 +1,190 @@
+//! Limits on what a YAML text expands to. Needs the feature `yaml`.
+//!
+//! `serde_yaml_ng` expands aliases without a bound, and takes quadratic time for nested brackets. [`check_limits`] reads the text
+//! first, as a stream of events. It uses the same parser, libyaml, so both see the same structure.
+
+use std::collections::HashMap;
+
+use libyaml::{Encoding, Event, ParserBuilder};
+use proffer_proto::Rejection;
+
+/// The most keys, values, lists and maps, with aliases expanded.
+pub const NODES_MAX: usize = 100_000;
+/// The most bytes of keys and values, with aliases expanded.
+pub const BYTES_MAX: usize = 8 << 20;
+/// The most levels of lists and maps.
+pub const DEPTH_MAX: usize = 128;
+/// libyaml compares each `%TAG` directive with all earlier ones.
+const TAG_DIRECTIVES_MAX: usize = 100;
+
+/// Escapes of NUL, and escapes of the same length to put in their place: the binding cuts a value at its first NUL.
+const NUL_ESCAPES: [(&str, &str); 5] = [
+    (r"\0", r"\a"),
+    (r"\x00", r"\x01"),
+    (r"\u0000", r"\u0001"),
+    (r"\U00000000", r"\U00000001"),
+    ("%00", "%01"),
+];
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    nodes: usize,
+    bytes: usize,
+}
+
+/// Checks a text before it is deserialized. A syntax error ends the check, and is left for the deserializer to report.
+///
+/// ```
+/// use proffer_sdk::yaml::check_limits;
+///
+/// assert!(check_limits("base: &base {cpus: 1}\nweb: *base").is_ok());
+/// assert!(check_limits(&"[".repeat(50_000)).is_err());
+/// ```
+///
+/// # Errors
+/// The text exceeds [`NODES_MAX`], [`BYTES_MAX`] or [`DEPTH_MAX`], or its aliases would be read wrongly.
+pub fn check_limits(text: &str) -> Result<(), Rejection> {
+    let over =
+        |what: &str, limit: usize| Rejection::new("", format!("has too many {what}"), format!("at most {limit}"));
+    if text.matches("%TAG").count() > TAG_DIRECTIVES_MAX {
+        return Err(over("%TAG directives", TAG_DIRECTIVES_MAX));
+    }
+    let text = NUL_ESCAPES
+        .iter()
+        .fold(text.to_owned(), |text, (nul, other)| text.replace(nul, other));
+    let Ok(parser) = ParserBuilder::new(text.as_bytes()) else {
+        return Err(Rejection::new("", "cannot be read: out of memory", "a smaller file"));
+    };
+    let mut total = Size::default();
+    // The size of each anchored value; none while that value is still open.
+    let mut sizes: Vec<Option<Size>> = Vec::new();
+    let mut anchors: HashMap<String, usize> = HashMap::new();
+    // After an anchor is redefined, `serde_yaml_ng` confuses it with the next one that is defined.
+    let mut redefined: Option<String> = None;
+    // For each open list or map: its index in `sizes`, and the total before it.
+    let mut open: Vec<(Option<usize>, Size)> = Vec::new();
+    for event in parser
+        .encoding(Encoding::Utf8)
+        .finish()
+        .into_iter()
+        .map_while(Result::ok)
+    {
+        if let Some(anchor) = redefined.as_ref().filter(|_| has_anchor(&event)) {
+            let problem = format!("defines the anchor &{anchor} twice");
+            return Err(Rejection::new("", problem, "a name of its own for each anchor"));
+        }
+        let mut define = |anchor: Option<String>, size: Option<Size>| {
+            let anchor = anchor?;
+            if anchors.insert(anchor.clone(), sizes.len()).is_some() {
+                redefined = Some(anchor);
+            }
+            sizes.push(size);
+            Some(sizes.len() - 1)
+        };
+        let node = |tag: Option<String>, value: &str| Size {
+            nodes: 1,
+            bytes: tag.map_or(0, |tag| tag.len()) + value.len(),
+        };
+        let size = match event {
+            Event::Scalar { anchor, tag, value, .. } => {
+                let size = node(tag, &value);
+                define(anchor, Some(size));
+                size
+            }
+            Event::SequenceStart { anchor, tag, .. } | Event::MappingStart { anchor, tag, .. } => {
+                open.push((define(anchor, None), total));
+                node(tag, "")
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                if let Some((Some(index), before)) = open.pop() {
+                    sizes[index] = Some(Size {
+                        nodes: total.nodes - before.nodes,
+                        bytes: total.bytes - before.bytes,
+                    });
+                }
+                continue;
+            }
+            Event::Alias { anchor } => match anchors.get(&anchor).map(|index| sizes[*index]) {
+                Some(Some(size)) => size,
+                Some(None) => {
+                    let problem = format!("has the alias *{anchor} inside the value that it names");
+                    return Err(Rejection::new("", problem, "an alias after that value"));
+                }
+                // The deserializer stops at an unknown anchor.
+                None => break,
+            },
+            Event::DocumentStart { .. } => node(None, ""),
+            Event::StreamStart { .. } | Event::StreamEnd | Event::DocumentEnd { .. } => continue,
+        };
+        total.nodes += size.nodes;
+        total.bytes += size.bytes;
+        if open.len() > DEPTH_MAX {
+            return Err(over("levels of lists and maps", DEPTH_MAX));
+        }
+        if total.nodes > NODES_MAX {
+            return Err(over("keys and values, with aliases expanded", NODES_MAX));
+        }
+        if total.bytes > BYTES_MAX {
+            return Err(over("bytes, with aliases expanded", BYTES_MAX));
+        }
+    }
+    Ok(())
+}
+
+fn has_anchor(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Scalar { anchor: Some(_), .. }
+            | Event::SequenceStart { anchor: Some(_), .. }
+            | Event::MappingStart { anchor: Some(_), .. }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn input_past_a_limit_is_refused_by_name() {
+        let long = "x".repeat(100_000);
+        let aliases = "*a,".repeat(100);
+        let doubling: String = (1..40)
+            .map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1))
+            .collect();
+        for (text, problem) in [
+            (format!("a: &a {long}\nb: [{aliases}]"), "bytes"),
+            (format!("a: &a [{{k: {long}}}]\nb: [{aliases}]"), "bytes"),
+            (format!("a: &a \"\\0{long}\"\nb: [{aliases}]"), "bytes"),
+            (format!("%TAG ! %00{long}\n---\n[{}]", "!a x,".repeat(100)), "bytes"),
+            (format!("a0: &a0 x\n{doubling}"), "keys and values"),
+            (format!("{{{}}}", "a,".repeat(NODES_MAX / 2)), "keys and values"),
+            ("---\n".repeat(NODES_MAX), "keys and values"),
+            ("[".repeat(1 << 20), "levels"),
+            ("[\"]\",".repeat(1_000), "levels"),
+            (format!("# comment\u{85}{}", "{a: ".repeat(1_000)), "levels"),
+            ("- ".repeat(1_000), "levels"),
+            ("%TAG !a! b\n".repeat(1_000), "directives"),
+            ("a: &a [x, *a]".to_owned(), "inside the value"),
+            ("[&a x, &a y, &b z, *a]".to_owned(), "twice"),
+        ] {
+            let refused = check_limits(&text).expect_err(&text[..12]);
+            assert!(refused.problem.contains(problem), "{}: {refused}", &text[..12]);
+        }
+    }
+
+    #[test]
+    fn large_files_and_syntax_errors_pass() {
+        for text in [
+            "service:\n  env: {A: b}\n".repeat(15_000),
+            format!("script: |\n  {}", "[{".repeat(100_000)),
+            format!("a: &a {{{}}}\nb: [{}]", "k: v,".repeat(100), "*a,".repeat(400)),
+            "[".repeat(DEPTH_MAX) + &"]".repeat(DEPTH_MAX),
+            "[&a x, *a, &a y, *a]".to_owned(),
+            "a: b: c".to_owned(),
+            "a: *unknown".to_owned(),
+            String::new(),
+        ] {
+            assert_eq!(check_limits(&text), Ok(()));
+        }
+    }
+}
