@@ -11,7 +11,7 @@ use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
 use proffer_sdk::CallError;
-use proffer_sdk::operator::{GroupClient, GroupError, OperatorClient};
+use proffer_sdk::operator::{GroupClient, OperatorClient};
 use serde::Serialize;
 
 use super::{ClusterArgs, FormatOrJsonArgs};
@@ -89,10 +89,7 @@ pub(super) fn written(said: &Headline, findings: &Findings) -> String {
 /// Asks for everything that findings are made of. Where masters answer and none leads, only they are known.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
-    let masters = group.list().await.map_err(|error| match error {
-        GroupError::Unavailable(why) => cluster.unreachable(why),
-        other => cluster.unreachable(other),
-    })?;
+    let masters = group.list().await.map_err(|error| cluster.group_failure(error))?;
     let at = i64::try_from(utc::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
         return Ok(Model::of_masters(at, &masters));

@@ -31,8 +31,6 @@ pub struct Figures {
     pub at: Timestamp,
     /// The agents that do not answer and are not yet unreachable, and since when.
     pub silent: Vec<(AgentId, Timestamp)>,
-    /// The agents whose disks are full.
-    pub disk_full: Vec<AgentId>,
     /// Frameworks, by where they stand.
     pub frameworks: Frameworks,
     /// The frameworks that are held back.
@@ -76,6 +74,8 @@ pub struct Agents {
     pub deactivated: u64,
     /// Not unreachable, and with a broken default network.
     pub network_failed: u64,
+    /// Whose disks are full.
+    pub disk_full: u64,
     /// On which tasks are being ended.
     pub draining: u64,
     /// Of these, those whose tasks should have ended a minute ago.
@@ -138,9 +138,7 @@ impl Uncounted {
             figures
                 .silent
                 .extend(silent_since.map(|since| (agent.id.clone(), since)));
-            if agent.disk_full {
-                figures.disk_full.push(agent.id.clone());
-            }
+            figures.agents.disk_full += u64::from(agent.disk_full);
             if !matches!(agent.phase, Phase::Unreachable { .. }) {
                 add(
                     &mut figures.capacity,

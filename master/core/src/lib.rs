@@ -22,7 +22,7 @@
 /// Who may make which call.
 pub mod access {
     pub use crate::calls::access::{
-        ALL, METHODS, Need, Powers, Refusal, Sight, WITHOUT_CREDENTIAL, agent_operator, covers, executor, method,
+        ALL, METHODS, Need, Powers, Refusal, WITHOUT_CREDENTIAL, agent_operator, covers, executor, method,
         operator_need, permit, right_name, scheduler_need, user_of,
     };
 }

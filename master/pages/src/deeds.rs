@@ -19,7 +19,6 @@ use crate::links;
 use crate::model::{Agent, Model, SERVICE, Subject};
 use crate::parts::{Field, Question};
 use crate::query::Query;
-use crate::reader::Right;
 use crate::text::{count, encoded, name, quoted, things};
 
 /// A change that somebody wants.
@@ -148,15 +147,6 @@ impl Deed {
                 SERVICE => links::service(framework, subject),
                 _ => links::job(framework, subject),
             },
-        }
-    }
-
-    /// What one needs for it.
-    pub fn right(&self) -> Right {
-        match self {
-            Self::Kill { .. } | Self::TearDown(_) | Self::Quota(_) => Right::Manage,
-            Self::Drain(_) | Self::Deactivate(_) | Self::Reactivate(_) | Self::Gone(_) => Right::Operate,
-            Self::Act { .. } => Right::Run,
         }
     }
 

@@ -265,6 +265,8 @@ pub struct Framework {
     pub registered: Option<Millis>,
     /// Its roles.
     pub roles: Vec<String>,
+    /// Whether it is a shared scheduler, which runs the workloads of many principals.
+    pub is_shared: bool,
     /// What it declares to understand.
     pub capabilities: Vec<String>,
     /// What its tasks and executors have.
@@ -376,7 +378,8 @@ pub struct Role {
     /// How many tasks run.
     pub tasks: u64,
     /// Its part of the cluster if all roles took what their weights allow, in thousandths.
-    pub fair: u64,
+    /// `None` if the role is not in use, or the reader does not see all roles.
+    pub fair: Option<u64>,
     /// What its quota guarantees, by the names of resources, in thousandths.
     pub guarantees: BTreeMap<String, u64>,
     /// What its quota limits it to.

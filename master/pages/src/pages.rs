@@ -20,13 +20,14 @@ use proffer_proto::v1::FileInfo;
 use proffer_proto::v1::master::response::Explain;
 use serde_json::Value;
 
+use crate::deeds::Deed;
 use crate::findings::Findings;
 use crate::model::{Amounts, Millis, Model};
-use crate::parts::{Answer, Cell, Choice, Log, Section, Table};
+use crate::parts::{Answer, Cell, Choice, Link, Log, Section, Table};
 use crate::place::Place;
 use crate::query::Query;
 use crate::reader::Reader;
-use crate::text::{count, name};
+use crate::text::{count, name, plain};
 use crate::usage::Usage;
 
 /// What some pages need beside the model.
@@ -60,10 +61,22 @@ pub(crate) struct View<'a> {
     pub(crate) free: Amounts,
 }
 
+impl View<'_> {
+    fn may(&self, deed: &Deed) -> bool {
+        self.reader.may_change(self.model, deed).is_ok()
+    }
+
+    /// The button for a change, if the reader may make it.
+    fn button(&self, text: &str, deed: &Deed) -> Option<Link> {
+        self.may(deed).then(|| Link::new(text, deed.page()))
+    }
+}
+
 /// A page without its frame.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Shown {
     pub(crate) is_missing: bool,
+    pub(crate) is_forbidden: bool,
     pub(crate) answer: Answer,
     pub(crate) sections: Vec<Section>,
 }
@@ -121,7 +134,22 @@ pub(crate) fn missing(title: impl Into<String>, alike: Vec<Section>) -> Shown {
     Shown {
         is_missing: true,
         answer,
+        is_forbidden: false,
         sections: alike,
+    }
+}
+
+/// The page for a reader who lacks a permission.
+fn forbidden(why: &str) -> Shown {
+    let answer = Answer {
+        title: "Permission denied".to_owned(),
+        line: plain(why),
+        ..Answer::default()
+    };
+    Shown {
+        is_forbidden: true,
+        answer,
+        ..Shown::default()
     }
 }
 
@@ -183,7 +211,7 @@ fn or_else(mut table: Table, all: u64, things: &str, nothing: &str, query: &Quer
             0 => vec![Cell::Quiet(nothing.to_owned())],
             all => vec![
                 Cell::Quiet(format!("None of {} {things} is like that.", count(all))),
-                Cell::Link(crate::parts::Link::new("Show all", query.path())),
+                Cell::Link(Link::new("Show all", query.path())),
             ],
         };
     }

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use proffer_proto::masters::MastersList;
 use proffer_proto::masters::master::Role as Part;
+use proffer_proto::permissions;
 use proffer_proto::v1::allocator::inverse_offer_status::Status as Answer;
+use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::maintenance::{ClusterStatus, Schedule};
 use proffer_proto::v1::master::response::get_subjects::Published;
 use proffer_proto::v1::master::response::{GetMaster, GetRoles, GetState, get_agents, get_events, get_frameworks};
 use proffer_proto::v1::quota::QuotaStatus;
-use proffer_proto::v1::task_status::Source;
+use proffer_proto::v1::task_status::{Reason, Source};
 use proffer_proto::v1::value::{Ranges, Scalar};
 use proffer_proto::v1::{self, DrainState, MachineId, Metric, TimeInfo, scheduler};
 
@@ -46,6 +48,8 @@ pub struct Answers {
     pub events: Vec<get_events::Event>,
     /// GET_METRICS.
     pub metrics: Vec<Metric>,
+    /// Whether the caller may not list some roles, so that fair shares cannot be computed.
+    pub hides_roles: bool,
 }
 
 /// The metrics by which a leader says what no other answer has.
@@ -59,7 +63,6 @@ pub mod metric {
     pub const TIME: &str = "proffer/time_ms";
 
     const SILENT_SINCE: (&str, &str) = ("proffer/agents/", "/silent_since_ms");
-    const DISK_FULL: (&str, &str) = ("proffer/agents/", "/disk_full");
     const WAITING: (&str, &str) = ("proffer/roles/", "/waiting");
     const HELD_BACK: (&str, &str) = ("proffer/frameworks/", "/held_back");
 
@@ -76,11 +79,6 @@ pub mod metric {
     /// Since when an agent that is not yet unreachable does not answer.
     pub fn silent_since(agent_id: &str) -> String {
         format!("{}{agent_id}{}", SILENT_SINCE.0, SILENT_SINCE.1)
-    }
-
-    /// 1 for an agent whose disk is full.
-    pub fn disk_full(agent_id: &str) -> String {
-        format!("{}{agent_id}{}", DISK_FULL.0, DISK_FULL.1)
     }
 
     fn between<'a>(name: &'a str, (begin, end): (&str, &str)) -> Option<&'a str> {
@@ -142,6 +140,9 @@ impl Model {
         read_tasks(&mut model, tasks);
         read_use(&mut model, state);
         roles::complete(&mut model.roles);
+        if answers.hides_roles {
+            model.roles.values_mut().for_each(|role| role.fair = None);
+        }
         read_machines(&mut model, answers);
         model
     }
@@ -242,11 +243,9 @@ fn read_health(agents: &mut [Agent], metrics: &Metrics<'_>, taken: Option<Millis
             agent.since = silent_since.or(agent.since);
         } else if agent.state == AgentState::Disconnected || silent_since.is_some() {
             (agent.state, agent.since) = (AgentState::Disconnected, silent_since.or(taken));
-        } else if metrics.contains_key(&*metric::disk_full(&agent.id)) {
-            agent.disk_full = true;
-            if agent.state == AgentState::Works {
-                agent.state = AgentState::DiskFull;
-            }
+            agent.disk_full = false;
+        } else if agent.disk_full && agent.state == AgentState::Works {
+            agent.state = AgentState::DiskFull;
         }
     }
 }
@@ -302,6 +301,7 @@ fn agent(agent: &get_agents::Agent) -> Agent {
             None => format!("{}:{port}", agent.agent_info.hostname),
         },
         version: agent.version.clone(),
+        disk_full: agent.disk_full(),
         state,
         since: drain.and(agent.estimated_drain_start_time.as_ref()).map(of_time),
         grace: drain.and_then(|drain| Some(drain.config.max_grace_period.as_ref()?.nanoseconds / 1_000_000)),
@@ -382,8 +382,12 @@ fn read_frameworks(model: &mut Model, state: &GetState, metrics: &[Metric]) {
 
 fn framework(framework: &get_frameworks::Framework) -> Framework {
     let info = &framework.framework_info;
+    let is_multi_role = info
+        .capabilities
+        .iter()
+        .any(|known| known.r#type() == Capability::MultiRole);
     #[allow(deprecated)]
-    let roles = match info.roles.is_empty() {
+    let roles = match info.roles.is_empty() && !is_multi_role {
         true => vec![info.role().to_owned()],
         false => info.roles.clone(),
     };
@@ -405,6 +409,7 @@ fn framework(framework: &get_frameworks::Framework) -> Framework {
         failover_timeout: of_seconds(info.failover_timeout()),
         registered: framework.registered_time.as_ref().map(of_time),
         roles,
+        is_shared: permissions::is_shared(info),
         capabilities: capabilities
             .map(|known| known.r#type().as_str_name().to_owned())
             .collect(),
@@ -506,10 +511,22 @@ fn status(status: &v1::TaskStatus) -> Status {
             Some(_) => status.reason().as_str_name().trim_start_matches("REASON_"),
             None => "",
         },
-        message: status.message().to_owned(),
+        message: message(status),
         exit: status.exit_status,
         healthy: status.healthy,
     }
+}
+
+/// The message of a status, with the output of its check. The masters send that only to callers with `read`.
+fn message(status: &v1::TaskStatus) -> String {
+    let is_check = matches!(
+        status.reason(),
+        Reason::TaskHealthCheckStatusUpdated | Reason::TaskCheckStatusUpdated
+    );
+    let output = String::from_utf8_lossy(if is_check { status.data() } else { &[] });
+    let parts = [status.message(), &output];
+    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    parts.join(": ")
 }
 
 fn read_roles(model: &mut Model, answers: &Answers) {
@@ -661,6 +678,7 @@ mod tests {
             },
             active,
             deactivated: Some(deactivated),
+            disk_full: Some(id == "full"),
             ..get_agents::Agent::default()
         };
         let agents = vec![
@@ -681,7 +699,6 @@ mod tests {
             (metric::TIME.to_owned(), 500_000.0),
             (metric::silent_since("dead"), 490_000.0),
             (metric::silent_since("deactivated-dead"), 490_000.0),
-            (metric::disk_full("full"), 1.0),
         ];
         let metric = |(name, value)| Metric {
             name,

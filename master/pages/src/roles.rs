@@ -53,10 +53,12 @@ fn share(roles: &mut BTreeMap<String, Role>) {
     // A role comes after the one above it.
     for name in &used {
         let above = parent(name).map(str::to_owned);
-        let whole = above.as_ref().map_or(ALL, |above| roles[above].fair);
+        let whole = above
+            .as_ref()
+            .map_or(ALL, |above| roles[above].fair.unwrap_or_default());
         let sum = sums.get(&above).copied().unwrap_or(1).max(1);
         if let Some(role) = roles.get_mut(name) {
-            role.fair = whole * role.weight.max(1) / sum;
+            role.fair = Some(whole * role.weight.max(1) / sum);
         }
     }
 }
@@ -166,7 +168,7 @@ mod tests {
         ]);
         complete(&mut roles);
         assert_eq!(roles["ads"].allocated.cpus, 8);
-        let fair: Vec<u64> = roles.values().map(|role| role.fair).collect();
+        let fair: Vec<u64> = roles.values().filter_map(|role| role.fair).collect();
         assert_eq!(fair, [250, 62, 187, 750], "ads, ads/etl, ads/web, shop");
     }
 

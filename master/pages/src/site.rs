@@ -137,7 +137,11 @@ pub fn reply(model: &Model, now: Millis, asked: Asked<'_>, extras: &Extras) -> R
         Found::Page(shown) => shown,
         Found::Elsewhere(address) => return Reply::Elsewhere(address),
     };
-    let status = if shown.is_missing { 404 } else { 200 };
+    let status = match (shown.is_missing, shown.is_forbidden) {
+        (true, _) => 404,
+        (false, true) => 403,
+        (false, false) => 200,
+    };
     let Shown {
         mut answer, sections, ..
     } = shown;

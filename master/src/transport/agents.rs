@@ -15,7 +15,7 @@ use crate::access::passes::issue;
 use crate::driver::{self, Handle};
 
 const TOO_LONG: &str = "pass: the ids are too long for a pass: up to 2,000 bytes are accepted";
-/// Who reads files, to agents.
+/// The name that agents log for a reader of the pages who has no credential.
 const PAGES: &str = "web pages";
 
 /// What it takes to be let in at agents.
@@ -51,13 +51,17 @@ impl Agents {
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))
     }
 
-    /// Has a request for what is asked let in at its agent. Where there is no pass, the agent says why it refuses.
-    pub(super) async fn admit(&self, request: Request, asked: PassRequest) -> Request {
+    /// Adds the caller's pass to a request. Where there is no pass, the agent says why it refuses.
+    pub(super) async fn admit(&self, caller: &Caller, request: Request, asked: PassRequest) -> Request {
         let Some(authority) = &self.authority else {
             return request;
         };
-        // Whoever sees the pages may see every task, and read its files.
-        let Ok(pass) = self.pass(Caller::Administrator, PAGES, asked).await else {
+        // An open cluster gives no pass to a caller without a credential, but the master still connects over TLS.
+        let (caller, name) = match caller.is_unknown() && !self.handle.access().is_closed() {
+            true => (Caller::Administrator, PAGES),
+            false => (caller.clone(), caller.name()),
+        };
+        let Ok(pass) = self.pass(caller, name, asked).await else {
             return request;
         };
         let connector = pass

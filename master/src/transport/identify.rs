@@ -133,6 +133,7 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
         if !is_plain_machine && let Err(refusal) = check_path(&book.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
                 true => status::of_refusal(&refusal).into_http(),
+                false if is_page(request.uri().path()) => login::forbidden(request.headers(), &refusal),
                 false => pages::refused(&refusal),
             };
         }
@@ -160,11 +161,13 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
     let below = path.strip_prefix("/master").unwrap_or(path);
     let need = match method(path) {
         Some(Need::Master | Need::Agent) => return check_no_machine(handle, caller),
+        // Only a caller who may run frameworks has a stream.
+        Some(Need::Stream) => Need::Run,
         Some(need) => need,
         None if is_of_load_balancers(path) || below.starts_with("/api/") => Need::Nothing,
         None if matches!(below, "/metrics" | "/metrics/snapshot") => Need::Figures,
         None if matches!(below, "/version" | "/redirect" | "/openapi.json") => Need::Known,
-        None if below == "/ui" || below.starts_with("/ui/") => return check_pages(handle, caller),
+        None if login::is_open(path) => Need::Nothing,
         None => Need::Some(Right::List),
     };
     check(handle, caller, need)
@@ -183,20 +186,8 @@ fn check_no_machine(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
     }
 }
 
-/// The web pages show every role, and what tasks write.
-fn check_pages(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
-    let known = handle.access();
-    let powers = Powers::of(&known, caller);
-    let lacking = [Right::List, Right::Read]
-        .into_iter()
-        .find(|right| !powers.may_all(*right));
-    lacking.map_or(Ok(()), |right| {
-        let (name, right) = (caller.name(), access::right_name(right));
-        let why = format!(
-            "the pages show all roles, which {name} may not {right}; an administrator can run \"proffer access grant {name} {right} all\""
-        );
-        Err(Refusal::new(StatusCode::FORBIDDEN, why))
-    })
+fn is_page(path: &str) -> bool {
+    path == "/ui" || path.starts_with("/ui/")
 }
 
 impl Identification {

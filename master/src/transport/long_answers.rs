@@ -28,6 +28,8 @@ pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
 
 /// What stands before a message: whether it is compressed, and its length.
 const HEAD_BYTES: usize = 5;
+/// Calls with long answers have a few bytes. Larger calls are not decoded here.
+const QUESTION_BYTES_MAX: usize = 4096;
 
 /// Who answers `Operator.Submit`.
 #[derive(Debug, Clone)]
@@ -49,11 +51,18 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
             return Status::out_of_range(text).into_http();
         }
     };
-    if let Some(kind) = kind(&body).filter(|kind| is_long(*kind) && !context.is_limited()) {
+    if let Some(kind) = kind(&body).filter(|kind| is_long(*kind)) {
         if !context.leads() {
             return status::not_leader(context.handle.leader()).into_http();
         }
-        return match context.readers.call(kind, Encoding::Protobuf).await {
+        if let Err(refusal) = context.permit(kind) {
+            return status::of_refusal(&refusal).into_http();
+        }
+        return match context
+            .readers
+            .call(kind, Encoding::Protobuf, context.visibility())
+            .await
+        {
             Ok(answer) => written(answer),
             Err(refusal) => status::of_refusal(&refusal).into_http(),
         };
@@ -67,7 +76,8 @@ pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Re
 
 /// What is asked, if it can be read.
 fn kind(body: &Bytes) -> Option<Type> {
-    let message = body.get(HEAD_BYTES..).filter(|_| body[0] == 0)?;
+    let message = body.get(HEAD_BYTES..)?;
+    let message = Some(message).filter(|_| body[0] == 0 && message.len() <= QUESTION_BYTES_MAX)?;
     Some(Call::decode_from(message).ok()?.r#type())
 }
 

@@ -76,7 +76,7 @@ impl Operator for Service {
         let context = self.context.of(identify::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
-        let begin = move || events::beginning(&context, &view);
+        let begin = move || events::beginning(&view);
         let first = place().await.work(begin).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
         let decoded = |event: Result<Encoded, Status>| {

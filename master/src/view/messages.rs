@@ -221,9 +221,10 @@ fn as_protobuf(view: &View, parts: Vec<Part>) -> (Outline, usize) {
                     .sum();
                 if let Some(known) = known {
                     let write: Write = Arc::new(move |view, entries, out| {
-                        for entry in entries {
-                            begin(number, view.length(*entry).unwrap_or_default(), out);
-                            view.write(*entry, out);
+                        let (encoded, places) = view.write_all(entries);
+                        for place in places {
+                            begin(number, place.len(), out);
+                            out.extend_from_slice(&encoded[place]);
                         }
                     });
                     outline.list(&entries, "", &write);

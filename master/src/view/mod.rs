@@ -1,8 +1,8 @@
 //! Answers to those who read. They are written from a [`View`] of the cluster, outside the driver's thread and two at a
 //! time.
 //!
-//! A long answer is never in memory as a whole: it is written piece by piece, as its reader takes it. Readers who ask
-//! for the same before an answer begins share it. Each piece is written once for all who read at about the same speed.
+//! A long answer is never in memory as a whole: it is written piece by piece, as its reader takes it. Readers of equal
+//! visibility who ask for the same before an answer begins share it. Each piece is written once for all who read at about the same speed.
 //! So a hundred readers cost little more than a few, and a slow one delays nobody. Only while the same is asked without a pause, what
 //! was written is kept for the next answer.
 //!

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use proffer_http::{Encoding, Refusal};
-use proffer_master_core::view::View;
+use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ const BEGUN_AT_ONCE: usize = 2;
 const HOLDS_UP: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// What is asked: equal questions of one moment have the same answer.
+/// What is asked. Equal questions of one moment have the same answer for callers of equal visibility.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Question {
     /// A call whose answer [`is_long`](super::is_long).
@@ -34,6 +34,9 @@ pub enum Question {
     /// A page, by its path and query.
     Page(String),
 }
+
+/// The key under which answers are shared.
+type Key = (Question, Visibility);
 
 /// Gives views of the cluster, and answers that are made of them.
 #[derive(Debug, Clone)]
@@ -50,12 +53,12 @@ struct State {
     begun: Mutex<Vec<Begun>>,
     has_begun: Notify,
     /// Those with large answers that were asked lately.
-    polls: Mutex<HashMap<Question, Arc<Poll>>>,
+    polls: Mutex<HashMap<Key, Arc<Poll>>>,
 }
 
 #[derive(Debug)]
 struct Begun {
-    question: Question,
+    question: Key,
     at: Instant,
     answer: Weak<Answer>,
 }
@@ -80,20 +83,21 @@ impl Readers {
     ///
     /// # Errors
     /// 503 where this master does not lead, or stops.
-    pub async fn view(&self) -> Result<Arc<View>, Refusal> {
+    pub async fn view(&self, visibility: Visibility) -> Result<Arc<View>, Refusal> {
         let refused = |text: &str| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text);
         let view = self.handle.view().await;
         let view = view.map_err(|_| refused("the master is stopping"))?;
-        view.ok_or_else(|| refused("this master does not lead"))
+        let view = view.ok_or_else(|| refused("this master does not lead"))?;
+        Ok(Arc::new(view.with_visibility(visibility)))
     }
 
     /// Answers a call whose answer [`is_long`](super::is_long).
     ///
     /// # Errors
     /// As [`Readers::view`].
-    pub async fn call(&self, kind: Type, encoding: Encoding) -> Result<Arc<Answer>, Refusal> {
+    pub async fn call(&self, kind: Type, encoding: Encoding, visibility: Visibility) -> Result<Arc<Answer>, Refusal> {
         let outline = move |view: &View| messages::answer(view, kind, encoding);
-        self.answer(Question::Call(kind, encoding), outline).await
+        self.answer(Question::Call(kind, encoding), visibility, outline).await
     }
 
     /// Answers a question, or shares the answer that somebody has begun since it was asked.
@@ -103,9 +107,11 @@ impl Readers {
     pub async fn answer(
         &self,
         question: Question,
+        visibility: Visibility,
         outline: impl FnOnce(&View) -> Outline + Send + 'static,
     ) -> Result<Arc<Answer>, Refusal> {
         let asked = Instant::now();
+        let question = (question, visibility);
         let state = &*self.state;
         let mut turn = pin!(state.turns.clone().acquire_owned());
         let turn = loop {
@@ -124,7 +130,7 @@ impl Readers {
             return Ok(answer);
         }
         let at = Instant::now();
-        let view = self.view().await?;
+        let view = self.view(question.1.clone()).await?;
         let (outline, view) = place().await.work(move || (outline(&view), view)).await?;
         let is_worth_it = outline.is_reusable && outline.is_large();
         let reuse = is_worth_it.then(|| self.poll(&question).begin(&view)).flatten();
@@ -143,7 +149,7 @@ impl Readers {
         Ok(answer)
     }
 
-    fn poll(&self, question: &Question) -> Arc<Poll> {
+    fn poll(&self, question: &Key) -> Arc<Poll> {
         let mut polls = lock(&self.state.polls);
         let poll = polls.entry(question.clone()).or_insert_with(|| {
             let poll = Arc::<Poll>::default();
@@ -172,7 +178,7 @@ async fn watch_over(begun: Weak<Answer>) {
 }
 
 impl State {
-    fn find(&self, question: &Question, asked: Instant) -> Option<Arc<Answer>> {
+    fn find(&self, question: &Key, asked: Instant) -> Option<Arc<Answer>> {
         let all = lock(&self.begun);
         let mut fitting = all
             .iter()

@@ -13,6 +13,7 @@ use proffer_proto::v1::master::response::explain::reason::Kind;
 use proffer_proto::v1::master::response::{self, explain};
 
 use crate::calls::Leading;
+use crate::calls::view::Filter;
 use crate::cluster::frameworks;
 use crate::ground::agent::{Agent, Phase};
 use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot};
@@ -26,14 +27,21 @@ use crate::market::{gangs, optimistic, revocable};
 const JUDGEMENTS_MAX: usize = 500_000;
 
 /// Answers the call.
-pub(crate) fn explain(leading: &Leading, step: &Step<'_>, call: &Explain) -> Result<response::Explain, Rejection> {
-    let mut claims = named(leading, step, call).map_err(|rejection| rejection.within("explain"))?;
+pub(crate) fn explain(
+    leading: &Leading,
+    step: &Step<'_>,
+    filter: Filter<'_>,
+    call: &Explain,
+) -> Result<response::Explain, Rejection> {
+    let mut claims = named(leading, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
     let omitted = leave_out(&mut claims, leading.agents.iter().count());
+    let explained = |claim| {
+        let mut claim = claim_of(leading, claim, step.now);
+        filter.explanation(&mut claim);
+        claim
+    };
     Ok(response::Explain {
-        claims: claims
-            .into_iter()
-            .map(|claim| claim_of(leading, claim, step.now))
-            .collect(),
+        claims: claims.into_iter().map(explained).collect(),
         omitted,
     })
 }
@@ -46,9 +54,13 @@ fn leave_out<T>(claims: &mut Vec<T>, agents: usize) -> Option<u32> {
     (omitted > 0).then(|| u32::try_from(omitted).unwrap_or(u32::MAX))
 }
 
-/// The claims that a call is about.
-fn named(leading: &Leading, step: &Step<'_>, call: &Explain) -> Result<Vec<ClaimSlot>, Rejection> {
-    let of_framework = |slot: FrameworkSlot| leading.frameworks[slot].claims.values().copied();
+/// The visible claims that a call is about.
+fn named(leading: &Leading, step: &Step<'_>, filter: Filter<'_>, call: &Explain) -> Result<Vec<ClaimSlot>, Rejection> {
+    let of_framework = |slot: FrameworkSlot| {
+        let framework = &leading.frameworks[slot];
+        let claims = framework.claims.iter();
+        claims.filter_map(move |(role, claim)| filter.shows_role(&framework.id, role).then_some(*claim))
+    };
     let claims: Vec<ClaimSlot> = match &call.framework_id {
         Some(id) => of_framework(frameworks::find(leading, step, id)?).collect(),
         None if call.role.is_none() => {

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Response, response};
 
-use crate::calls::view::{self, Known, View};
+use crate::calls::view::{self, Filter, Known, View, Visibility};
 use crate::calls::{Leading, access, ask, explain, kill, operations, roles};
 use crate::cluster::drain::{self, Order};
 use crate::cluster::proposals::Removal;
@@ -109,15 +109,21 @@ fn dispatch(
         }
         _ => {}
     }
+    let visibility = Visibility::of(&step.registry.access, caller);
     if kind == Type::Explain {
         let payload = call.explain.ok_or_else(|| Rejection::missing("explain"))?;
-        let mut response = Response {
+        let filter = Filter {
+            visibility: &visibility,
+            market: leading,
+            registry: &step.registry.image(),
+            access: &step.registry.access,
+        };
+        let response = Response {
             r#type: Some(response::Type::Explain as i32),
-            explain: Some(explain::explain(leading, step, &payload)?),
+            explain: Some(explain::explain(leading, step, filter, &payload)?),
             incomplete: view::incomplete(leading),
             ..Response::default()
         };
-        access::filter(leading, step, caller, &mut response);
         step.effects.answer(request, Answer::Response(Box::new(response)));
         return Ok(());
     }
@@ -131,8 +137,8 @@ fn dispatch(
         history: step.history,
         now: step.now,
     };
-    let view = View::new(leading, &known);
-    let mut response = match kind {
+    let view = View::new(leading, &known).with_visibility(visibility);
+    let response = match kind {
         // To wait for the next event is the transport's task.
         Type::GetEvents => Response {
             r#type: Some(response::Type::GetEvents as i32),
@@ -141,7 +147,6 @@ fn dispatch(
         },
         _ => view.read(kind)?,
     };
-    access::filter(leading, step, caller, &mut response);
     step.effects.answer(request, Answer::Response(Box::new(response)));
     Ok(())
 }

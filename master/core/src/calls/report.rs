@@ -49,6 +49,10 @@ pub(crate) fn report(
     }
     let event = Event {
         at_ms: step.now.as_millis_i64(),
+        role: framework
+            .subjects
+            .role_of(&call.subject, call.kind == "removed")
+            .map(str::to_owned),
         kind: call.kind,
         subject: call.subject,
         message: call.message.filter(|message| !message.is_empty()),

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use proffer_proto::redact;
 use proffer_proto::v1::master::Event;
 use proffer_proto::v1::master::event::{
     AgentAdded, AgentRemoved, FrameworkAdded, FrameworkRemoved, FrameworkUpdated, TaskAdded, Type,
 };
 
+use crate::calls::view::{Detail, Filter, Visibility};
 use crate::calls::{Leading, access, view};
 use crate::ground::caller::Caller;
 use crate::ground::changes::Noted;
@@ -60,16 +62,80 @@ pub(crate) fn left(leading: &mut Leading, stream: StreamId) {
 
 /// Tells subscribers what changed.
 pub(crate) fn tell(leading: &mut Leading, step: &mut Step<'_>) {
-    for noted in leading.changes.take() {
+    let changes = leading.changes.take();
+    if changes.is_empty() {
+        return;
+    }
+    let leading = &*leading;
+    let (registry, access) = (step.registry.image(), step.registry.access.clone());
+    let streams = leading.subscribers.0.iter();
+    let streams =
+        streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leading.access.reader(*stream)?))));
+    let streams: Vec<(StreamId, Visibility)> = streams.collect();
+    for noted in changes {
+        let role = match &noted {
+            Noted::TaskAdded(_, role) | Noted::TaskUpdated(_, role) => role.clone(),
+            _ => String::new(),
+        };
         let Some(event) = event(leading, noted) else { continue };
-        for stream in &leading.subscribers.0 {
-            let mut event = event.clone();
-            let reader = leading.access.reader(*stream);
-            if reader.is_none_or(|reader| access::filter_event(leading, step, reader, &mut event)) {
+        for (stream, visibility) in &streams {
+            let filter = Filter {
+                visibility,
+                market: leading,
+                registry: &registry,
+                access: &access,
+            };
+            if let Some(event) = filtered(filter, event.clone(), &role) {
                 step.effects.send_operator(*stream, event);
             }
         }
     }
+}
+
+/// An event as one subscriber sees it. `role` is that of the event's task.
+fn filtered(filter: Filter<'_>, mut event: Event, role: &str) -> Option<Event> {
+    let Event {
+        r#type: _,
+        subscribed: _,
+        task_added,
+        task_updated,
+        agent_added,
+        agent_removed: _,
+        framework_added,
+        framework_updated,
+        framework_removed,
+    } = &mut event;
+    if let Some(TaskAdded { task }) = task_added {
+        match filter.detail(&task.framework_id, role) {
+            Detail::Hidden => return None,
+            Detail::Redacted => redact::task(task),
+            Detail::Full => {}
+        }
+    }
+    if let Some(updated) = task_updated {
+        match filter.detail(&updated.framework_id, role) {
+            Detail::Hidden => return None,
+            Detail::Redacted => redact::status(&mut updated.status),
+            Detail::Full => {}
+        }
+    }
+    if let Some(added) = agent_added {
+        filter.agent(&mut added.agent);
+    }
+    let added = framework_added.as_mut().map(|added| &mut added.framework);
+    if let Some(framework) = added.or(framework_updated.as_mut().map(|updated| &mut updated.framework)) {
+        if !filter.shows(&framework.framework_info) {
+            return None;
+        }
+        filter.framework(framework);
+    }
+    if let Some(FrameworkRemoved { framework_info }) = framework_removed {
+        if !filter.shows(framework_info) {
+            return None;
+        }
+        filter.framework_info(framework_info);
+    }
+    Some(event)
 }
 
 fn of(kind: Type) -> Event {
@@ -90,11 +156,11 @@ fn event(leading: &Leading, noted: Noted) -> Option<Event> {
         Some(view::framework_of(leading, slot))
     };
     Some(match noted {
-        Noted::TaskAdded(task) => Event {
+        Noted::TaskAdded(task, _) => Event {
             task_added: Some(TaskAdded { task: *task }),
             ..of(Type::TaskAdded)
         },
-        Noted::TaskUpdated(updated) => Event {
+        Noted::TaskUpdated(updated, _) => Event {
             task_updated: Some(*updated),
             ..of(Type::TaskUpdated)
         },

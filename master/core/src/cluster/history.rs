@@ -96,6 +96,7 @@ pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Even
         agent_id: Some(cluster.agents[task.agent].id.clone()),
         framework_id: Some(framework.id.clone()),
         framework_name: Some(framework.info.name.clone()),
+        role: Some(cluster.claims[task.claim].role.clone()),
         ..event(step, "task-killed", task.record.id().value)
     }
 }

@@ -9,8 +9,10 @@ use crate::ground::slots::TaskSlot;
 /// One thing that operators hear of.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Noted {
-    TaskAdded(Box<Task>),
-    TaskUpdated(Box<TaskUpdated>),
+    /// With the task's role.
+    TaskAdded(Box<Task>, String),
+    /// With the task's role.
+    TaskUpdated(Box<TaskUpdated>, String),
     /// It was not there before, or was unreachable.
     AgentAdded(AgentId),
     AgentRemoved(AgentId),
@@ -46,11 +48,12 @@ impl Ground {
         let task = &mut self.tasks[slot];
         if task.record.add(status) {
             self.changes.note(|| {
-                Noted::TaskUpdated(Box::new(TaskUpdated {
+                let updated = TaskUpdated {
                     framework_id: self.frameworks[task.framework].id.clone(),
                     status: status.clone(),
                     state: task.state() as i32,
-                }))
+                };
+                Noted::TaskUpdated(Box::new(updated), self.claims[task.claim].role.clone())
             });
         }
     }

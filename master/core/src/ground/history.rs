@@ -53,13 +53,17 @@ impl History {
         self.events.iter().map(|(_, event)| &**event)
     }
 
-    /// The events that a call asks for.
-    pub(crate) fn answer(&self, call: &GetEvents) -> response::GetEvents {
+    /// The events that a call asks for, as `show` converts them.
+    pub(crate) fn answer(
+        &self,
+        call: &GetEvents,
+        show: impl Fn(u64, &Event) -> Option<get_events::Event>,
+    ) -> response::GetEvents {
         let begin = self.events.partition_point(|(index, _)| *index <= call.after());
         let since = call.since.map_or(i64::MIN, |since| since.nanoseconds / 1_000_000);
         let events = self.events.range(begin..).filter(|(_, event)| event.at_ms >= since);
         response::GetEvents {
-            events: events.map(|(index, event)| to_wire(*index, event)).collect(),
+            events: events.filter_map(|(index, event)| show(*index, event)).collect(),
             last: self.last().max(call.after()),
         }
     }
@@ -69,7 +73,7 @@ fn cost(event: &Event) -> usize {
     EVENT_BYTES + event.encoded_len()
 }
 
-fn to_wire(number: u64, event: &Event) -> get_events::Event {
+pub(crate) fn to_wire(number: u64, event: &Event) -> get_events::Event {
     get_events::Event {
         number,
         time: TimeInfo {
@@ -110,7 +114,7 @@ mod tests {
             }),
             wait: None,
         };
-        let answer = history.answer(&call);
+        let answer = history.answer(&call, |number, event| Some(to_wire(number, event)));
         answer.events.iter().map(|event| event.number).collect()
     }
 

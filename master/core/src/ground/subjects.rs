@@ -1,6 +1,6 @@
 //! What the scheduler of a framework has published of what it runs. It is in memory only, and shared with all who read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +12,16 @@ use crate::ground::time::Timestamp;
 /// What was not published again for so long is forgotten.
 pub(crate) const KEPT: Duration = Duration::from_secs(3600);
 
+/// The report of a removal may arrive after the removal. The roles of this many removed subjects are kept for it.
+const REMOVED_MAX: usize = 128;
+
 /// What a scheduler has published, by kind and name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Subjects {
     by_name: BTreeMap<Arc<str>, Published>,
     bytes: usize,
+    /// Names and roles of removed subjects, oldest first.
+    removed: VecDeque<Arc<(String, Option<String>)>>,
 }
 
 /// Something that a scheduler runs.
@@ -40,7 +45,7 @@ impl Subjects {
     }
 
     pub(crate) fn put(&mut self, subject: Subject, at: Timestamp) {
-        self.remove(&subject.kind, &subject.name);
+        self.take(&subject.kind, &subject.name);
         let published = Published {
             bytes: subject.encoded_len(),
             at,
@@ -52,9 +57,28 @@ impl Subjects {
     }
 
     pub(crate) fn remove(&mut self, kind: &str, name: &str) {
-        if let Some(published) = self.by_name.remove(&*key(kind, name)) {
-            self.bytes -= published.bytes;
+        let Some(published) = self.take(kind, name) else { return };
+        if self.removed.len() == REMOVED_MAX {
+            self.removed.pop_front();
         }
+        let role = published.subject.role.clone();
+        self.removed.push_back(Arc::new((name.to_owned(), role)));
+    }
+
+    fn take(&mut self, kind: &str, name: &str) -> Option<Published> {
+        let published = self.by_name.remove(&*key(kind, name))?;
+        self.bytes -= published.bytes;
+        Some(published)
+    }
+
+    /// The role of the subject that a report names. Only the report of a removal can be about a removed subject: any other is
+    /// about a new one of that name, perhaps of another role.
+    pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
+        if let Some(published) = self.iter().find(|published| published.subject.name == name) {
+            return published.subject.role.as_deref();
+        }
+        let removed = self.removed.iter().rfind(|removed| is_removal && removed.0 == name)?;
+        removed.1.as_deref()
     }
 
     /// Forgets what is too old, and tells when something is next.
@@ -110,6 +134,23 @@ mod tests {
         assert_eq!(next, Some(Timestamp(7).plus(KEPT)));
         subjects.remove("service", "db");
         assert_eq!((subjects.bytes, subjects.iter().count()), (0, 0));
+    }
+
+    #[test]
+    fn only_a_removal_has_the_role_of_a_removed_subject() {
+        let mut subjects = Subjects::default();
+        let role = Some("a".to_owned());
+        subjects.put(
+            Subject {
+                role,
+                ..subject("web", "")
+            },
+            Timestamp(0),
+        );
+        assert_eq!(subjects.role_of("web", false), Some("a"));
+        subjects.remove("service", "web");
+        assert_eq!(subjects.role_of("web", true), Some("a"));
+        assert_eq!(subjects.role_of("web", false), None);
     }
 
     #[test]

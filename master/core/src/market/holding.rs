@@ -57,7 +57,8 @@ pub(crate) fn insert(
     });
     let ground = &mut market.ground;
     let record = &ground.tasks[task].record;
-    ground.changes.note(|| Noted::TaskAdded(Box::new(record.task())));
+    let added = || Noted::TaskAdded(Box::new(record.task()), ground.claims[claim].role.clone());
+    ground.changes.note(added);
     market.frameworks[framework].tasks.insert(id, task);
     market.agents[agent].tasks.insert(task);
     task

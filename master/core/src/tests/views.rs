@@ -4,8 +4,8 @@ use proffer_proto::v1::master::response::GetState;
 use prost::Message;
 
 use super::World;
-use crate::view::{Entry, List, View};
-use crate::{Config, Master};
+use crate::view::{Entry, List, View, Visibility};
+use crate::{Caller, Config, Master};
 
 /// Every so many looks a view is kept.
 const KEPT_EVERY: usize = 32;
@@ -135,4 +135,72 @@ fn a_view_knows_what_is_as_in_an_earlier_one() {
     assert_eq!(counts(&world), [1, 2]);
     world.line("1ms a1 updates f1/t1 RUNNING #1");
     assert_eq!(counts(&world), [0, 1]);
+}
+
+fn visibility(world: &World, name: &str) -> Visibility {
+    Visibility::of(&world.master.registry.access, &Caller::Principal(name.into()))
+}
+
+#[test]
+fn a_view_shows_only_the_callers_role_of_a_framework_with_several() {
+    let mut world = World::new(Config::default());
+    for line in [
+        "0ms level 4",
+        "1ms f1 subscribes roles=web,secret",
+        "1ms a1 registers cpus:4;mem:1024",
+        "1ms a2 registers cpus:4;mem:1024",
+    ] {
+        world.line(line);
+    }
+    let all = world.master.view().expect("it leads");
+    let role_on = |agent: &str| {
+        let offer = all.offers().find(|offer| offer.agent().info().hostname == agent);
+        offer.expect("an offer").role()
+    };
+    assert_ne!(role_on("a1"), role_on("a2"));
+    for (offer, agent) in world.open_offers("f1") {
+        let role = role_on(&agent);
+        world.line(&format!(
+            "2ms f1 accepts {offer} on={agent} launch=of-{role}:cpus,1;mem,32"
+        ));
+    }
+    world.line("as admin");
+    world.line("3ms access add anna list=web");
+    let all = world.master.view().expect("it leads");
+    let view = all.with_visibility(visibility(&world, "anna"));
+    let state = view.state();
+    compare(&view, &state);
+    assert!(format!("{:?}", all.state()).contains("of-secret"));
+    let text = format!("{state:?}{:?}", view.roles());
+    assert!(text.contains("of-web") && !text.contains("secret"), "{text}");
+    assert_eq!(view.tasks().map(|task| task.role()).collect::<Vec<_>>(), ["web"]);
+    assert_eq!(view.agents().map(|agent| agent.active_tasks()).sum::<u64>(), 1);
+    let agents = state.get_agents.expect("agents").agents;
+    assert!(
+        agents.iter().all(|agent| !agent.allocated_resources.is_empty()),
+        "the resources of a hidden role still count"
+    );
+    let nobody = all.with_visibility(visibility(&world, "unknown"));
+    assert_eq!((nobody.frameworks().count(), nobody.tasks().count()), (0, 0));
+}
+
+#[test]
+fn callers_who_see_the_same_have_equal_visibility() {
+    let mut world = World::new(Config::default());
+    world.line("0ms level 4");
+    world.line("as admin");
+    for principal in [
+        "one list=a,b",
+        "two list=b,a operate=all",
+        "reader read=a,b",
+        "runner list=a,b run=a",
+        "all read=all run=a",
+    ] {
+        world.line(&format!("1ms access add {principal}"));
+    }
+    let of = |name| visibility(&world, name);
+    assert_eq!(of("one"), of("two"));
+    assert_ne!(of("one"), of("reader"));
+    assert_ne!(of("one"), of("runner"));
+    assert_eq!(of("all"), Visibility::everything());
 }

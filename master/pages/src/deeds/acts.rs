@@ -8,7 +8,7 @@ use super::whole;
 use crate::model::{JOB, SERVICE, Subject};
 use crate::parts::{Field, Question};
 use crate::query::Query;
-use crate::text::{count, name, quoted, things};
+use crate::text::{count, name, things};
 
 /// A change of a service or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Act {
     }
 
     /// The kind of what it changes.
-    pub(super) fn kind(self) -> &'static str {
+    pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Scale | Self::Restart | Self::RollBack | Self::Remove => SERVICE,
             Self::Rescale | Self::RestartJob | Self::StopJob | Self::CancelJob => JOB,
@@ -102,7 +102,7 @@ impl Act {
 
     /// What is asked before, and how the page is headed.
     pub(super) fn question(self, subject: &Subject, question: Question) -> (String, Question) {
-        let (shown, id) = (name(&subject.name), quoted(&subject.name));
+        let (shown, id) = (name(&subject.name), subject.arguments());
         let field = |field, label: &str, value: String, hint: &str| Field {
             name: field,
             label: label.to_owned(),

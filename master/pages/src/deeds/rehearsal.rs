@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::expansion;
 use proffer_proto::v1::master::call::{self, Type};
 use proffer_proto::v1::master::{Call, Response};
 use serde_json::Value;
@@ -98,6 +99,7 @@ pub fn rehearsed(response: &Response) -> Result<Vec<String>, String> {
         });
     }
     let ask = response.ask.as_ref().ok_or("nobody answered")?;
+    expansion::check_json(ask.body()).map_err(|_| "the answer of the scheduler is too large")?;
     let plan: Value = serde_json::from_slice(ask.body()).unwrap_or_default();
     match ask.status {
         200..300 => Ok(sentences(&plan)),

@@ -54,7 +54,7 @@ pub(super) fn look(model: &Model, now: Millis, ignoring: &mut Ignoring<'_>, list
             names: vec!["state".to_owned()],
             page: "/ui/masters".to_owned(),
             link: "Show the masters",
-            command: "proffer state ls".to_owned(),
+            command: "proffer frameworks".to_owned(),
             ..Finding::new(
                 "space-low",
                 format!(

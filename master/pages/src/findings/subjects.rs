@@ -3,7 +3,7 @@
 use super::{Finding, Ignoring, Severity, has_held};
 use crate::links;
 use crate::model::{JOB, Millis, Model, Subject};
-use crate::text::{count, name, quoted};
+use crate::text::{count, name};
 
 /// The findings that schedulers may name, how long each has to hold, and what several are called.
 const KNOWN: [(&str, Millis, &str); 6] = [
@@ -52,7 +52,7 @@ fn one(kind: &'static str, subject: &Subject) -> Finding {
         since: subject.since,
         page: links::subject(subject),
         link: "Show it",
-        command: format!("proffer {command} show {}", quoted(&subject.name)),
+        command: format!("proffer {command} show {}", subject.arguments()),
         ..finding
     }
 }
@@ -73,7 +73,10 @@ fn many(kind: &'static str, several: &str, found: &[&Subject]) -> Finding {
         since: found.iter().filter_map(|subject| subject.since).min(),
         page: page.to_owned(),
         link: "Show them",
-        command: command.to_owned(),
+        command: format!(
+            "{command}{}",
+            found.first().map(|first| first.framework_flag()).unwrap_or_default()
+        ),
         ..finding
     }
 }

@@ -4,6 +4,7 @@ use proffer_proto::v1::scheduler::subject::Condition;
 use serde_json::Value;
 
 use super::{Millis, Model};
+use crate::text::quoted;
 
 /// The kind of services.
 pub const SERVICE: &str = "service";
@@ -72,6 +73,19 @@ pub struct Part {
 }
 
 impl Subject {
+    /// The arguments that name it in a command.
+    pub(crate) fn arguments(&self) -> String {
+        format!("{}{}", quoted(&self.name), self.framework_flag())
+    }
+
+    /// The flag that selects its scheduler, after a space; empty if the scheduler has the default name.
+    pub(crate) fn framework_flag(&self) -> String {
+        match (self.kind.as_str(), self.framework.as_str()) {
+            (SERVICE, "services") | (JOB, "streaming") => String::new(),
+            _ => format!(" --framework {}", quoted(&self.framework_id)),
+        }
+    }
+
     /// A figure, if it was told.
     pub fn figure(&self, name: &str) -> Option<f64> {
         let mut figures = self.figures.iter();

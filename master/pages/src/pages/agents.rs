@@ -8,7 +8,6 @@ use crate::map::Map;
 use crate::model::{Agent, AgentState, Amounts, Millis};
 use crate::parts::{self, Answer, Bar, Body, Cell, Filter, Link, Section, Table};
 use crate::query::Query;
-use crate::reader::Right;
 use crate::text::{self, clock, count, name, share, span, things};
 use crate::{usage, words};
 
@@ -286,7 +285,7 @@ fn answer(view: &View<'_>, agent: &Agent, shape: words::Shape, word: &str) -> An
         _ => format!("{host} is {word}"),
     };
     let mut actions = Vec::new();
-    if view.reader.may(Right::Operate, "") {
+    if view.may(&Deed::Drain(agent.id.clone())) {
         let mut offer = |text: &str, deed: Deed| actions.push(Link::new(text, deed.page()));
         match agent.state {
             AgentState::Draining | AgentState::Drained | AgentState::Deactivated => {

@@ -1,6 +1,6 @@
 //! The question before a change: what follows, how to undo it, and the command that does the same.
 
-use super::{Shown, View, missing};
+use super::{Shown, View, forbidden, missing};
 use crate::deeds::Deed;
 use crate::parts::{Answer, Body, Question, Section};
 use crate::text::plain;
@@ -9,8 +9,8 @@ pub(super) fn show(view: &View<'_>, verb: &str) -> Shown {
     let Some(deed) = Deed::read(verb, view.query) else {
         return missing("There is nothing to change here", Vec::new());
     };
-    if !view.reader.may(deed.right(), "") {
-        return missing("These pages only show", Vec::new());
+    if let Err(why) = view.reader.may_change(view.model, &deed) {
+        return forbidden(&why);
     }
     let Some((title, question)) = deed.question(view.model) else {
         return missing("What you want to change is not there any more", Vec::new());

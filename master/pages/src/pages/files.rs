@@ -2,7 +2,7 @@
 
 use proffer_proto::v1::FileInfo;
 
-use super::{Shown, View, missing};
+use super::{Shown, View, forbidden, missing};
 use crate::links;
 use crate::parts::{Answer, Body, Cell, Head, Link, Placed, Row, Section, Table};
 use crate::text::{bytes, clock, name, plain, whole_time};
@@ -18,6 +18,9 @@ pub(super) fn show(view: &View<'_>, framework: &str, id: &str, path: &str) -> Sh
     let Some(task) = view.model.task(framework, id) else {
         return missing(format!("There is no task {}", name(id)), Vec::new());
     };
+    if let Err(why) = view.reader.may_read(view.model, task) {
+        return forbidden(&why);
+    }
     let file = |path: &str| links::file(framework, id, path);
     let mut above = vec![
         Link::new("Tasks", "/ui/tasks"),

@@ -10,7 +10,6 @@ use crate::model::{Amounts, Framework, FrameworkState};
 use crate::parts::Head;
 use crate::parts::{self, Answer, Bar, Body, Cell, Link, Placed, Row, Section, Table};
 use crate::query::Query;
-use crate::reader::Right;
 use crate::text::{self, count, name, percent, plain, span, things};
 use crate::{why, words};
 
@@ -213,10 +212,7 @@ fn answer(view: &View<'_>, framework: &Framework) -> Answer {
     if links::is_web(&framework.page) {
         actions.push(Link::new("Its own page", &framework.page));
     }
-    let role = framework.roles.first().map_or("", String::as_str);
-    if view.reader.may(Right::Manage, role) {
-        actions.push(Link::new("Tear down…", Deed::TearDown(framework.id.clone()).page()));
-    }
+    actions.extend(view.button("Tear down…", &Deed::TearDown(framework.id.clone())));
     Answer {
         above: vec![Link::new("Frameworks", "/ui/frameworks")],
         shape: Some(shape),

@@ -200,7 +200,11 @@ fn who_has_it(view: &View<'_>) -> Section {
 pub(super) fn share(role: &Role, capacity: &Amounts) -> Bar {
     let (kind, share) = role.allocated.largest(capacity);
     let bar = Bar::of(share, 0, 1000);
-    bar.used(role.in_use.get(kind), capacity.get(kind)).marked(role.fair)
+    let bar = bar.used(role.in_use.get(kind), capacity.get(kind));
+    match role.fair {
+        Some(fair) => bar.marked(fair),
+        None => bar,
+    }
 }
 
 /// What a role waits for, in a cell.

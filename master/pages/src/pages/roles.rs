@@ -8,7 +8,6 @@ use crate::links;
 use crate::list::{Column, Key, List};
 use crate::model::Role;
 use crate::parts::{self, Answer, Bar, Body, Cell, Fact, Head, Link, Placed, Row, Section, Table};
-use crate::reader::Right;
 use crate::roles::{self, Wants, wants_below, words};
 use crate::text::{amount, count, name, percent, things};
 use crate::words::Shape;
@@ -88,8 +87,8 @@ fn table(view: &View<'_>, rows: Vec<One<'_>>) -> Table {
         Of::number(
             "fair",
             "fair %",
-            |row| row.1.fair.into(),
-            |row| Cell::Text(percent(row.1.fair)),
+            |row| row.1.fair.unwrap_or_default().into(),
+            |row| row.1.fair.map_or_else(Cell::none, |fair| Cell::Text(percent(fair))),
         ),
         Of::number(
             "in-use",
@@ -159,13 +158,13 @@ pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
     };
     let capacity = view.model.capacity();
     let share = known.allocated.largest_share(&capacity);
-    let facts = vec![
-        Fact::new("Largest share", percent(share), "%"),
-        Fact::new("Fair share", percent(known.fair), "%"),
+    let mut facts = vec![Fact::new("Largest share", percent(share), "%")];
+    facts.extend(known.fair.map(|fair| Fact::new("Fair share", percent(fair), "%")));
+    facts.extend([
         Fact::new("Weight", amount(known.weight), ""),
         Fact::new("Tasks", count(known.tasks), ""),
         Fact::new("Frameworks", count(known.frameworks.len() as u64), ""),
-    ];
+    ]);
     let mut sections = vec![Section::new("figures", "", Body::Facts(facts))];
     let quota = Section::new("quota", "What it has", Body::Table(quota(view, known)));
     sections.push(quota.note("with the roles below it"));
@@ -192,10 +191,7 @@ pub(super) fn one(view: &View<'_>, role: &str) -> Shown {
         Wants::More => (Shape::Busy, format!("{shown} wants more than it has")),
         Wants::Nothing => (Shape::Good, format!("{shown} has what it wants")),
     };
-    let mut actions = Vec::new();
-    if view.reader.may(Right::Manage, role) {
-        actions.push(Link::new("Change the quota…", Deed::Quota(role.to_owned()).page()));
-    }
+    let actions = Vec::from_iter(view.button("Change the quota…", &Deed::Quota(role.to_owned())));
     let mut above = vec![Link::new("Roles", "/ui/roles")];
     above.extend(roles::parent(role).map(|parent| Link::new(name(parent), links::role(parent))));
     let answer = Answer {

@@ -10,7 +10,6 @@ use crate::links;
 use crate::list::Key;
 use crate::model::{Part, SERVICE, Subject, Task};
 use crate::parts::{Bar, Body, Cell, Fact, Head, Link, Placed, Row, Section, Table};
-use crate::reader::Right;
 use crate::text::{count, name, plain};
 use crate::words;
 
@@ -77,7 +76,7 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
     sections.extend(versions(view));
     sections.push(subjects::about(view, service));
     let act = |text: &str, act| Link::new(text, Deed::act(act, service).page());
-    let actions = match view.reader.may(Right::Run, &service.role) && !service.path.is_empty() {
+    let actions = match view.may(&Deed::act(Act::Scale, service)) && !service.path.is_empty() {
         true => vec![
             act("Scale…", Act::Scale),
             act("Restart…", Act::Restart),

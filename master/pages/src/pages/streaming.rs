@@ -9,7 +9,6 @@ use crate::deeds::{Act, Deed};
 use crate::flow::{Flow, Step};
 use crate::model::{JOB, Millis, Subject};
 use crate::parts::{Body, Cell, Fact, Link, Row, Section, Table};
-use crate::reader::Right;
 use crate::text::{bytes, count, name, plain, span};
 
 /// A step that takes so much of the workers' time holds up those before it.
@@ -83,7 +82,7 @@ pub(super) fn one(view: &View<'_>, framework: &str, id: &str) -> Found {
     let act = |text: &str, act| Link::new(text, Deed::act(act, job).page());
     let has_ended = job.figure("behind").is_none();
     let mut actions = Vec::new();
-    if view.reader.may(Right::Run, &job.role) && !job.path.is_empty() {
+    if view.may(&Deed::act(Act::RestartJob, job)) && !job.path.is_empty() {
         actions.push(act("Restart…", Act::RestartJob));
         if !has_ended {
             actions.extend([

@@ -12,7 +12,6 @@ use crate::list::{Column, Key, List};
 use crate::model::{Millis, Status, Task, is_failed};
 use crate::parts::{self, Answer, Body, Cell, Fact, Filter, Line, Link, Section, Table};
 use crate::query::Query;
-use crate::reader::Right;
 use crate::text::{self, clock, count, name, plain, short_clock, span, things, whole_time};
 use crate::usage::{self, InUse, Usage};
 use crate::words::{self, Shape};
@@ -312,13 +311,16 @@ fn answer(view: &View<'_>, task: &Task) -> Answer {
         _ => format!("{shown} {word}{at}"),
     };
     let file = |path: &str| links::file(&task.framework_id, &task.id, path);
-    let mut actions = vec![Link::new("Output", file("stdout")), Link::new("Files", file(""))];
-    if !task.state.is_terminal() && view.reader.may(Right::Manage, &task.role) {
+    let mut actions = Vec::new();
+    if view.reader.may_read(view.model, task).is_ok() {
+        actions.extend([Link::new("Output", file("stdout")), Link::new("Files", file(""))]);
+    }
+    if !task.state.is_terminal() {
         let deed = Deed::Kill {
             framework: task.framework_id.clone(),
             task: task.id.clone(),
         };
-        actions.push(Link::new("Kill…", deed.page()));
+        actions.extend(view.button("Kill…", &deed));
     }
     let above = match task.framework {
         Some(at) => Link::new(

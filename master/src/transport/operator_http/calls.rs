@@ -35,8 +35,9 @@ async fn respond(context: &Context, request: Request) -> Result<Response, Refusa
             None => Ok(StatusCode::OK.into_response()),
         };
     }
-    if is_long(kind) && !context.is_limited() {
-        return Ok(rendering::long(wanted, context.readers.call(kind, wanted).await?));
+    if is_long(kind) {
+        let answer = context.readers.call(kind, wanted, context.visibility()).await?;
+        return Ok(rendering::long(wanted, answer));
     }
     if let Some(response) = context.read(&call).await {
         return encoded(wanted, response?).await;

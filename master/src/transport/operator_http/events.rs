@@ -18,8 +18,8 @@ use proffer_http::{Encoding, Refusal};
 use proffer_master_core::view::View;
 use proffer_proto::json::{self, Form};
 use proffer_proto::recordio;
+use proffer_proto::v1::master::Event;
 use proffer_proto::v1::master::event::{Subscribed, Type};
-use proffer_proto::v1::master::{self, Event};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
@@ -74,20 +74,16 @@ pub(in crate::transport) async fn subscribe(
         }
     };
     let beats = beats();
+    let view = Arc::new(view.with_visibility(context.visibility()));
     Ok((view, Events { reader, beats }))
 }
 
-/// The event with which a stream begins: the cluster as the caller sees it.
-pub(in crate::transport) fn beginning(context: &Context, view: &View) -> Event {
-    let mut response = master::Response {
-        get_state: Some(view.state()),
-        ..master::Response::default()
-    };
-    context.hide(view, &mut response);
+/// The event with which a stream begins, as a whole message.
+pub(in crate::transport) fn beginning(view: &View) -> Event {
     Event {
         r#type: Some(Type::Subscribed as i32),
         subscribed: Some(Subscribed {
-            get_state: response.get_state,
+            get_state: Some(view.state()),
             heartbeat_interval_seconds: Some(view.heartbeat_interval().as_secs_f64()),
         }),
         ..Event::default()
@@ -124,12 +120,7 @@ impl Events {
 /// The answer to SUBSCRIBE over HTTP.
 pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
     let (view, events) = subscribe(context, |outbox| Cut::with(head, outbox)).await?;
-    let own = context.clone();
-    let begin = move || match own.is_limited() {
-        true => once(ready(Ok(recordio::encode(&encoding.encode(&beginning(&own, &view)))))).boxed(),
-        false => state(view, encoding),
-    };
-    let first = place().await.work(begin).await?;
+    let first = place().await.work(move || state(view, encoding)).await?;
     let records = events.into_stream().then(move |event| async move {
         match event {
             Ok(event) => record(encoding, event).await,
@@ -140,7 +131,7 @@ pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) 
     Ok(rendering::answer(encoding.media_type(), Body::from_stream(records)))
 }
 
-/// The first record, for who sees the whole cluster.
+/// The first record.
 fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes, String>> {
     let outline = subscribed(&view, encoding);
     let state = Answer::measured(view, outline);

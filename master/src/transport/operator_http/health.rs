@@ -64,7 +64,7 @@ pub(super) async fn ready(context: Context) -> Response {
         return not_ready("no master leads");
     };
     if context.leads() {
-        let asked = tokio::time::timeout(SAYS_WITHIN, context.readers.view()).await;
+        let asked = tokio::time::timeout(SAYS_WITHIN, context.view()).await;
         match asked {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return not_ready("this master was elected and has not read the whole registry yet"),

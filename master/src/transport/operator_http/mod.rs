@@ -5,6 +5,7 @@
 
 mod agents;
 pub(super) mod ask;
+mod caller;
 mod calls;
 pub(super) mod events;
 pub(super) mod forward;
@@ -20,7 +21,6 @@ mod rendering;
 mod resources;
 mod roles;
 mod routes;
-mod sight;
 mod state;
 mod summary;
 mod task_entries;

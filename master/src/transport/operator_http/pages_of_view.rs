@@ -8,17 +8,14 @@ use super::{Context, rendering};
 use crate::view::{Outline, Question};
 
 impl Context {
-    /// A page in JSON; the same path and parameters give the same page. It shows every role, so it is for those who may list them all.
+    /// A page in JSON; the same path, parameters and visibility give the same page.
     pub(super) async fn page(
         &self,
         (path, parameters): (&str, impl std::fmt::Debug),
         outline: impl FnOnce(&View) -> Outline + Send + 'static,
     ) -> Result<Response, Refusal> {
-        if self.is_limited() {
-            self.permit_everywhere()?;
-        }
         let question = Question::Page(format!("{path} {parameters:?}"));
-        let answer = self.readers.answer(question, outline).await?;
+        let answer = self.readers.answer(question, self.visibility(), outline).await?;
         Ok(rendering::long(Encoding::Json, answer))
     }
 }

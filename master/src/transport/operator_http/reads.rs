@@ -1,4 +1,4 @@
-//! Calls that only read. The answers here are messages; those of [`crate::view::is_long`] are for who sees the whole cluster.
+//! Calls that only read. Their answers are whole messages; [`crate::view`] streams those that grow with the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -44,13 +44,8 @@ impl Context {
             }
             _ => Some(place().await),
         };
-        let view = self.readers.view().await?;
-        let own = self.clone();
-        let read = move || {
-            let mut response = view.read(kind).unwrap_or_default();
-            own.hide(&view, &mut response);
-            response
-        };
+        let view = self.view().await?;
+        let read = move || view.read(kind).unwrap_or_default();
         let mut response = match place {
             Some(place) => place.work(read).await?,
             None => read(),
@@ -86,21 +81,18 @@ impl Context {
     async fn events(&self, call: GetEvents) -> Result<Response, Refusal> {
         let until = tokio::time::Instant::now() + wait(&call)?;
         let mut latest = self.handle.latest();
-        let (view, found) = loop {
+        let found = loop {
             latest.mark_unchanged();
-            let view = self.readers.view().await?;
-            let found = view.events(&call);
+            let found = self.view().await?.events(&call);
             if !found.events.is_empty() || timeout_at(until, latest.changed()).await.is_err() {
-                break (view, found);
+                break found;
             }
         };
-        let mut response = Response {
+        Ok(Response {
             r#type: Some(response::Type::GetEvents as i32),
             get_events: Some(found),
             ..Response::default()
-        };
-        self.hide(&view, &mut response);
-        Ok(response)
+        })
     }
 }
 

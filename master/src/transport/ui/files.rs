@@ -17,8 +17,7 @@ use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-use super::live;
-use crate::transport::agents::Agents;
+use super::{Site, live};
 
 /// How long an agent may take to begin its answer.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
@@ -39,7 +38,7 @@ static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::
 
 /// The sandbox of a task at its agent.
 struct Sandbox<'a> {
-    agents: &'a Agents,
+    site: &'a Site,
     task: &'a Task,
     address: &'a str,
 }
@@ -62,9 +61,10 @@ struct Entry {
 }
 
 impl<'a> Sandbox<'a> {
-    fn of(agents: &'a Agents, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
+    fn of(site: &'a Site, model: &'a Model, framework: &str, id: &str) -> Result<Self, String> {
         let task = model.task(framework, id);
         let task = task.ok_or_else(|| "The task is forgotten.".to_owned())?;
+        site.reader().may_read(model, task)?;
         let agent = task.agent.map(|at| &model.agents[at]);
         let agent = agent
             .ok_or_else(|| "The agent of the task is not there any more, and its files are gone with it.".to_owned())?;
@@ -79,7 +79,7 @@ impl<'a> Sandbox<'a> {
             ));
         }
         Ok(Self {
-            agents,
+            site,
             task,
             address: &agent.address,
         })
@@ -105,7 +105,7 @@ impl<'a> Sandbox<'a> {
             framework_id: Some(framework_id.clone()),
             executor_id: Some(executor.as_ref().unwrap_or(id).clone()),
         };
-        self.agents.admit(request, asked).await
+        self.site.agents.admit(&self.site.context.caller, request, asked).await
     }
 
     async fn ask<T: for<'de> Deserialize<'de>>(&self, what: &str, path: &str, more: &str) -> Result<T, String> {
@@ -174,14 +174,15 @@ impl<'a> Sandbox<'a> {
     }
 }
 
+/// Returns whether a task is visible, and the caller may read its files.
+pub(super) fn is_readable(site: &Site, model: &Model, framework: &str, id: &str) -> bool {
+    let task = model.task(framework, id);
+    task.is_some_and(|task| site.reader().may_read(model, task).is_ok())
+}
+
 /// The last lines that a task wrote; of one that failed, those on standard error.
-pub(super) async fn last_lines(
-    agents: &Agents,
-    model: &Model,
-    framework: &str,
-    id: &str,
-) -> Option<Result<Log, String>> {
-    let sandbox = match Sandbox::of(agents, model, framework, id) {
+pub(super) async fn last_lines(site: &Site, model: &Model, framework: &str, id: &str) -> Option<Result<Log, String>> {
+    let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => return Some(Err(problem)),
     };
@@ -201,8 +202,8 @@ pub(super) async fn last_lines(
 }
 
 /// A folder, or the end of a file.
-pub(super) async fn look(agents: &Agents, model: &Model, framework: &str, id: &str, path: &str, extras: &mut Extras) {
-    let sandbox = match Sandbox::of(agents, model, framework, id) {
+pub(super) async fn look(site: &Site, model: &Model, framework: &str, id: &str, path: &str, extras: &mut Extras) {
+    let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => {
             extras.files = Some(Err(problem));
@@ -224,9 +225,9 @@ pub(super) async fn look(agents: &Agents, model: &Model, framework: &str, id: &s
 }
 
 /// A whole file. Whatever it is, browsers keep it and do not show it.
-pub(super) async fn download(agents: &Agents, model: &Model, framework: &str, id: &str, path: &str) -> Response {
+pub(super) async fn download(site: &Site, model: &Model, framework: &str, id: &str, path: &str) -> Response {
     let refused = |status: StatusCode, text: String| (status, text).into_response();
-    let sandbox = match Sandbox::of(agents, model, framework, id) {
+    let sandbox = match Sandbox::of(site, model, framework, id) {
         Ok(sandbox) => sandbox,
         Err(problem) => return refused(StatusCode::NOT_FOUND, problem),
     };
@@ -277,14 +278,17 @@ pub(super) struct Following {
 
 /// Follows a file from a place on.
 pub(super) async fn follow(
-    agents: &Agents,
+    site: &Site,
     model: &Model,
     framework: &str,
     id: &str,
     path: &str,
     from: u64,
 ) -> Result<Following, StatusCode> {
-    let Ok(sandbox) = Sandbox::of(agents, model, framework, id) else {
+    if model.task(framework, id).is_some() && !is_readable(site, model, framework, id) {
+        return Err(StatusCode::FORBIDDEN);
+    }
+    let Ok(sandbox) = Sandbox::of(site, model, framework, id) else {
         return Err(StatusCode::NOT_FOUND);
     };
     let Ok(place) = STREAMS.clone().try_acquire_owned() else {

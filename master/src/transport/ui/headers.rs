@@ -22,7 +22,10 @@ const PACKED_MIN: usize = 1024;
 
 /// Adds the headers that all answers have, unless the leader has done so already.
 pub(super) async fn secure(request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
+    secured(next.run(request).await)
+}
+
+pub(super) fn secured(mut response: Response) -> Response {
     let headers = response.headers_mut();
     let all = [
         (header::CONTENT_SECURITY_POLICY, RULES),

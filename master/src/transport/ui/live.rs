@@ -1,22 +1,25 @@
 //! Keeps open pages up to date: one stream of server-sent events a page, with the parts that have changed, at most once a second.
 //!
-//! The state is sent and not its history, so a reader that comes back gets every part again. Readers of one page share what was written.
+//! The state is sent and not its history, so a reader that comes back gets every part again. A caller's streams of one page share what was written.
+//! A stream ends when its caller's permissions change or its credential ends. The browser then connects again, and is checked again.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::Stream;
+use futures_util::future::ready;
 use futures_util::stream::unfold;
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use futures_util::{Stream, StreamExt as _};
+use http::{Extensions, HeaderName, HeaderValue, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::assets;
 use proffer_pages::live::{Part, Sent, event, parts};
 use proffer_pages::place::Place;
 use proffer_pages::query::Query;
+use proffer_pages::reader::Reader;
 use proffer_pages::site::Reply;
 use proffer_pages::text::clock;
 use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
@@ -24,6 +27,7 @@ use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 use super::page::{Wish, extras};
 use super::turn::Turn;
 use super::{Site, files, model};
+use crate::transport::identify;
 use crate::view;
 
 /// More pages are not kept up to date: they say how old they are.
@@ -53,23 +57,24 @@ type Parts = Vec<Part>;
 type Shared = Arc<OnceCell<Arc<Parts>>>;
 
 /// The stream of a page; its address is in `page`.
-pub(super) async fn stream(State(site): State<Site>, request: Request) -> Response {
+pub(super) async fn stream(site: Site, request: Request) -> Response {
     let Ok(place) = site.live.places.clone().try_acquire_owned() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let query = Query::read("/ui/live", request.uri().query().unwrap_or_default());
     let page = query.get("page").unwrap_or("/ui/");
     let (path, behind) = page.split_once('?').unwrap_or((page, ""));
-    let wish = Wish::at(&site, path, behind, (request.headers(), request.extensions()));
+    let wish = Wish::at(path, behind, request.headers());
+    let admission = Admission::of(&site, request.extensions());
     if let Place::File { framework, id, path } = Place::of(&wish.path) {
         let from = query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
         let Ok(model) = site.model().await else {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         };
-        return match files::follow(&site.agents, &model, &framework, &id, &path, from).await {
-            Ok(events) => events_of(unfold((events, place), |(mut events, place)| async {
+        return match files::follow(&site, &model, &framework, &id, &path, from).await {
+            Ok(events) => admission.stream(unfold((events, place), |(mut events, place)| async {
                 let event = events.next().await?;
-                Some((Ok(event), (events, place)))
+                Some((event, (events, place)))
             })),
             Err(status) => status.into_response(),
         };
@@ -81,18 +86,41 @@ pub(super) async fn stream(State(site): State<Site>, request: Request) -> Respon
         last: None,
         _place: place,
     };
-    events_of(unfold(reading, |mut reading| async {
+    admission.stream(unfold(reading, |mut reading| async {
         let events = reading.next().await?;
-        Some((Ok(events), reading))
+        Some((events, reading))
     }))
 }
 
-fn events_of(events: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
-        (UNBUFFERED, HeaderValue::from_static("no")),
-    ];
-    (headers, Body::from_stream(events)).into_response()
+/// The permissions and the credential with which a stream began.
+struct Admission {
+    site: Site,
+    reader: Reader,
+    ends_ms: Option<i64>,
+}
+
+impl Admission {
+    fn of(site: &Site, extensions: &Extensions) -> Self {
+        Self {
+            site: site.clone(),
+            reader: site.reader(),
+            ends_ms: identify::owner(extensions).ends_ms,
+        }
+    }
+
+    fn holds(&self) -> bool {
+        self.site.reader() == self.reader && self.ends_ms.is_none_or(|ends| model::now() < ends)
+    }
+
+    /// Sends events for as long as it holds.
+    fn stream(self, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+        let headers = [
+            (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
+            (UNBUFFERED, HeaderValue::from_static("no")),
+        ];
+        let events = events.take_while(move |_| ready(self.holds()));
+        (headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response()
+    }
 }
 
 /// Tells the time and the version of the pages, by which a browser knows that it is heard.
@@ -135,7 +163,10 @@ impl Site {
         let mut written = self.live.written.lock().await;
         let turn = Turn::now();
         written.retain(|_, (at, _)| *at == turn);
-        let (_, shared) = written.entry(wish.key()).or_insert((turn, Shared::default())).clone();
+        let (_, shared) = written
+            .entry(wish.key(self))
+            .or_insert((turn, Shared::default()))
+            .clone();
         drop(written);
         shared.get_or_try_init(|| self.write_parts(wish)).await.cloned()
     }

@@ -3,20 +3,22 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Extensions, StatusCode, Uri};
+use proffer_http::Refusal;
 use proffer_identity::{Authority, Token};
 use proffer_pages::query::Query;
 use proffer_pages::site::{self, Theme};
 use proffer_pages::text::encoded;
 
 use super::headers;
+use crate::access::audit::Reason;
 use crate::access::page_codes::{PageCodes, Visitor};
 use crate::access::{book, session};
 use crate::driver::Handle;
@@ -58,9 +60,9 @@ pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authori
         })
 }
 
-/// Whether strangers may see it: what is needed to log in.
+/// Whether it needs no permission: what is needed to log in and out.
 pub(in crate::transport) fn is_open(path: &str) -> bool {
-    path == PAGE || path == DONE || path.starts_with("/ui/static/")
+    [PAGE, DONE, LEAVE].contains(&path) || path.starts_with("/ui/static/")
 }
 
 /// Sends a browser that shows no credential to the page where it can.
@@ -72,6 +74,12 @@ pub(in crate::transport) fn instead(uri: &Uri, headers: &HeaderMap) -> Option<Re
     }
     let back = uri.path_and_query().map_or("/ui/", |path| path.as_str());
     Some(Redirect::to(&format!("{PAGE}?back={}", encoded(back, "/"))).into_response())
+}
+
+/// The answer to a caller who may see no page at all: the reason, and the form for another token.
+pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) -> Response {
+    let page = headers::secured(write(headers, "", &refusal.text));
+    (refusal.status, Extension(Reason(refusal.text.clone())), page).into_response()
 }
 
 async fn page(State(login): State<Login>, request: Request) -> Response {

@@ -2,7 +2,7 @@
 //!
 //! The leader writes the pages, because they are about the cluster. Other masters forward requests to it.
 //! `proffer-pages` decides what is on a page. This module has the answers that a page is made of, the headers, and the
-//! stream that keeps a page up to date.
+//! stream that keeps a page up to date. Every read and change is made as the caller.
 
 mod change;
 mod files;
@@ -14,17 +14,20 @@ mod page;
 mod turn;
 mod usage;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{FromRequestParts, Request};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
-use http::{Extensions, HeaderMap, StatusCode, Uri, header};
-use proffer_master_core::Caller;
+use http::request::Parts;
+use http::{HeaderMap, StatusCode, Uri, header};
+use proffer_master_core::access::Powers;
 use proffer_pages::reader::Reader;
 use proffer_pages::site::Theme;
+use proffer_proto::access::Grants;
 
 use super::agents::Agents;
 use super::operator_http::Context;
@@ -41,11 +44,22 @@ pub(super) struct Site {
     live: Arc<live::Streams>,
 }
 
+/// Handlers get the site with the caller of their request in it.
+impl FromRequestParts<Site> for Site {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Site) -> Result<Self, Infallible> {
+        Ok(Site {
+            context: site.context.of(identify::caller(&parts.extensions)),
+            ..site.clone()
+        })
+    }
+}
+
 /// The routes of the pages.
 pub(super) fn router(context: Context, forwarding: Forwarding, agents: Agents) -> Router {
     let site = Site {
-        // Whoever gets as far as here may see everything. What somebody changes is his own call.
-        context: context.of(Caller::Administrator),
+        context,
         forwarding,
         agents,
         latest: Arc::default(),
@@ -77,10 +91,10 @@ async fn root(uri: Uri, headers: HeaderMap) -> Response {
 }
 
 /// Lets requests through on the leader, and hands them on elsewhere. Without a leader, the page says so.
-async fn at_leader(State(site): State<Site>, request: Request, next: Next) -> Response {
+async fn at_leader(site: Site, request: Request, next: Next) -> Response {
     let is_handed_on = request.headers().contains_key(&FORWARDED_BY);
     let is_stream = request.uri().path() == "/ui/live";
-    let asked = page::Wish::of(&site, &request);
+    let asked = page::Wish::of(&request);
     match site.context.handle.leader() {
         Some(leader) if leader == site.context.me.address => return next.run(request).await,
         Some(leader) if !is_handed_on => {
@@ -116,9 +130,9 @@ async fn theme(uri: Uri) -> Response {
 }
 
 impl Site {
-    /// Who reads a page. The core decides what he may change.
-    fn reader(&self, extensions: &Extensions) -> Reader {
-        let caller = identify::caller(extensions);
+    /// The caller, with its present permissions.
+    fn reader(&self) -> Reader {
+        let caller = &self.context.caller;
         Reader {
             name: if caller.is_unknown() {
                 String::new()
@@ -126,6 +140,11 @@ impl Site {
                 caller.name().to_owned()
             },
             only_reads: self.context.about.pages_only_show,
+            grants: match Powers::of(&self.context.handle.access(), caller) {
+                Powers::All => None,
+                Powers::Of(principal) => Some(principal.grants.clone()),
+                Powers::Task(_) | Powers::None => Some(Grants::default()),
+            },
         }
     }
 }

@@ -1,11 +1,13 @@
-//! What pages are made of: asked of the core at most once a second, however many read, and not at all while nobody does.
+//! What pages are made of: asked of the core at most once a second for each visibility, however many read, and not at all while nobody does.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use proffer_http::Refusal;
 use proffer_master_core::Answer;
-use proffer_master_core::view::View;
+use proffer_master_core::view::{View, Visibility};
 use proffer_pages::Model;
 use proffer_pages::deeds::{Deed, rehearsed};
 use proffer_pages::model::{Millis, SERVICE, Subject};
@@ -15,11 +17,11 @@ use proffer_pages::reading::Answers;
 use proffer_pages::task_source::{Active, TaskSource};
 use proffer_pages::watch::Watch;
 use proffer_proto::masters::MastersList;
-use proffer_proto::utc;
 use proffer_proto::v1::master::call::{self, Type};
-use proffer_proto::v1::master::response::{Explain, GetState, get_events};
+use proffer_proto::v1::master::response::{self, Explain, GetState, get_events};
 use proffer_proto::v1::master::{Call, Response};
 use proffer_proto::v1::{DurationInfo, FrameworkId, Task};
+use proffer_proto::{expansion, utc};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -37,9 +39,25 @@ const SCHEDULER_ANSWERS_WITHIN: DurationInfo = DurationInfo {
 /// So many of the latest events are kept for the pages.
 const EVENTS_MAX: usize = 200;
 
-/// What was read last.
+/// The state of a visibility is dropped if nobody has read a page with it for this long.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+
+/// What was read last for each visibility, and when it was last used.
 #[derive(Debug, Default)]
-pub(super) struct Latest(Mutex<Read>);
+pub(super) struct Latest(Mutex<HashMap<Visibility, (Instant, SharedRead)>>);
+
+type SharedRead = Arc<Mutex<Read>>;
+
+impl Latest {
+    async fn of(&self, visibility: Visibility) -> SharedRead {
+        let mut all = self.0.lock().await;
+        all.retain(|_, (used, _)| used.elapsed() < IDLE_MAX);
+        let now = Instant::now();
+        let (used, read) = all.entry(visibility).or_insert_with(|| (now, Arc::default()));
+        *used = now;
+        read.clone()
+    }
+}
 
 #[derive(Debug, Default)]
 struct Read {
@@ -101,37 +119,40 @@ impl Site {
 
     async fn model_without_tasks(&self) -> Result<Arc<Model>, Refusal> {
         let turn = Turn::now();
-        let mut latest = self.latest.0.lock().await;
+        let visibility = self.context.visibility();
+        let shared = self.latest.of(visibility.clone()).await;
+        let mut latest = shared.lock().await;
         if let Some((read, model)) = &latest.model
             && *read >= turn
         {
             return Ok(model.clone());
         }
-        let mut model = self.read(&mut latest).await?;
+        let mut model = self.read(&mut latest, visibility).await?;
         latest.watch.look(&mut model);
         let model = Arc::new(model);
         discard(latest.model.replace((turn, model.clone())));
         // That of a large cluster is not kept for readers who may never come.
-        let latest = Arc::clone(&self.latest);
+        drop(latest);
         tokio::spawn(async move {
             Turn::now().over().await;
-            discard(latest.0.lock().await.model.take_if(|(read, _)| *read == turn));
+            discard(shared.lock().await.model.take_if(|(read, _)| *read == turn));
         });
         Ok(model)
     }
 
-    /// Somebody changed something: the next page has to show it.
+    /// The caller changed something: its next page has to show it.
     pub(super) async fn forget(&self) {
-        discard(self.latest.0.lock().await.model.take());
+        let shared = self.latest.of(self.context.visibility()).await;
+        discard(shared.lock().await.model.take());
     }
 
-    async fn read(&self, latest: &mut Read) -> Result<Model, Refusal> {
+    async fn read(&self, latest: &mut Read, visibility: Visibility) -> Result<Model, Refusal> {
         let metrics = match own::answer(&self.context, &of(Type::GetMetrics)).await {
             Some(answer) => answer?.unwrap_or_default().get_metrics.unwrap_or_default().metrics,
             None => Vec::new(),
         };
         let masters = self.masters().await;
-        let view = self.context.readers.view().await?;
+        let view = self.context.readers.view(visibility).await?;
         let new = view.events(&call::GetEvents {
             after: Some(latest.last_event),
             ..call::GetEvents::default()
@@ -159,6 +180,7 @@ impl Site {
                 subjects: read(Type::GetSubjects).get_subjects.unwrap_or_default().subjects,
                 events,
                 metrics,
+                hides_roles: !view.visibility().lists_all(),
             };
             let state = GetState {
                 get_agents: read(Type::GetAgents).get_agents,
@@ -192,14 +214,8 @@ impl Site {
         };
         let answer = self.answer(call).await.map_err(|refusal| refusal.text)?;
         let answer = answer.ask.unwrap_or_default();
-        let body: Option<Value> = serde_json::from_slice(answer.body()).ok();
-        match body {
-            Some(body) if (200..300).contains(&answer.status) => Ok(body),
-            body => {
-                let why = body.and_then(|body| body["error"].as_str().map(str::to_owned));
-                Err(why.unwrap_or_else(|| format!("The scheduler answers with status {}.", answer.status)))
-            }
-        }
+        let body = json_of(&answer).filter(|_| (200..300).contains(&answer.status));
+        body.ok_or_else(|| error_of(&answer))
     }
 
     /// What would follow from a change, in sentences; none where nobody can say, or before anything is typed.
@@ -243,6 +259,18 @@ impl Site {
         let answer = self.answer(call).await.map_err(|refusal| refusal.text)?;
         Ok(answer.explain.unwrap_or_default())
     }
+}
+
+/// The body of a scheduler's answer, unless it is no JSON or would take too much memory.
+fn json_of(answer: &response::Ask) -> Option<Value> {
+    expansion::check_json(answer.body()).ok()?;
+    serde_json::from_slice(answer.body()).ok()
+}
+
+/// The reason that a scheduler gives for a refusal.
+pub(super) fn error_of(answer: &response::Ask) -> String {
+    let why = json_of(answer).and_then(|body| body["error"].as_str().map(str::to_owned));
+    why.unwrap_or_else(|| format!("the scheduler answered with status {}", answer.status))
 }
 
 fn of(kind: Type) -> Call {

@@ -1,14 +1,13 @@
 //! Writes pages.
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use http::{Extensions, HeaderMap, StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use proffer_http::Refusal;
 use proffer_pages::deeds::Deed;
 use proffer_pages::model::SERVICE;
 use proffer_pages::place::Place;
 use proffer_pages::query::Query;
-use proffer_pages::reader::Reader;
 use proffer_pages::site::{self, Asked, Reply, Theme};
 use proffer_pages::usage::Usage;
 use proffer_pages::{Extras, Model};
@@ -25,45 +24,39 @@ pub(super) struct Wish {
     pub(super) path: String,
     pub(super) query: String,
     pub(super) theme: Theme,
-    pub(super) reader: Reader,
     /// The master that the browser reaches, if it is another.
     served_by: Option<String>,
     headers: HeaderMap,
 }
 
 impl Wish {
-    pub(super) fn of(site: &Site, request: &Request) -> Self {
+    pub(super) fn of(request: &Request) -> Self {
         let uri = request.uri();
-        let asker = (request.headers(), request.extensions());
-        Self::at(site, uri.path(), uri.query().unwrap_or_default(), asker)
+        Self::at(uri.path(), uri.query().unwrap_or_default(), request.headers())
     }
 
-    /// Another page for the same reader.
-    pub(super) fn at(site: &Site, path: &str, query: &str, (headers, extensions): (&HeaderMap, &Extensions)) -> Self {
+    /// Another page for the same browser.
+    pub(super) fn at(path: &str, query: &str, headers: &HeaderMap) -> Self {
         let text = |name: &header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         Self {
             path: path.to_owned(),
             query: query.to_owned(),
             theme: text(&header::COOKIE).map_or(Theme::System, Theme::of_cookie),
-            reader: site.reader(extensions),
             served_by: text(&FORWARDED_BY).map(str::to_owned),
             headers: headers.clone(),
         }
     }
 
-    /// What tells pages apart that are written differently.
-    pub(super) fn key(&self) -> String {
+    /// The key under which a page is shared. Pages of different callers or permissions are never shared.
+    pub(super) fn key(&self, site: &Site) -> String {
         let Self {
             path,
             query,
             theme,
-            reader,
             served_by,
             ..
         } = self;
-        // The parts that change say nothing of who reads them.
-        let only_reads = reader.only_reads;
-        format!("{path}?{query} {theme:?} {only_reads} {served_by:?}")
+        format!("{:?}", (path, query, theme, served_by, site.reader()))
     }
 
     /// What a page looks like at this moment.
@@ -72,7 +65,7 @@ impl Wish {
             path: &self.path,
             query: &self.query,
             theme: self.theme,
-            reader: &self.reader,
+            reader: &site.reader(),
             served_by: self.served_by.as_deref().unwrap_or(&site.context.me.address),
             version: site.context.about.version,
             links: &site.context.about.page_links,
@@ -93,8 +86,8 @@ impl Wish {
 }
 
 /// Any page.
-pub(super) async fn page(State(site): State<Site>, request: Request) -> Response {
-    let wish = Wish::of(&site, &request);
+pub(super) async fn page(site: Site, request: Request) -> Response {
+    let wish = Wish::of(&request);
     let place = Place::of(&wish.path);
     let model = match site.model_for(&place).await {
         Ok(model) => model,
@@ -102,8 +95,10 @@ pub(super) async fn page(State(site): State<Site>, request: Request) -> Response
     };
     if let Place::File { framework, id, path } = &place
         && wish.query.split('&').any(|parameter| parameter == "download")
+        // Otherwise the page says that the task is missing, or which permission is.
+        && files::is_readable(&site, &model, framework, id)
     {
-        return files::download(&site.agents, &model, framework, id, path).await;
+        return files::download(&site, &model, framework, id, path).await;
     }
     let extras = extras(&site, &model, &place, &wish.query).await;
     write(&site, wish, model, extras).await
@@ -146,16 +141,18 @@ pub(super) async fn extras(site: &Site, model: &Model, place: &Place, query: &st
             extras.why = Some(site.explain(Some(framework), None).await);
         }
         Place::Task { framework, id } => {
-            let lines = files::last_lines(&site.agents, model, framework, id);
+            let lines = files::last_lines(site, model, framework, id);
             (extras.log, extras.usage) = tokio::join!(lines, usage_of(site, model, framework, id));
         }
         Place::Ask(verb) => {
             let query = Query::read("", query);
-            if let Some(deed) = Deed::read(verb, &query) {
+            if let Some(deed) = Deed::read(verb, &query)
+                && site.reader().may_change(model, &deed).is_ok()
+            {
                 extras.follows = site.rehearse(model, &deed, &query).await;
             }
         }
-        Place::File { framework, id, path } => files::look(&site.agents, model, framework, id, path, &mut extras).await,
+        Place::File { framework, id, path } => files::look(site, model, framework, id, path, &mut extras).await,
         _ => {}
     }
     extras

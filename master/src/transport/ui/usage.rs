@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use proffer_http::client::Request;
+use proffer_master_core::Caller;
 use proffer_pages::model::{Agent, AgentState, Task};
 use proffer_pages::text::encoded;
 use proffer_pages::usage::Usage;
@@ -27,7 +28,8 @@ pub(super) async fn look(agents: &Agents, agent: &Agent, task: Option<&Task>) ->
         right: Some(Right::List.into()),
         ..PassRequest::default()
     };
-    let answer = match agents.admit(request, whole).await.send().await {
+    // Pages show only the agent's sums, and the container of a task that the caller sees.
+    let answer = match agents.admit(&Caller::Administrator, request, whole).await.send().await {
         Ok(answer) => answer,
         Err(error) => return Some(Err(format!("The agent does not answer: {error}."))),
     };

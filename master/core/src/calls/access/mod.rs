@@ -2,11 +2,10 @@
 //!
 //! The transport finds out who a caller is ([`Caller`](crate::ground::caller::Caller)). This module decides what the
 //! caller may do, because frameworks, roles and users are known here, and it uses the registry as it is at that moment.
-//! It also decides what an answer shows. The masters' processes ask [`permit`] about calls that never reach the core.
+//! [`Visibility`](crate::view::Visibility) decides what an answer shows. The masters' processes ask [`permit`] about calls that never reach the core.
 
 mod asking;
 mod edit;
-mod filter;
 mod grants;
 mod orders;
 mod passes;
@@ -26,7 +25,6 @@ use proffer_proto::v1::{FrameworkId, Resource};
 use proffer_proto::{Rejection, state};
 
 pub(crate) use asking::{ask, served_roles};
-pub use filter::Sight;
 pub use grants::{ALL, Powers, covers};
 pub(crate) use orders::{call, call_anywhere, committed, settled};
 pub use rights::{Need, WITHOUT_CREDENTIAL, name as right_name};
@@ -218,37 +216,6 @@ fn roles_named(call: &Call) -> Vec<String> {
     // Unreserved resources are everybody's.
     roles.retain(|role| role != proffer_proto::roles::ANY || call.update_weights.is_some());
     roles
-}
-
-/// Makes an answer one for the caller.
-pub(crate) fn filter(
-    leading: &Leading,
-    step: &Step<'_>,
-    caller: &Caller,
-    response: &mut proffer_proto::v1::master::Response,
-) {
-    let powers = Powers::of(&step.registry.access, caller);
-    if powers.is_limited() {
-        let framework = |id: &FrameworkId| description(leading, id);
-        Sight::new(powers, &framework).response(response);
-    }
-}
-
-/// Makes an event one for the caller; false where there is nothing in it for him.
-pub(crate) fn filter_event(
-    leading: &Leading,
-    step: &Step<'_>,
-    caller: &Caller,
-    event: &mut proffer_proto::v1::master::Event,
-) -> bool {
-    let powers = Powers::of(&step.registry.access, caller);
-    let framework = |id: &FrameworkId| description(leading, id);
-    !powers.is_limited() || Sight::new(powers, &framework).event(event)
-}
-
-fn description<'a>(leading: &'a Leading, id: &FrameworkId) -> Option<&'a proffer_proto::v1::FrameworkInfo> {
-    let slot = leading.framework_ids.get(id)?;
-    Some(&leading.frameworks[*slot].info)
 }
 
 /// Checks a call about the frameworks' state.

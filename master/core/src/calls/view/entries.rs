@@ -4,10 +4,12 @@
 use std::hint::black_box;
 use std::ops::Range;
 
-use proffer_proto::v1::{FrameworkId, TaskState};
+use proffer_proto::redact;
+use proffer_proto::v1::master::response::get_executors;
+use proffer_proto::v1::{self, FrameworkId, TaskState};
 use prost::Message as _;
 
-use super::{Agent, View, messages};
+use super::{Agent, Detail, View, encoded, messages};
 use crate::ground::agent::Phase;
 use crate::ground::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
 use crate::ground::task_record::Record;
@@ -55,6 +57,10 @@ enum Place {
 }
 
 impl Entry {
+    pub(super) fn of_task(slot: TaskSlot) -> Self {
+        Self(Place::Task(slot))
+    }
+
     /// Whether a run of neighbours begins here. That depends on the entry alone, so one that comes or goes changes only its own run.
     /// Agents change more often than tasks, and have shorter runs.
     pub fn begins_run(self) -> bool {
@@ -70,7 +76,7 @@ impl Entry {
 }
 
 impl View {
-    /// The entries of a list, in its order.
+    /// The visible entries of a list, in its order.
     pub fn entries(&self, list: List) -> Vec<Entry> {
         let market = &self.market;
         let agents = |is_wanted: fn(&Phase) -> bool| -> Vec<Entry> {
@@ -88,15 +94,17 @@ impl View {
                     let count = agent.executors.len() as u32;
                     (0..count).map(move |index| Entry(Place::Executor(slot, index)))
                 });
-                executors.collect()
+                executors.filter(|entry| self.shows(*entry)).collect()
             }
             List::Frameworks => {
                 let frameworks = market.frameworks.iter();
-                frameworks.map(|(slot, _)| Entry(Place::Framework(slot))).collect()
+                let visible = frameworks.filter(|(_, framework)| self.filter().shows(&framework.info));
+                visible.map(|(slot, _)| Entry(Place::Framework(slot))).collect()
             }
             List::CompletedFrameworks => {
-                let count = self.registry.completed().count() as u32;
-                (0..count).map(|index| Entry(Place::Removed(index))).collect()
+                let removed = self.registry.completed().zip(0..);
+                let visible = removed.filter(|(removed, _)| self.filter().shows(&removed.info));
+                visible.map(|(_, index)| Entry(Place::Removed(index))).collect()
             }
             List::Agents => agents(|phase| matches!(phase, Phase::Attached(_) | Phase::Disconnected)),
             List::UnreachableAgents => agents(|phase| matches!(phase, Phase::Unreachable { .. })),
@@ -115,7 +123,8 @@ impl View {
         let framework = &self.market.frameworks[slot];
         if list == List::CompletedTasks {
             let places = framework.completed.places();
-            return places.map(|place| Entry(Place::Ended(slot, place))).collect();
+            let entries = places.map(|place| Entry(Place::Ended(slot, place)));
+            return entries.filter(|entry| self.shows(*entry)).collect();
         }
         let unreachable = self.unreachable.get_or_init(|| {
             let tasks = self.market.tasks.iter();
@@ -124,7 +133,76 @@ impl View {
         });
         let is_wanted = |task: &TaskSlot| unreachable.contains(task) == (list == List::UnreachableTasks);
         let wanted = framework.tasks.iter().filter(is_wanted);
-        wanted.map(|task| Entry(Place::Task(task))).collect()
+        let entries = wanted.map(|task| Entry(Place::Task(task)));
+        entries.filter(|entry| self.shows(*entry)).collect()
+    }
+
+    fn shows(&self, entry: Entry) -> bool {
+        self.visibility.lists_all() || self.detail(entry) != Detail::Hidden
+    }
+
+    /// How much of a task or an executor is visible. Other entries are filtered as messages.
+    fn detail(&self, entry: Entry) -> Detail {
+        if self.visibility.is_everything() {
+            return Detail::Full;
+        }
+        let (market, filter) = (&self.market, self.filter());
+        match entry.0 {
+            Place::Task(slot) => {
+                let task = &market.tasks[slot];
+                filter.detail(&market.frameworks[task.framework].id, &market.claims[task.claim].role)
+            }
+            Place::Ended(slot, _) => {
+                let role = self.record(entry).and_then(|record| encoded::role(record.stored()));
+                // Only a grant for all roles covers the empty name.
+                filter.detail(&market.frameworks[slot].id, &role.unwrap_or_default())
+            }
+            Place::Executor(slot, index) => match market.agents[slot].executors.iter().nth(index as usize) {
+                Some(((framework, _), executor)) => filter.detail(framework, &executor.role),
+                None => Detail::Hidden,
+            },
+            Place::Framework(_) | Place::Removed(_) | Place::Agent(_) | Place::Recovered(_) => Detail::Full,
+        }
+    }
+
+    fn record(&self, entry: Entry) -> Option<&Record> {
+        match entry.0 {
+            Place::Task(slot) => Some(&self.market.tasks[slot].record),
+            Place::Ended(framework, place) => self.market.frameworks[framework].completed.at(place),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a task's record is its message, so that it can be copied without decoding.
+    fn is_verbatim(&self, entry: Entry, record: &Record) -> bool {
+        self.visibility.is_everything() || !encoded::has_contents(record.stored()) || self.detail(entry) == Detail::Full
+    }
+
+    /// The message of an entry of a list of tasks.
+    pub(super) fn task(&self, entry: Entry) -> Option<v1::Task> {
+        let mut task = self.record(entry)?.task();
+        if self.detail(entry) != Detail::Full {
+            redact::task(&mut task);
+        }
+        Some(task)
+    }
+
+    pub(super) fn executor(&self, entry: Entry) -> Option<get_executors::Executor> {
+        let Place::Executor(slot, index) = entry.0 else {
+            return None;
+        };
+        let agent = &self.market.agents[slot];
+        let mut executor = messages::executor_of(agent, agent.executors.values().nth(index as usize)?);
+        if self.detail(entry) != Detail::Full {
+            redact::executor(&mut executor.executor_info);
+        }
+        Some(executor)
+    }
+
+    pub(super) fn recovered_agent(&self, entry: Entry) -> Option<v1::AgentInfo> {
+        let mut info = self.agent(entry)?.info().clone();
+        self.filter().anonymize(&mut info.resources);
+        Some(info)
     }
 
     /// The executors of a framework, which may be removed.
@@ -138,6 +216,7 @@ impl View {
                 .filter(|(_, (of, _))| of == framework);
             entries.extend(own.map(|(index, _)| Entry(Place::Executor(slot, index as u32))));
         }
+        entries.retain(|entry| self.shows(*entry));
         entries
     }
 
@@ -149,8 +228,12 @@ impl View {
         }
     }
 
-    /// Whether an entry is in both views, with the same message. It may deny that where it is so.
+    /// Whether an entry is in two views of equal visibility, with the same message. It may deny that where it is so.
     pub fn is_as_in(&self, other: &View, entry: Entry) -> bool {
+        self.is_unchanged(other, entry) && self.detail(entry) == other.detail(entry)
+    }
+
+    fn is_unchanged(&self, other: &View, entry: Entry) -> bool {
         let (own, other) = (&self.market, &other.market);
         let is_same_task = |slot: TaskSlot| is_shared(own.tasks.get(slot), other.tasks.get(slot));
         let is_same_agent = |slot: AgentSlot| is_shared(own.agents.get(slot), other.agents.get(slot));
@@ -175,12 +258,7 @@ impl View {
 
     /// Brings entries into the processor's cache before they are written. The reads overlap here, which they would not then.
     pub fn reach_for(&self, entries: &[Entry]) {
-        let record = |entry: &Entry| match entry.0 {
-            Place::Task(slot) => Some(&self.market.tasks[slot].record),
-            Place::Ended(framework, place) => self.market.frameworks[framework].completed.at(place),
-            _ => None,
-        };
-        let records: Vec<&Record> = entries.iter().filter_map(record).collect();
+        let records: Vec<&Record> = entries.iter().filter_map(|entry| self.record(*entry)).collect();
         let stored: Vec<&[u8]> = records.into_iter().map(Record::stored).collect();
         for byte in stored.iter().flat_map(|stored| stored.iter().step_by(CACHE_LINE_BYTES)) {
             black_box(*byte);
@@ -189,30 +267,19 @@ impl View {
 
     /// Appends the message of an entry of this view, as prost encodes it.
     pub fn write(&self, entry: Entry, out: &mut Vec<u8>) {
-        let market = &self.market;
         let written = match entry.0 {
-            Place::Task(slot) => {
-                market.tasks[slot].record.write(out);
-                Ok(())
-            }
-            Place::Ended(framework, place) => {
-                if let Some(record) = market.frameworks[framework].completed.at(place) {
-                    record.write(out);
-                }
-                Ok(())
-            }
-            Place::Executor(slot, index) => {
-                let agent = &market.agents[slot];
-                let executor = agent.executors.values().nth(index as usize);
-                executor.map_or(Ok(()), |executor| messages::executor_of(agent, executor).encode(out))
-            }
+            Place::Task(_) | Place::Ended(..) => match self.record(entry) {
+                Some(record) if self.is_verbatim(entry, record) => return record.write(out),
+                _ => self.task(entry).map_or(Ok(()), |task| task.encode(out)),
+            },
+            Place::Executor(..) => self.executor(entry).map_or(Ok(()), |executor| executor.encode(out)),
             Place::Framework(slot) => self.framework_message(slot).encode(out),
             Place::Removed(index) => {
                 let removed = self.registry.completed().nth(index as usize);
-                removed.map_or(Ok(()), |removed| messages::completed(removed).encode(out))
+                removed.map_or(Ok(()), |removed| self.removed_message(removed).encode(out))
             }
             Place::Agent(slot) => self.agent_message(slot).encode(out),
-            Place::Recovered(slot) => market.agents[slot].info.encode(out),
+            Place::Recovered(_) => self.recovered_agent(entry).map_or(Ok(()), |info| info.encode(out)),
         };
         written.expect("a vector has room for all");
     }
@@ -231,13 +298,9 @@ impl View {
 
     /// The length of a task's message, which is known before it is written; none for other entries.
     pub fn length(&self, entry: Entry) -> Option<usize> {
-        match entry.0 {
-            Place::Task(slot) => Some(self.market.tasks[slot].record.length()),
-            Place::Ended(framework, place) => {
-                let record = self.market.frameworks[framework].completed.at(place);
-                Some(record.map_or(0, Record::length))
-            }
-            _ => None,
+        match self.record(entry)? {
+            record if self.is_verbatim(entry, record) => Some(record.length()),
+            _ => self.task(entry).map(|task| task.encoded_len()),
         }
     }
 }

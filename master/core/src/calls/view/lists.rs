@@ -1,88 +1,56 @@
-//! The lists of the answers.
+//! The lists of a view as whole messages.
 
-use proffer_proto::v1::TaskState;
 use proffer_proto::v1::master::response::{
     GetAgents, GetExecutors, GetFrameworks, GetSubjects, GetTasks, get_subjects,
 };
 
-use super::{View, messages};
-use crate::ground::agent::{Agent, Phase};
-use crate::ground::task_record::Record;
-use crate::market::Market;
+use super::{Agent, Entry, Framework, List, View};
+
+fn list<M>(view: &View, list: List, message: impl Fn(Entry) -> Option<M>) -> Vec<M> {
+    view.entries(list).into_iter().filter_map(message).collect()
+}
 
 pub(super) fn agents(view: &View) -> GetAgents {
-    let market = &view.market;
-    let recovered = market
-        .agents
-        .iter()
-        .filter(|(_, agent)| agent.phase == Phase::Recovered);
+    let message = |entry| view.agent(entry).map(Agent::message);
     GetAgents {
-        recovered_agents: recovered.map(|(_, agent)| (*agent.info).clone()).collect(),
-        agents: market
-            .agents
-            .iter()
-            .filter(|(_, agent)| matches!(agent.phase, Phase::Attached(_) | Phase::Disconnected))
-            .map(|(slot, _)| view.agent_message(slot))
-            .collect(),
-        unreachable_agents: market
-            .agents
-            .iter()
-            .filter(|(_, agent)| agent.unreachable_since().is_some())
-            .map(|(slot, _)| view.agent_message(slot))
-            .collect(),
+        agents: list(view, List::Agents, message),
+        recovered_agents: list(view, List::RecoveredAgents, |entry| view.recovered_agent(entry)),
+        unreachable_agents: list(view, List::UnreachableAgents, message),
     }
 }
 
 #[allow(deprecated)]
 pub(super) fn frameworks(view: &View) -> GetFrameworks {
-    let View { market, registry, .. } = view;
     GetFrameworks {
-        frameworks: market
-            .frameworks
-            .iter()
-            .map(|(slot, _)| view.framework_message(slot))
-            .collect(),
-        completed_frameworks: registry.completed().map(messages::completed).collect(),
+        frameworks: view.frameworks().map(Framework::message).collect(),
+        completed_frameworks: view.removed_frameworks().collect(),
         ..GetFrameworks::default()
     }
 }
 
 #[allow(deprecated)]
-pub(super) fn executors(market: &Market) -> GetExecutors {
-    let of = |agent: &Agent| {
-        let executors = agent.executors.values();
-        executors
-            .map(|executor| messages::executor_of(agent, executor))
-            .collect::<Vec<_>>()
-    };
+pub(super) fn executors(view: &View) -> GetExecutors {
     GetExecutors {
-        executors: market.agents.iter().flat_map(|(_, agent)| of(agent)).collect(),
+        executors: list(view, List::Executors, |entry| view.executor(entry)),
         ..GetExecutors::default()
     }
 }
 
 #[allow(deprecated)]
-pub(super) fn tasks(market: &Market) -> GetTasks {
-    let mut tasks = GetTasks::default();
-    for (_, framework) in market.frameworks.iter() {
-        for task in framework.tasks.iter() {
-            let wire = market.tasks[task].record.task();
-            match wire.state() {
-                TaskState::TaskUnreachable => tasks.unreachable_tasks.push(wire),
-                _ => tasks.tasks.push(wire),
-            }
-        }
-        tasks
-            .completed_tasks
-            .extend(framework.completed.records().map(Record::task));
+pub(super) fn tasks(view: &View) -> GetTasks {
+    let message = |entry| view.task(entry);
+    GetTasks {
+        tasks: list(view, List::Tasks, message),
+        completed_tasks: list(view, List::CompletedTasks, message),
+        unreachable_tasks: list(view, List::UnreachableTasks, message),
+        ..GetTasks::default()
     }
-    tasks
 }
 
 /// What schedulers have published, each with its role.
-pub(super) fn subjects(market: &Market) -> GetSubjects {
+pub(super) fn subjects(view: &View) -> GetSubjects {
     let mut subjects = Vec::new();
-    for (_, framework) in market.frameworks.iter() {
+    for (_, framework) in view.market.frameworks.iter() {
         let role = framework.claims.keys().next();
         subjects.extend(framework.subjects.iter().map(|published| {
             let mut subject = (*published.subject).clone();
@@ -95,5 +63,6 @@ pub(super) fn subjects(market: &Market) -> GetSubjects {
             }
         }));
     }
+    subjects.retain_mut(|published| view.filter().subject(published));
     GetSubjects { subjects }
 }

@@ -8,7 +8,6 @@ use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
 use super::sums::{self, Sums};
-use crate::calls::access::Sight;
 use crate::cluster::drain;
 use crate::ground::agent::Agent;
 use crate::ground::executor::Executor;
@@ -25,15 +24,27 @@ fn time(at: Timestamp) -> TimeInfo {
 
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
-        agent_holding(&self.market, slot, self.tally().of_agent(slot).held.clone())
+        let mut message = agent_holding(&self.market, slot, self.tally().of_agent(slot).held.clone());
+        self.filter().agent(&mut message);
+        message
     }
 
     pub(super) fn framework_message(&self, slot: FrameworkSlot) -> get_frameworks::Framework {
         let claims = self.market.frameworks[slot].claims.values();
         let held = claims.map(|claim| (*claim, &self.tally().of_claim(*claim).held));
         let mut message = framework_holding(&self.market, slot, sums::allocated(&self.market, held));
-        message.served_roles = Sight::served_roles(&self.access, &message.framework_info);
+        self.filter().framework(&mut message);
         message
+    }
+
+    pub(super) fn removed_message(&self, removed: &wire::Completed) -> get_frameworks::Framework {
+        let mut framework_info = removed.info.clone();
+        self.filter().framework_info(&mut framework_info);
+        get_frameworks::Framework {
+            framework_info,
+            unregistered_time: Some(time(Timestamp::from_millis_i64(removed.removed_ms))),
+            ..get_frameworks::Framework::default()
+        }
     }
 }
 
@@ -123,15 +134,6 @@ fn framework_holding(market: &Market, slot: FrameworkSlot, held: Resources) -> g
         offered_resources: sums.offered.to_wire(),
         offer_constraints: bidder.terms.stated.clone(),
         takes_requests: framework.takes_requests.then_some(true),
-        ..get_frameworks::Framework::default()
-    }
-}
-
-/// A framework that is removed.
-pub(super) fn completed(completed: &wire::Completed) -> get_frameworks::Framework {
-    get_frameworks::Framework {
-        framework_info: completed.info.clone(),
-        unregistered_time: Some(time(Timestamp::from_millis_i64(completed.removed_ms))),
         ..get_frameworks::Framework::default()
     }
 }

@@ -2,32 +2,40 @@
 //!
 //! A view is made between two steps. It costs next to nothing, because it shares everything with the core. Before the
 //! core changes an entry, it copies it if a view exists. So a view may be read slowly, on any thread.
+//!
+//! A view has a [`Visibility`]. Its lists, messages and rows hold only what that allows, so every caller reads through the same code.
 
+mod encoded;
 mod entries;
+mod filter;
 mod lists;
 mod messages;
 mod rows;
 mod sums;
 mod tally;
+mod visibility;
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use proffer_proto::v1::master::call::{GetEvents, Type};
 use proffer_proto::v1::master::{Response, response};
-use proffer_proto::{Rejection, v1};
+use proffer_proto::{Rejection, redact, v1};
 
 pub use entries::{Entry, List};
+pub(crate) use filter::Filter;
 pub(crate) use messages::{agent_of, framework_of};
 pub use rows::{Agent, AgentState, Claim, Framework, Offer, Task};
 use tally::Tally;
+pub(crate) use visibility::Detail;
+pub use visibility::Visibility;
 
 use crate::calls::{Leading, roles};
 use crate::cluster::{maintenance, operation_status};
 use crate::ground::agent::Phase;
 use crate::ground::config::Config;
-use crate::ground::history::History;
+use crate::ground::history::{self, History};
 use crate::ground::registry::{Access, Image, Registry};
 use crate::ground::slots::TaskSlot;
 use crate::ground::time::Timestamp;
@@ -42,35 +50,60 @@ pub(crate) struct Known<'a> {
 }
 
 /// The cluster as it was at one moment.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct View {
-    market: Market,
-    registry: Image,
-    access: Access,
+    visibility: Visibility,
+    market: Arc<Market>,
+    registry: Arc<Image>,
+    access: Arc<Access>,
     version: String,
     master_info: Option<v1::MasterInfo>,
     heartbeat_interval: Duration,
     history: History,
     at: Timestamp,
     /// The tasks that are unreachable, once somebody has asked.
-    unreachable: OnceLock<BTreeSet<TaskSlot>>,
-    tally: OnceLock<Tally>,
+    unreachable: Arc<OnceLock<BTreeSet<TaskSlot>>>,
+    tally: Arc<OnceLock<Tally>>,
 }
 
 impl View {
     pub(crate) fn new(leading: &Leading, step: &Known<'_>) -> Self {
         let config = step.config;
         View {
-            market: leading.picture(),
-            registry: step.registry.image(),
-            access: Access::clone(&step.registry.access),
+            visibility: Visibility::everything(),
+            market: Arc::new(leading.picture()),
+            registry: Arc::new(step.registry.image()),
+            access: step.registry.access.clone(),
             version: config.version.clone(),
             master_info: config.master_info.clone(),
             heartbeat_interval: config.heartbeat_interval,
             history: step.history.clone(),
             at: step.now,
-            unreachable: OnceLock::new(),
-            tally: OnceLock::new(),
+            unreachable: Arc::default(),
+            tally: Arc::default(),
+        }
+    }
+
+    /// The same moment as a caller with this visibility sees it. The two views share their data.
+    #[must_use]
+    pub fn with_visibility(&self, visibility: Visibility) -> Self {
+        Self {
+            visibility,
+            ..self.clone()
+        }
+    }
+
+    /// What this view shows.
+    pub fn visibility(&self) -> &Visibility {
+        &self.visibility
+    }
+
+    fn filter(&self) -> Filter<'_> {
+        Filter {
+            visibility: &self.visibility,
+            market: &self.market,
+            registry: &self.registry,
+            access: &self.access,
         }
     }
 
@@ -112,7 +145,15 @@ impl View {
 
     /// The events that a call asks for, as far as they are there.
     pub fn events(&self, call: &GetEvents) -> response::GetEvents {
-        self.history.answer(call)
+        let filter = self.filter();
+        self.history.answer(call, |number, event| {
+            let detail = filter.event(event);
+            let mut event = (detail != Detail::Hidden).then(|| history::to_wire(number, event))?;
+            if detail == Detail::Redacted {
+                event.message = event.message.as_deref().map(redact::text);
+            }
+            Some(event)
+        })
     }
 
     /// What is missing in the answer to a call because some agents have not come back since the election.
@@ -123,8 +164,8 @@ impl View {
     /// The whole cluster.
     pub fn state(&self) -> response::GetState {
         response::GetState {
-            get_tasks: Some(lists::tasks(&self.market)),
-            get_executors: Some(lists::executors(&self.market)),
+            get_tasks: Some(lists::tasks(self)),
+            get_executors: Some(lists::executors(self)),
             get_frameworks: Some(lists::frameworks(self)),
             get_agents: Some(lists::agents(self)),
         }
@@ -132,7 +173,7 @@ impl View {
 
     /// The calls that change nothing.
     fn plain(&self, kind: Type) -> Result<Response, Rejection> {
-        let market = &self.market;
+        let (market, filter) = (&*self.market, self.filter());
         let of = |kind: response::Type| Response {
             r#type: Some(kind as i32),
             ..Response::default()
@@ -172,37 +213,53 @@ impl View {
                 ..of(response::Type::GetFrameworks)
             },
             Type::GetExecutors => Response {
-                get_executors: Some(lists::executors(market)),
+                get_executors: Some(lists::executors(self)),
                 ..of(response::Type::GetExecutors)
             },
             Type::GetTasks => Response {
-                get_tasks: Some(lists::tasks(market)),
+                get_tasks: Some(lists::tasks(self)),
                 ..of(response::Type::GetTasks)
             },
-            Type::GetOperations => Response {
-                get_operations: Some(response::GetOperations {
-                    operations: operation_status::list(market),
-                }),
-                ..of(response::Type::GetOperations)
-            },
+            Type::GetOperations => {
+                let mut operations = operation_status::list(market);
+                operations.retain(|operation| filter.shows_operation(operation));
+                Response {
+                    get_operations: Some(response::GetOperations { operations }),
+                    ..of(response::Type::GetOperations)
+                }
+            }
             Type::GetRoles => Response {
                 get_roles: Some(response::GetRoles { roles: self.roles() }),
                 ..of(response::Type::GetRoles)
             },
-            Type::GetQuota => Response {
-                get_quota: Some(roles::get_quota(market, self.registry.roles())),
-                ..of(response::Type::GetQuota)
-            },
-            Type::GetWeights => Response {
-                get_weights: Some(roles::get_weights(self.registry.roles())),
-                ..of(response::Type::GetWeights)
-            },
-            Type::GetLoans => Response {
-                get_loans: Some(revocable::status(market)),
-                ..of(response::Type::GetLoans)
-            },
+            Type::GetQuota => {
+                let mut quota = roles::get_quota(market, self.registry.roles());
+                filter.quota(&mut quota);
+                Response {
+                    get_quota: Some(quota),
+                    ..of(response::Type::GetQuota)
+                }
+            }
+            Type::GetWeights => {
+                let mut weights = roles::get_weights(self.registry.roles());
+                weights
+                    .weight_infos
+                    .retain(|weight| self.visibility.lists(weight.role()));
+                Response {
+                    get_weights: Some(weights),
+                    ..of(response::Type::GetWeights)
+                }
+            }
+            Type::GetLoans => {
+                let mut loans = revocable::status(market);
+                filter.loans(&mut loans);
+                Response {
+                    get_loans: Some(loans),
+                    ..of(response::Type::GetLoans)
+                }
+            }
             Type::GetSubjects => Response {
-                get_subjects: Some(lists::subjects(market)),
+                get_subjects: Some(lists::subjects(self)),
                 ..of(response::Type::GetSubjects)
             },
             Type::GetMaintenanceSchedule => Response {
@@ -211,12 +268,16 @@ impl View {
                 }),
                 ..of(response::Type::GetMaintenanceSchedule)
             },
-            Type::GetMaintenanceStatus => Response {
-                get_maintenance_status: Some(response::GetMaintenanceStatus {
-                    status: maintenance::status(market, &self.registry.maintenance()),
-                }),
-                ..of(response::Type::GetMaintenanceStatus)
-            },
+            Type::GetMaintenanceStatus => {
+                let mut status = maintenance::status(market, &self.registry.maintenance());
+                for machine in &mut status.draining_machines {
+                    machine.statuses.retain(|status| filter.shows_id(&status.framework_id));
+                }
+                Response {
+                    get_maintenance_status: Some(response::GetMaintenanceStatus { status }),
+                    ..of(response::Type::GetMaintenanceStatus)
+                }
+            }
             Type::Unknown => {
                 return Err(Rejection::new("type", "is UNKNOWN", "a type of the operator API"));
             }

@@ -4,10 +4,10 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::{self, TaskState};
 
-use super::{Entry, List, View, messages};
+use super::{Entry, List, View};
 use crate::cluster::drain;
+use crate::ground::numbers::OfferNumber;
 use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot, TaskSlot};
-use crate::ground::task_record::Record;
 use crate::ground::time::Timestamp;
 use crate::ground::{agent, framework, task};
 use crate::market::offers;
@@ -20,39 +20,40 @@ impl View {
 
     /// The frameworks that are not removed.
     pub fn frameworks(&self) -> impl Iterator<Item = Framework<'_>> {
-        self.market.frameworks.iter().map(|(slot, _)| self.framework_at(slot))
+        let all = self.market.frameworks.iter().map(|(slot, _)| self.framework_at(slot));
+        all.filter(|framework| self.filter().shows(framework.info()))
     }
 
     /// A framework that is not removed.
     pub fn framework(&self, id: &v1::FrameworkId) -> Option<Framework<'_>> {
         let slot = self.market.framework_ids.get(id)?;
-        Some(self.framework_at(*slot))
+        Some(self.framework_at(*slot)).filter(|framework| self.filter().shows(framework.info()))
     }
 
     /// The frameworks that are removed and remembered, oldest first.
     pub fn removed_frameworks(&self) -> impl Iterator<Item = get_frameworks::Framework> {
-        self.registry.completed().map(messages::completed)
+        let removed = self.registry.completed();
+        let visible = removed.filter(|removed| self.filter().shows(&removed.info));
+        visible.map(|removed| self.removed_message(removed))
     }
 
     /// The tasks that are not forgotten: those that have ended only until that is acknowledged.
     pub fn tasks(&self) -> impl Iterator<Item = Task<'_>> {
-        self.market.tasks.iter().map(|(slot, _)| self.task_at(slot))
+        self.market.tasks.iter().filter_map(|(slot, _)| self.task_at(slot))
     }
 
     /// The offers that are not answered, oldest first.
     pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
         let offers = self.market.offers.iter();
-        offers.map(|(number, offer)| Offer {
-            view: self,
-            number: *number,
-            offer,
-        })
+        offers.filter_map(|(number, _)| self.offer_at(*number))
     }
 
     /// The roles that a framework has or of which an operator set something, as GET_ROLES tells of them.
     pub fn roles(&self) -> Vec<v1::Role> {
         let held = |claim| &self.tally().of_claim(claim).held;
-        crate::calls::roles::list(&self.market, self.registry.roles(), held)
+        let mut roles = crate::calls::roles::list(&self.market, self.registry.roles(), held);
+        roles.retain_mut(|role| self.filter().role(role));
+        roles
     }
 
     pub(super) fn agent_at(&self, slot: AgentSlot) -> Agent<'_> {
@@ -71,11 +72,28 @@ impl View {
         }
     }
 
-    fn task_at(&self, slot: TaskSlot) -> Task<'_> {
-        Task {
-            view: self,
-            task: &self.market.tasks[slot],
+    fn shows_claim(&self, slot: ClaimSlot) -> bool {
+        self.visibility.lists_all() || {
+            let claim = &self.market.claims[slot];
+            self.filter()
+                .shows_role(&self.market.frameworks[claim.framework].id, &claim.role)
         }
+    }
+
+    /// `None` if the task is hidden.
+    fn task_at(&self, slot: TaskSlot) -> Option<Task<'_>> {
+        let task = &self.market.tasks[slot];
+        self.shows_claim(task.claim).then_some(Task { view: self, slot, task })
+    }
+
+    /// `None` if the offer is hidden.
+    fn offer_at(&self, number: OfferNumber) -> Option<Offer<'_>> {
+        let offer = &self.market.offers[&number];
+        self.shows_claim(offer.claim).then_some(Offer {
+            view: self,
+            number,
+            offer,
+        })
     }
 }
 
@@ -177,21 +195,20 @@ impl<'a> Agent<'a> {
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.market.in_use[self.slot].offers.iter();
-        numbers.map(move |number| Offer {
-            view: self.view,
-            number: *number,
-            offer: &self.view.market.offers[number],
-        })
+        numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
     /// Its tasks.
     pub fn tasks(self) -> impl Iterator<Item = Task<'a>> {
-        self.agent.tasks.iter().map(move |slot| self.view.task_at(*slot))
+        self.agent.tasks.iter().filter_map(move |slot| self.view.task_at(*slot))
     }
 
     /// How many of them have not ended.
     pub fn active_tasks(self) -> u64 {
-        self.view.tally().of_agent(self.slot).active
+        match self.view.visibility.lists_all() {
+            true => self.view.tally().of_agent(self.slot).active,
+            false => self.tasks().filter(|task| !task.state().is_terminal()).count() as u64,
+        }
     }
 
     /// As GET_AGENTS tells of it.
@@ -214,7 +231,7 @@ impl<'a> Framework<'a> {
         &self.framework.id
     }
 
-    /// What it says of itself.
+    /// Its description, with hidden roles too. [`Framework::message`] is for callers.
     pub fn info(self) -> &'a v1::FrameworkInfo {
         &self.framework.info
     }
@@ -259,31 +276,33 @@ impl<'a> Framework<'a> {
     /// Its roles, also those that it left and still has something of.
     pub fn claims(self) -> impl Iterator<Item = Claim<'a>> {
         let claims = self.framework.claims.values();
-        claims.map(move |slot| Claim {
-            view: self.view,
-            slot: *slot,
-            claim: &self.view.market.claims[*slot],
-        })
+        claims
+            .filter(move |slot| self.view.shows_claim(**slot))
+            .map(move |slot| Claim {
+                view: self.view,
+                slot: *slot,
+                claim: &self.view.market.claims[*slot],
+            })
     }
 
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
         let numbers = self.view.market.bidders[self.slot].offers.iter();
-        numbers.map(move |number| Offer {
-            view: self.view,
-            number: *number,
-            offer: &self.view.market.offers[number],
-        })
+        numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
     /// Its tasks that are not forgotten.
     pub fn tasks(self) -> impl Iterator<Item = Task<'a>> {
-        self.framework.tasks.iter().map(move |slot| self.view.task_at(slot))
+        self.framework
+            .tasks
+            .iter()
+            .filter_map(move |slot| self.view.task_at(slot))
     }
 
     /// Its tasks that have ended and are remembered, oldest first.
     pub fn ended_tasks(self) -> impl Iterator<Item = v1::Task> + use<'a> {
-        self.framework.completed.records().map(Record::task)
+        let entries = self.entries(List::CompletedTasks).into_iter();
+        entries.filter_map(move |entry| self.view.task(entry))
     }
 
     /// Of one of the lists of tasks, what is this framework's.
@@ -336,6 +355,7 @@ impl<'a> Claim<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct Task<'a> {
     view: &'a View,
+    slot: TaskSlot,
     task: &'a task::Task,
 }
 
@@ -377,7 +397,7 @@ impl<'a> Task<'a> {
 
     /// As GET_TASKS tells of it.
     pub fn message(self) -> v1::Task {
-        self.task.record.task()
+        self.view.task(Entry::of_task(self.slot)).unwrap_or_default()
     }
 }
 
@@ -385,7 +405,7 @@ impl<'a> Task<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct Offer<'a> {
     view: &'a View,
-    number: crate::ground::numbers::OfferNumber,
+    number: OfferNumber,
     offer: &'a offers::Offer,
 }
 

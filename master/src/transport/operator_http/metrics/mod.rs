@@ -1,6 +1,7 @@
 //! Metrics: for Prometheus at `/metrics`, and under the names of Mesos at `/metrics/snapshot` and by GET_METRICS.
 //!
-//! They are added up at most once a second, however many ask.
+//! They are added up at most once a second, however many ask. Sums over the cluster are the same for every caller. Series of single
+//! roles and frameworks need the permission `metrics`, or else one for that role.
 
 mod prometheus;
 mod roles;
@@ -12,6 +13,9 @@ use std::time::{Duration, Instant};
 
 use axum::response::{IntoResponse as _, Json, Response};
 use proffer_http::{Refusal, metrics};
+use proffer_master_core::access::Powers;
+use proffer_master_core::view::Visibility;
+use proffer_proto::access::Right;
 use proffer_proto::v1::Metric;
 use tokio::sync::{Mutex, oneshot};
 
@@ -39,30 +43,45 @@ impl Context {
         *latest = Some((Instant::now(), figures.clone()));
         Ok(figures)
     }
+
+    fn metrics_visibility(&self) -> Visibility {
+        match Powers::of(&self.handle.access(), &self.caller).has(Right::Metrics) {
+            true => Visibility::everything(),
+            false => self.visibility(),
+        }
+    }
+
+    /// The metrics under the names of Mesos.
+    async fn snapshot(&self) -> Result<Vec<(String, f64)>, Refusal> {
+        let (figures, visibility) = (self.figures().await?, self.metrics_visibility());
+        let cluster = figures.cluster.iter();
+        let mut held_back: Vec<_> = cluster.flat_map(|cluster| &cluster.held_back).collect();
+        if !held_back.is_empty() && !visibility.lists_all() {
+            let view = self.view().await?;
+            held_back.retain(|id| view.framework(id).is_some());
+        }
+        Ok(snapshot::metrics(self, &figures, &visibility, &held_back))
+    }
 }
 
 pub(super) async fn page(context: Context) -> Response {
     let figures = context.figures().await;
     query::answered(figures.map(|figures| {
-        let page: String = prometheus::page(&context, &figures).into();
+        let page: String = prometheus::page(&context, &figures, &context.metrics_visibility()).into();
         rendering::answer(metrics::CONTENT_TYPE, page)
     }))
 }
 
 pub(super) async fn page_for_tools(context: Context) -> Response {
-    let figures = context.figures().await;
-    query::answered(figures.map(|figures| {
-        let metrics: BTreeMap<String, f64> = snapshot::metrics(&context, &figures).collect();
-        Json(metrics).into_response()
-    }))
+    let metrics = context.snapshot().await;
+    query::answered(metrics.map(|metrics| Json(BTreeMap::from_iter(metrics)).into_response()))
 }
 
 /// The answer to GET_METRICS.
 pub(super) async fn list(context: &Context) -> Result<Vec<Metric>, Refusal> {
-    let figures = context.figures().await?;
     let metric = |(name, value)| Metric {
         name,
         value: Some(value),
     };
-    Ok(snapshot::metrics(context, &figures).map(metric).collect())
+    Ok(context.snapshot().await?.into_iter().map(metric).collect())
 }

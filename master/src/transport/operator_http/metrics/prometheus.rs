@@ -2,6 +2,7 @@
 
 use proffer_http::metrics::{Page, process};
 use proffer_master_core::figures::Figures as Cluster;
+use proffer_master_core::view::Visibility;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{Master, MastersList};
 use proffer_proto::v1::TaskState;
@@ -29,7 +30,7 @@ const ENDED: [TaskState; 8] = [
     TaskState::TaskGoneByOperator,
 ];
 
-pub(super) fn page(context: &Context, figures: &Figures) -> Page {
+pub(super) fn page(context: &Context, figures: &Figures, visibility: &Visibility) -> Page {
     let mut page = Page::default();
     let text = &mut page;
     text.gauge(
@@ -44,7 +45,7 @@ pub(super) fn page(context: &Context, figures: &Figures) -> Page {
         agents(text, cluster);
         frameworks(text, cluster);
         tasks(text, cluster);
-        roles::write(text, cluster);
+        roles::write(text, cluster, visibility);
     }
     process::write(text);
     page
@@ -157,7 +158,7 @@ fn agents(page: &mut Page, cluster: &Cluster) {
         "proffer_master_agents_disk_full",
         "Number of agents that start no tasks because their disks are full",
     )
-    .is(cluster.disk_full.len());
+    .is(agents.disk_full);
     page.gauge(
         "proffer_master_agents_network_failed",
         "Number of agents whose default network is broken",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_http::metrics::Page;
 use proffer_master_core::figures::{Amounts, Figures, Role};
+use proffer_master_core::view::Visibility;
 
 const ROLES_MAX: usize = 100;
 /// No role has a name with a space.
@@ -38,8 +39,8 @@ const QUOTAS: [(&str, &str, Part); 3] = [
     ("limit", "that a role may have by its quota", |role| &role.limits),
 ];
 
-pub(super) fn write(page: &mut Page, cluster: &Figures) {
-    let roles = bounded(&cluster.roles);
+pub(super) fn write(page: &mut Page, cluster: &Figures, visibility: &Visibility) {
+    let roles = bounded(cluster.roles.iter().filter(|(role, _)| visibility.knows(role)));
     for (suffix, resource, unit) in KINDS {
         let what = what(resource);
         page.gauge(
@@ -87,8 +88,8 @@ fn amount(amounts: &Amounts, resource: &str, unit: f64) -> f64 {
 }
 
 /// Roles with a quota come first, then those that use most.
-fn bounded(roles: &BTreeMap<String, Role>) -> BTreeMap<&str, Role> {
-    let mut order: Vec<(&String, &Role)> = roles.iter().collect();
+fn bounded<'a>(roles: impl Iterator<Item = (&'a String, &'a Role)>) -> BTreeMap<&'a str, Role> {
+    let mut order: Vec<(&String, &Role)> = roles.collect();
     let use_of = |role: &Role| role.allocated.get("cpus").copied().unwrap_or_default();
     let has_quota = |role: &Role| !role.guarantees.is_empty() || !role.limits.is_empty();
     order.sort_by_key(|(_, role)| std::cmp::Reverse((has_quota(role), use_of(role))));
@@ -130,7 +131,7 @@ mod tests {
             ..Role::default()
         };
         let roles: BTreeMap<String, Role> = (0..300).map(|index| (format!("r{index}"), role(index))).collect();
-        let bounded = bounded(&roles);
+        let bounded = bounded(roles.iter());
         assert_eq!(bounded.len(), ROLES_MAX + 1);
         assert!(bounded.contains_key("r7") && bounded.contains_key("r299") && !bounded.contains_key("r8"));
         assert_eq!(bounded[OTHERS].waiting, 200);

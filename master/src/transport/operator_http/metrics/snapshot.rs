@@ -1,9 +1,10 @@
 //! Metrics under the names that tools of Mesos know.
 
 use proffer_master_core::figures::Figures as Cluster;
+use proffer_master_core::view::Visibility;
 use proffer_pages::reading::metric;
 use proffer_proto::utc;
-use proffer_proto::v1::TaskState;
+use proffer_proto::v1::{FrameworkId, TaskState};
 
 use crate::driver::Figures;
 use crate::transport::operator_http::Context;
@@ -11,7 +12,12 @@ use crate::transport::operator_http::Context;
 type Named = (String, f64);
 
 /// All of them; those about the cluster are 0 on a master that does not lead, as there.
-pub(super) fn metrics(context: &Context, figures: &Figures) -> impl Iterator<Item = Named> + use<> {
+pub(super) fn metrics(
+    context: &Context,
+    figures: &Figures,
+    visibility: &Visibility,
+    held_back: &[&FrameworkId],
+) -> Vec<Named> {
     let nothing = Cluster::default();
     let cluster = figures.cluster.as_ref().unwrap_or(&nothing);
     let now = utc::now();
@@ -44,9 +50,8 @@ pub(super) fn metrics(context: &Context, figures: &Figures) -> impl Iterator<Ite
         .map(|(name, value)| (format!("master/{name}"), value));
     own.chain(tasks(cluster))
         .chain(resources(cluster))
-        .chain(beside(cluster))
-        .collect::<Vec<_>>()
-        .into_iter()
+        .chain(beside(cluster, visibility, held_back))
+        .collect()
 }
 
 fn tasks(cluster: &Cluster) -> Vec<Named> {
@@ -65,24 +70,21 @@ fn tasks(cluster: &Cluster) -> Vec<Named> {
 }
 
 /// What Mesos has no names for, and pages and `proffer status` need.
-fn beside(cluster: &Cluster) -> Vec<Named> {
-    let waiting = cluster.roles.iter().filter(|(_, known)| known.waiting > 0);
+fn beside(cluster: &Cluster, visibility: &Visibility, held_back: &[&FrameworkId]) -> Vec<Named> {
+    let waiting = cluster
+        .roles
+        .iter()
+        .filter(|(role, known)| known.waiting > 0 && visibility.knows(role));
     let waiting = waiting.map(|(role, known)| (metric::waiting(role), known.waiting as f64));
-    let held_back = cluster.held_back.iter().map(|id| (metric::held_back(&id.value), 1.0));
+    let held_back = held_back.iter().map(|id| (metric::held_back(&id.value), 1.0));
     let silent = cluster.silent.iter();
     let silent = silent.map(|(id, since)| (metric::silent_since(&id.value), since.0 as f64));
-    let disk_full = cluster.disk_full.iter().map(|id| (metric::disk_full(&id.value), 1.0));
     let state = [
         (metric::TIME.to_owned(), cluster.at.0 as f64),
         (metric::STATE_BYTES.to_owned(), cluster.state_bytes as f64),
         (metric::STATE_BYTES_MAX.to_owned(), cluster.state_bytes_max as f64),
     ];
-    waiting
-        .chain(held_back)
-        .chain(silent)
-        .chain(disk_full)
-        .chain(state)
-        .collect()
+    waiting.chain(held_back).chain(silent).chain(state).collect()
 }
 
 fn resources(cluster: &Cluster) -> Vec<Named> {

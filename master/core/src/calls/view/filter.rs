@@ -1,0 +1,283 @@
+//! Applies a [`Visibility`] to messages. Hidden objects are missing. Resources of hidden roles count, without a name.
+
+use proffer_proto::access::Right;
+use proffer_proto::permissions::is_shared;
+use proffer_proto::resources::Resources;
+use proffer_proto::v1::master::response::{self, explain, get_agents, get_frameworks, get_subjects};
+use proffer_proto::v1::{self, FrameworkId, FrameworkInfo, Resource};
+use proffer_proto::{redact, registry as wire, roles};
+
+use super::visibility::{Detail, Visibility};
+use crate::calls::access::served_roles;
+use crate::ground::registry::{Access, Image};
+use crate::market::{Market, wishes};
+
+/// The names in explanations for what the caller may not see.
+const ANOTHER_ROLE: &str = "another role";
+const ANOTHER_FRAMEWORK: &str = "another framework";
+
+/// A visibility, with the state that tells who owns a framework and which roles it serves.
+#[derive(Clone, Copy)]
+pub(crate) struct Filter<'a> {
+    pub(crate) visibility: &'a Visibility,
+    pub(crate) market: &'a Market,
+    pub(crate) registry: &'a Image,
+    pub(crate) access: &'a Access,
+}
+
+impl<'a> Filter<'a> {
+    /// The description of a framework, which may be removed.
+    fn info(&self, id: &FrameworkId) -> Option<&'a FrameworkInfo> {
+        let active = self.market.framework_ids.get(id);
+        active.map(|slot| &self.market.frameworks[*slot].info).or_else(|| {
+            let mut removed = self.registry.completed().map(|completed| &completed.info);
+            removed.find(|info| info.id.as_ref() == Some(id))
+        })
+    }
+
+    fn owns(&self, id: &FrameworkId, role: &str) -> bool {
+        let info = self.info(id);
+        info.is_some_and(|info| self.visibility.owns(info.principal(), role))
+    }
+
+    /// The roles that a shared scheduler serves; none for another framework.
+    fn served(&self, info: &FrameworkInfo) -> Vec<&'a str> {
+        match is_shared(info) {
+            true => served_roles(self.access, info),
+            false => Vec::new(),
+        }
+    }
+
+    /// A framework is visible to its owner, and to callers with a role that it has, still has tasks in, or serves.
+    pub(crate) fn shows(&self, info: &FrameworkInfo) -> bool {
+        let visibility = self.visibility;
+        let slot = info.id.as_ref().and_then(|id| self.market.framework_ids.get(id));
+        let mut claimed = slot
+            .into_iter()
+            .flat_map(|slot| self.market.frameworks[*slot].claims.keys());
+        let shows = |role: &String| visibility.lists(role) || visibility.owns(info.principal(), role);
+        visibility.lists_all()
+            || visibility.owns_framework(info)
+            || claimed.any(shows)
+            || wishes::roles_of(info).iter().any(shows)
+            || visibility.grants().overlaps(&self.served(info))
+    }
+
+    pub(crate) fn shows_id(&self, id: &FrameworkId) -> bool {
+        self.visibility.lists_all() || self.info(id).is_some_and(|info| self.shows(info))
+    }
+
+    /// Returns whether a framework's offers, tasks and executors in a role are visible.
+    pub(crate) fn shows_role(&self, id: &FrameworkId, role: &str) -> bool {
+        self.visibility.lists(role) || self.owns(id, role)
+    }
+
+    /// The detail of a framework's tasks and executors in a role.
+    pub(crate) fn detail(&self, id: &FrameworkId, role: &str) -> Detail {
+        match self.visibility.detail(role) {
+            Detail::Full => Detail::Full,
+            _ if self.owns(id, role) => Detail::Full,
+            detail => detail,
+        }
+    }
+
+    /// Returns whether the caller has a right over a framework's services and jobs in a role.
+    fn may_on_workload(&self, right: Right, id: &FrameworkId, role: &str) -> bool {
+        let grants = self.visibility.grants();
+        grants.may(right, role) || grants.may_on_workload(right, role) && self.shows_id(id)
+    }
+
+    pub(crate) fn agent(&self, agent: &mut get_agents::Agent) {
+        self.anonymize(&mut agent.agent_info.resources);
+        self.anonymize(&mut agent.total_resources);
+        self.anonymize(&mut agent.allocated_resources);
+        self.anonymize(&mut agent.offered_resources);
+        self.anonymize(&mut agent.resources_in_use);
+    }
+
+    /// Fills in the roles that a visible framework serves, and removes its hidden roles.
+    pub(crate) fn framework(&self, framework: &mut get_frameworks::Framework) {
+        let visibility = self.visibility;
+        framework.served_roles = visibility.within(&self.served(&framework.framework_info));
+        self.framework_info(&mut framework.framework_info);
+        if visibility.lists_all() {
+            return;
+        }
+        let principal = framework.framework_info.principal();
+        let shows = |role: &str| visibility.lists(role) || visibility.owns(principal, role);
+        let shows_allocated = |allocation: &Option<v1::resource::AllocationInfo>| {
+            shows(allocation.as_ref().map_or(roles::ANY, |allocation| allocation.role()))
+        };
+        framework.offers.retain(|offer| shows_allocated(&offer.allocation_info));
+        for resources in [&mut framework.allocated_resources, &mut framework.offered_resources] {
+            resources.retain(|own| shows_allocated(&own.allocation_info));
+        }
+        if let Some(constraints) = &mut framework.offer_constraints {
+            constraints.role_constraints.retain(|role, _| shows(role));
+        }
+    }
+
+    #[allow(deprecated)]
+    pub(crate) fn framework_info(&self, info: &mut FrameworkInfo) {
+        let visibility = self.visibility;
+        if visibility.is_everything() || visibility.owns_framework(info) {
+            return;
+        }
+        let reads = |role: &String| visibility.detail(role) == Detail::Full;
+        if !wishes::roles_of(info).iter().all(reads) {
+            info.webui_url = info.webui_url.as_deref().map(redact::uri);
+        }
+        let principal = info.principal().to_owned();
+        let shows = |role: &str| visibility.lists(role) || visibility.owns(&principal, role);
+        info.role.take_if(|role| !shows(role));
+        info.roles.retain(|role| shows(role));
+        info.offer_filters.retain(|role, _| shows(role));
+    }
+
+    /// Redacts a subject; false if it is hidden.
+    pub(super) fn subject(&self, published: &mut get_subjects::Published) -> bool {
+        let (id, subject) = (&published.framework_id, &mut published.subject);
+        let may = |right| self.may_on_workload(right, id, subject.role.as_deref().unwrap_or(roles::ANY));
+        let (may_list, may_read) = (may(Right::List), may(Right::Read));
+        if may_list && !may_read {
+            subject.details = None;
+            let of_parts = subject.parts.iter_mut().map(|part| &mut part.text);
+            for text in of_parts.chain([&mut subject.text, &mut subject.reason]).flatten() {
+                *text = redact::text(text);
+            }
+        }
+        may_list
+    }
+
+    /// The detail of an event of the history.
+    pub(super) fn event(&self, event: &wire::Event) -> Detail {
+        let Some(id) = &event.framework_id else {
+            let is_of_machines = ["agent-", "machine-", "maintenance-"]
+                .iter()
+                .any(|of| event.kind.starts_with(of));
+            return match is_of_machines || self.visibility.lists_all() {
+                true => Detail::Full,
+                false => Detail::Hidden,
+            };
+        };
+        let may = |right| match (event.role.as_deref(), self.info(id)) {
+            _ if self.visibility.grants().may_all(right) => true,
+            (Some(role), _) => self.may_on_workload(right, id, role),
+            // Only events about the framework itself lack its name.
+            (None, _) if event.framework_name.is_none() => self.shows_id(id),
+            (None, Some(info)) if right == Right::List && !is_shared(info) => self.shows(info),
+            // It may be about any role of the framework.
+            (None, Some(info)) => {
+                let own = wishes::roles_of(info);
+                let mut roles = own.iter().map(String::as_str).chain(self.served(info)).peekable();
+                roles.peek().is_some() && roles.all(|role| self.may_on_workload(right, id, role))
+            }
+            (None, None) => false,
+        };
+        match (may(Right::List), may(Right::Read)) {
+            (false, _) => Detail::Hidden,
+            (true, false) => Detail::Redacted,
+            (true, true) => Detail::Full,
+        }
+    }
+
+    /// An operation belongs to the role that its resources are allocated to, or else reserved for.
+    pub(super) fn shows_operation(&self, operation: &v1::Operation) -> bool {
+        let info = &operation.info;
+        let resources = || {
+            let reserved = info.reserve.iter().flat_map(|reserve| &reserve.resources);
+            reserved
+                .chain(info.unreserve.iter().flat_map(|unreserve| &unreserve.resources))
+                .chain(info.create.iter().flat_map(|create| &create.volumes))
+                .chain(info.destroy.iter().flat_map(|destroy| &destroy.volumes))
+                .chain(info.grow_volume.iter().map(|grow| &grow.volume))
+                .chain(info.shrink_volume.iter().map(|shrink| &shrink.volume))
+        };
+        let role = resources().find_map(allocated_to);
+        let role = role.or_else(|| resources().find_map(reserved_for));
+        let role = role.unwrap_or(roles::ANY);
+        self.visibility.lists(role) || operation.framework_id.as_ref().is_some_and(|id| self.owns(id, role))
+    }
+
+    /// In a role for which it has only `run`, a caller sees its own frameworks.
+    pub(super) fn role(&self, role: &mut v1::Role) -> bool {
+        if !self.visibility.lists(&role.name) {
+            role.frameworks.retain(|framework| self.owns(framework, &role.name));
+        }
+        self.visibility.knows(&role.name)
+    }
+
+    #[allow(deprecated)]
+    pub(super) fn quota(&self, quota: &mut response::GetQuota) {
+        let lists = |role: &str| self.visibility.lists(role);
+        quota.status.infos.retain(|info| lists(info.role()));
+        quota.status.configs.retain(|config| lists(&config.role));
+        quota.status.usage.retain(|usage| lists(&usage.role));
+    }
+
+    pub(super) fn loans(&self, loans: &mut response::GetLoans) {
+        for agent in &mut loans.agents {
+            self.anonymize(&mut agent.backing);
+            agent
+                .loans
+                .retain(|loan| self.shows_role(&loan.framework_id, &loan.role));
+            if let Some(recall) = &mut agent.recall {
+                let wanted = &mut recall.wanted;
+                wanted.retain(|wanted| self.shows_role(&wanted.framework_id, &wanted.role));
+            }
+        }
+    }
+
+    /// Removes other roles and frameworks from the explanation of a visible claim.
+    pub(crate) fn explanation(&self, claim: &mut explain::Claim) {
+        for reason in &mut claim.reasons {
+            self.anonymize(&mut reason.largest);
+            if let Some(role) = reason.role.as_mut().filter(|role| !self.visibility.knows(role)) {
+                ANOTHER_ROLE.clone_into(role);
+            }
+            for holder in &mut reason.holders {
+                if !self.shows_role(&holder.framework_id, &holder.role) {
+                    ANOTHER_ROLE.clone_into(&mut holder.role);
+                    ANOTHER_FRAMEWORK.clone_into(&mut holder.framework_name);
+                    holder.framework_id = FrameworkId::default();
+                    self.anonymize(&mut holder.resources);
+                }
+            }
+        }
+    }
+
+    /// Removes the names of hidden roles from resources, and merges their amounts so that no role's use can be told apart.
+    #[allow(deprecated)]
+    pub(super) fn anonymize(&self, resources: &mut Vec<Resource>) {
+        if self.visibility.lists_all() {
+            return;
+        }
+        let is_hidden = |role: Option<&str>| role.is_some_and(|role| !self.visibility.knows(role));
+        let is_of_hidden = |own: &mut Resource| is_hidden(allocated_to(own)) || is_hidden(reserved_for(own));
+        let mut hidden: Vec<Resource> = resources.extract_if(.., is_of_hidden).collect();
+        for resource in &mut hidden {
+            if is_hidden(allocated_to(resource)) {
+                resource.allocation_info = None;
+            }
+            if is_hidden(reserved_for(resource)) {
+                resource.reservations.clear();
+                (resource.reservation, resource.role, resource.shared) = (None, None, None);
+                resource.disk = resource.disk.take().filter(|disk| disk.source.is_some());
+                if let Some(disk) = &mut resource.disk {
+                    (disk.persistence, disk.volume) = (None, None);
+                }
+            }
+        }
+        resources.extend(Resources::from_wire(&hidden).map_or(hidden, |merged| merged.to_wire()));
+    }
+}
+
+pub(super) fn allocated_to(resource: &Resource) -> Option<&str> {
+    resource.allocation_info.as_ref()?.role.as_deref()
+}
+
+#[allow(deprecated)]
+fn reserved_for(resource: &Resource) -> Option<&str> {
+    let layer = resource.reservations.last().and_then(|layer| layer.role.as_deref());
+    layer.or_else(|| resource.role.as_deref().filter(|role| *role != roles::ANY))
+}

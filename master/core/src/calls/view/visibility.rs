@@ -1,0 +1,130 @@
+//! The part of the cluster that a caller may see.
+
+use std::hash::{Hash, Hasher};
+
+use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::permissions::{ALL, covers};
+use proffer_proto::v1::FrameworkInfo;
+
+use crate::calls::access::Powers;
+use crate::ground::caller::Caller;
+use crate::ground::registry::Access;
+use crate::market::wishes;
+
+/// The permissions that decide what an answer shows. Callers with equal visibility get equal answers, and so can share them.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Visibility {
+    /// Only `list`, `read` and `run`, with sorted roles.
+    grants: Grants,
+    /// The principal whose frameworks are visible in full.
+    owner: Option<String>,
+}
+
+impl Eq for Visibility {}
+
+impl Hash for Visibility {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (&self.grants.rights, &self.owner).hash(state);
+    }
+}
+
+/// How much of a task or an executor is visible.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Hidden,
+    /// What `list` shows.
+    Redacted,
+    Full,
+}
+
+impl Visibility {
+    /// The visibility of the administrator, and of every caller with `read` for all roles.
+    pub fn everything() -> Self {
+        Self::new(|_| vec![ALL], None)
+    }
+
+    /// The visibility of a caller with its present permissions.
+    pub fn of(access: &Access, caller: &Caller) -> Self {
+        match Powers::of(access, caller) {
+            powers if powers.may_all(Right::Read) => Self::everything(),
+            Powers::Of(principal) => {
+                let owner = principal.grants.has(Right::Run).then(|| principal.name.clone());
+                Self::new(|right| principal.grants.roles(right).collect(), owner)
+            }
+            _ => Self::new(|_| Vec::new(), None),
+        }
+    }
+
+    fn new<'a>(roles: impl Fn(Right) -> Vec<&'a str>, owner: Option<String>) -> Self {
+        let grant = |right: Right| Grant {
+            right: right.into(),
+            roles: sorted(roles(right)),
+        };
+        let grants = Grants {
+            rights: [Right::List, Right::Read, Right::Run].map(grant).into(),
+            ..Grants::default()
+        };
+        Self { grants, owner }
+    }
+
+    /// Returns whether nothing is hidden or redacted.
+    pub fn is_everything(&self) -> bool {
+        self.grants.may_all(Right::Read)
+    }
+
+    /// Returns whether every role is visible, though contents may be redacted.
+    pub fn lists_all(&self) -> bool {
+        self.grants.may_all(Right::List)
+    }
+
+    /// Returns whether the caller may see the name of a role, which `run` allows too.
+    pub fn knows(&self, role: &str) -> bool {
+        self.grants.may_on_workload(Right::List, role)
+    }
+
+    pub(super) fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
+    pub(crate) fn lists(&self, role: &str) -> bool {
+        self.grants.may(Right::List, role)
+    }
+
+    /// Returns whether a framework's work in a role is the caller's own. A name alone does not own, because names are reused.
+    pub(super) fn owns(&self, principal: &str, role: &str) -> bool {
+        self.owner.as_deref() == Some(principal) && self.grants.may(Right::Run, role)
+    }
+
+    /// Returns whether a framework is the caller's own in each of its roles.
+    pub(super) fn owns_framework(&self, info: &FrameworkInfo) -> bool {
+        let may_run = |role: &String| self.grants.may(Right::Run, role);
+        self.owner.as_deref() == Some(info.principal()) && wishes::roles_of(info).iter().all(may_run)
+    }
+
+    /// The detail of the tasks and executors of a role, in another principal's framework.
+    pub(super) fn detail(&self, role: &str) -> Detail {
+        match (self.grants.may(Right::Read, role), self.lists(role)) {
+            (true, _) => Detail::Full,
+            (false, true) => Detail::Redacted,
+            (false, false) => Detail::Hidden,
+        }
+    }
+
+    /// The parts of these role subtrees in which the caller may list or run.
+    pub(super) fn within(&self, subtrees: &[&str]) -> Vec<String> {
+        let own = || self.grants.roles(Right::List).chain(self.grants.roles(Right::Run));
+        let whole = subtrees.iter().copied().filter(|subtree| self.knows(subtree));
+        let cut = |role: &&str| {
+            subtrees
+                .iter()
+                .any(|subtree| covers(subtree, role) && !self.knows(subtree))
+        };
+        sorted(whole.chain(own().filter(cut)).collect())
+    }
+}
+
+fn sorted(mut roles: Vec<&str>) -> Vec<String> {
+    roles.sort_unstable();
+    roles.dedup();
+    roles.into_iter().map(str::to_owned).collect()
+}

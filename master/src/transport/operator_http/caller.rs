@@ -1,0 +1,45 @@
+//! The caller of a request: its permissions and its view of the cluster.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use http::request::Parts;
+use proffer_http::Refusal;
+use proffer_master_core::access::operator_need;
+use proffer_master_core::view::{View, Visibility};
+use proffer_proto::v1::master::call::Type;
+
+use super::Context;
+use crate::transport::identify;
+
+/// Handlers get the context with the caller of their request in it.
+impl FromRequestParts<Context> for Context {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, state: &Context) -> Result<Self, Infallible> {
+        Ok(state.of(identify::caller(&parts.extensions)))
+    }
+}
+
+impl Context {
+    /// For another caller.
+    pub(in crate::transport) fn of(&self, caller: proffer_master_core::Caller) -> Self {
+        Context { caller, ..self.clone() }
+    }
+
+    /// Checks whether the caller may make such a call at all.
+    pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), Refusal> {
+        identify::check(&self.handle, &self.caller, operator_need(kind))
+    }
+
+    /// What the caller may see now.
+    pub(in crate::transport) fn visibility(&self) -> Visibility {
+        Visibility::of(&self.handle.access(), &self.caller)
+    }
+
+    /// The cluster as the caller sees it now.
+    pub(in crate::transport) async fn view(&self) -> Result<Arc<View>, Refusal> {
+        self.readers.view(self.visibility()).await
+    }
+}
