@@ -13,8 +13,10 @@ use crate::commands::service::ServicesArgs;
 use crate::commands::service::client::Client;
 use crate::commands::stream::JobsArgs;
 use crate::commands::{ClusterArgs, agents, all_tasks, is_active};
+use crate::credentials::Contexts;
 use crate::exit::Failure;
 use crate::output;
+use crate::target::GLOBAL_CONTEXT;
 
 /// A shell blocks while it completes.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -59,6 +61,7 @@ enum Kind {
     Job,
     /// What `why` explains.
     Target,
+    Context,
 }
 
 pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> Result<(), Failure> {
@@ -79,7 +82,7 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
     let names = tokio::time::timeout(TIMEOUT, names(kind, &matches)).await;
     let names = names.ok().flatten().unwrap_or_default();
     // Bash inserts a name without quotes, and other users choose the ids of tasks.
-    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    let is_word = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._@-".contains(c));
     let names = names.into_iter();
     output::lines(names.filter(|name| name.starts_with(prefix) && is_word(name) && !name.starts_with('-')))?;
     Ok(())
@@ -96,6 +99,11 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
         }
     }
     let matches = command.ignore_errors(true).try_get_matches_from(words).ok()?;
+    match crate::settings::global_context(&matches) {
+        Some(name) if name == CURSOR => return Some((Kind::Context, matches)),
+        Some(name) => drop(GLOBAL_CONTEXT.set(name.clone())),
+        None => {}
+    }
     let (top, matches) = matches.subcommand()?;
     let matches = matches.subcommand().map_or(matches, |(_, below)| below);
     let has_cursor = |id: &&str| {
@@ -106,6 +114,7 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
             .is_some_and(|mut raw| raw.any(|word| word == CURSOR))
     };
     let kind = match (top, matches.ids().map(clap::Id::as_str).find(has_cursor)?) {
+        (_, "context") | ("context", "name") => Kind::Context,
         (_, "agent") => Kind::Agent,
         (_, "task") => Kind::Task,
         ("service", "id") => Kind::Service,
@@ -119,14 +128,20 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
 }
 
 async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
-    let mut operator = ClusterArgs::from_arg_matches(matches).ok()?.operator();
+    let operator = || Some(ClusterArgs::from_arg_matches(matches).ok()?.operator());
     Some(match kind {
+        Kind::Context => Contexts::load()
+            .ok()?
+            .all
+            .into_iter()
+            .map(|context| context.name)
+            .collect(),
         Kind::Agent => {
-            let known = operator.get_agents().await.ok()?;
+            let known = operator()?.get_agents().await.ok()?;
             agents::all(&known).map(|agent| agent.hostname.clone()).collect()
         }
         Kind::Task => {
-            let tasks = all_tasks(operator.get_tasks().await.ok()?).into_iter();
+            let tasks = all_tasks(operator()?.get_tasks().await.ok()?).into_iter();
             tasks.filter(is_active).map(|task| task.task_id.value).collect()
         }
         Kind::Service | Kind::Instance => {
@@ -149,6 +164,7 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
             jobs.keys().cloned().collect()
         }
         Kind::Target => {
+            let mut operator = operator()?;
             let frameworks = operator.get_frameworks().await.ok()?.frameworks.into_iter();
             let subjects = operator.get_subjects().await.unwrap_or_default().into_iter();
             let subjects = subjects.map(|published| published.subject.name);
@@ -190,6 +206,10 @@ mod tests {
             ("proffer stream logs", Some(Kind::Job)),
             ("proffer stream stop", Some(Kind::Job)),
             ("proffer why", Some(Kind::Target)),
+            ("proffer --context", Some(Kind::Context)),
+            ("proffer tasks --context", Some(Kind::Context)),
+            ("proffer context use", Some(Kind::Context)),
+            ("proffer context rename old", None),
             ("proffer", None),
             ("proffer service", None),
             ("proffer service run", None),

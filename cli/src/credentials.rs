@@ -1,142 +1,273 @@
-//! The credential that commands show masters.
-//!
-//! It is that of the variable `PROFFER_CREDENTIAL`, else that of `proffer login`. Else the SDK looks for the administrator's token of a master
-//! of this machine.
-//! `proffer login` keeps one for each cluster, in lines of the masters' addresses, the token, and the time of its end in seconds since 1970:
+//! The credentials file: a line for each context, with its masters, its token, and the token's expiry in seconds since 1970.
 //!
 //! ```text
-//! 10.0.0.1:5050,10.0.0.2:5050 pfr_principal_… 1798675200
+//! 10.0.0.1:5050,10.0.0.2:5050 pfr_principal_… 1798675200 name=prod user=anna members=10.0.0.1:5050,10.0.0.2:5050 current
+//! # 10.1.0.1:5050 - - name=staging
 //! ```
+//!
+//! Older releases write and read only the first three words. A context without a token begins with `#`, so that they skip it.
 
-use std::fs;
-use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt as _;
+use std::fmt;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::utc;
+use proffer_identity::{Pin, Token};
+use proffer_proto::masters::MastersList;
+use proffer_proto::permissions::shell_word;
 use proffer_proto::whole_file::write_secretly;
-use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, Masters};
+use proffer_sdk::Masters;
 
+use crate::commands::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
 
-/// People are told so long before their token ends.
-const WARNED_BEFORE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+/// The built-in context of the master on this machine. It has no token, so the administrator's is found.
+pub(crate) const LOCAL: &str = "local";
+const ABSENT: &str = "-";
+const NAME_BYTES_MAX: usize = 64;
 
-/// Reads addresses of masters, and finds the credential for them.
-pub(crate) fn masters(text: &str) -> Result<Masters, String> {
-    let masters: Masters = text
-        .parse()
-        .map_err(|error: proffer_sdk::InvalidMasters| error.to_string())?;
-    if std::env::var_os(CREDENTIAL_VARIABLE).is_some_and(|value| !value.is_empty()) {
-        return Ok(masters);
-    }
-    match find(&masters)? {
-        Some(credential) => Ok(masters.with_credential(Some(credential))),
-        None => Ok(masters),
-    }
+/// A cluster, and the token for it. It has no `Debug`, because the token is a secret.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Context {
+    pub(crate) name: String,
+    pub(crate) addresses: Vec<String>,
+    /// The addresses that the masters reported. The others were typed, and stay when the group changes.
+    members: Vec<String>,
+    /// Absent after `proffer logout`.
+    pub(crate) token: Option<String>,
+    pub(crate) expires: Option<i64>,
+    pub(crate) user: Option<String>,
+    pub(crate) is_current: bool,
 }
 
-fn find(masters: &Masters) -> Result<Option<Credential>, String> {
-    if let Some(path) = file()
-        && let Some(text) = read(&path)?
-        && let Some(line) = text.lines().filter_map(Line::of).find(|line| line.is_for(masters))
-    {
-        line.warn();
-        let credential = Credential::read(line.token);
-        return credential
-            .map(Some)
-            .map_err(|error| format!("{}: {error}", path.display()));
+impl Context {
+    pub(crate) fn new(name: &str, addresses: &[String]) -> Self {
+        Self {
+            name: name.to_owned(),
+            addresses: addresses.to_vec(),
+            ..Self::default()
+        }
     }
-    Ok(None)
-}
 
-/// One cluster's line.
-struct Line<'a> {
-    addresses: &'a str,
-    token: &'a str,
-    ends: Option<u64>,
-}
-
-impl<'a> Line<'a> {
-    fn of(text: &'a str) -> Option<Self> {
-        let mut words = text.split_whitespace();
+    fn parse(line: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (addresses, token, rest) = match words[..] {
+            ["#", addresses, ABSENT, ref rest @ ..] => (addresses, None, rest),
+            [addresses, token, ref rest @ ..] if !addresses.starts_with('#') => (addresses, Some(token), rest),
+            _ => return None,
+        };
+        let field = |key: &str| rest.iter().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
+        let list = |text: &str| text.split(',').map(str::to_owned).collect();
         Some(Self {
-            addresses: words.next()?,
-            token: words.next()?,
-            ends: words.next().and_then(|ends| ends.parse().ok()),
+            name: field("name").unwrap_or_default().to_owned(),
+            addresses: list(addresses),
+            members: field("members").map(list).unwrap_or_default(),
+            token: token.map(str::to_owned),
+            expires: rest.first().and_then(|word| word.parse().ok()),
+            user: field("user").map(str::to_owned),
+            is_current: rest.contains(&"current"),
         })
     }
 
-    fn is_for(&self, masters: &Masters) -> bool {
-        let mut own = self.addresses.split(',');
-        own.any(|own| masters.addresses().iter().any(|address| address == own))
+    /// The key of its cluster.
+    pub(crate) fn pin(&self) -> Option<Pin> {
+        pin(self.token.as_deref()?)
     }
 
-    /// Tells a person whose token ends soon.
-    fn warn(&self) {
-        let now = utc::now();
-        if let Some(ends) = self.ends
-            && ends < (now + WARNED_BEFORE).as_secs()
-        {
-            let ends = utc::show(i64::try_from(ends).unwrap_or(i64::MAX));
-            eprintln!("your token ends at {ends}; an administrator can run \"proffer access renew\"");
+    pub(crate) fn has_any(&self, addresses: &[String]) -> bool {
+        self.addresses.iter().any(|own| addresses.contains(own))
+    }
+
+    /// Adds the members of the group, and drops former ones.
+    pub(crate) fn learn(&mut self, group: &MastersList) {
+        // From another host, a master's loopback address would lead to the wrong machine.
+        let is_remote = !self.addresses.iter().any(|address| is_loopback(address));
+        let members = group.masters.iter().map(|master| master.address.clone());
+        let members: Vec<String> = members
+            .filter(|address| address.parse::<Masters>().is_ok() && !(is_remote && is_loopback(address)))
+            .collect();
+        if members.is_empty() {
+            return;
+        }
+        let former = std::mem::replace(&mut self.members, members.clone());
+        self.addresses
+            .retain(|address| members.contains(address) || !former.contains(address));
+        for member in members {
+            if !self.addresses.contains(&member) {
+                self.addresses.push(member);
+            }
         }
     }
-}
 
-/// Keeps the token of a cluster in the place of an earlier one.
-pub(crate) fn keep(masters: &Masters, token: &str, ends_ms: Option<i64>) -> Result<PathBuf, Failure> {
-    let path = file().ok_or_else(|| {
-        let text = "there is no home directory to keep the token in; PROFFER_CREDENTIAL can hold it";
-        Failure::new(FailureKind::Unsupported, text)
-    })?;
-    let failed =
-        |error: std::io::Error| Failure::new(FailureKind::Failed, format!("cannot write {}: {error}", path.display()));
-    let before = read(&path).map_err(|error| Failure::new(FailureKind::Failed, error))?;
-    let text = with(&before.unwrap_or_default(), masters, token, ends_ms);
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory).map_err(failed)?;
+    fn write(&self, text: &mut String) -> fmt::Result {
+        use fmt::Write as _;
+        let mark = if self.token.is_some() { "" } else { "# " };
+        let token = self.token.as_deref().unwrap_or(ABSENT);
+        let expires = self.expires.map_or(ABSENT.to_owned(), |expires| expires.to_string());
+        write!(
+            text,
+            "{mark}{} {token} {expires} name={}",
+            self.addresses.join(","),
+            self.name
+        )?;
+        if let Some(user) = &self.user {
+            write!(text, " user={user}")?;
+        }
+        if !self.members.is_empty() {
+            write!(text, " members={}", self.members.join(","))?;
+        }
+        writeln!(text, "{}", if self.is_current { " current" } else { "" })
     }
-    write_secretly(&path, text).map_err(failed)?;
-    Ok(path)
 }
 
-/// Puts a token in the place of another, if that one is kept.
+/// The content of the file.
+#[derive(Clone)]
+pub(crate) struct Contexts {
+    /// [`LOCAL`] is always among them.
+    pub(crate) all: Vec<Context>,
+    /// Lines that are no contexts.
+    comments: String,
+}
+
+impl Contexts {
+    pub(crate) fn load() -> Result<Self, Failure> {
+        let text = file().map(|path| read(&path)).transpose()?;
+        Ok(Self::parse(&text.unwrap_or_default()))
+    }
+
+    /// Changes the file under a lock, so that concurrent commands lose no change.
+    pub(crate) fn update<T>(change: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
+        let path = file().ok_or_else(|| {
+            let text = "there is no home directory for the credentials file; set PROFFER_MASTER and PROFFER_CREDENTIAL instead";
+            Failure::new(FailureKind::Unsupported, text)
+        })?;
+        let failed =
+            |error: io::Error| Failure::new(FailureKind::Failed, format!("cannot write {}: {error}", path.display()));
+        let directory = path.parent().unwrap_or(&path);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        let lock = created.and_then(|()| File::open(directory)).map_err(failed)?;
+        // Some network file systems cannot lock a directory.
+        let _ = lock.lock();
+        let mut contexts = Self::parse(&read(&path)?);
+        let result = change(&mut contexts)?;
+        write_secretly(&path, contexts.text()).map_err(failed)?;
+        Ok(result)
+    }
+
+    pub(crate) fn parse(text: &str) -> Self {
+        let mut contexts = Self {
+            all: Vec::new(),
+            comments: String::new(),
+        };
+        for line in text.lines() {
+            match Context::parse(line) {
+                Some(context) => contexts.all.push(context),
+                None => contexts.comments += &format!("{line}\n"),
+            }
+        }
+        if contexts.get(LOCAL).is_err() {
+            contexts.all.push(Context::new(LOCAL, &[DEFAULT_MASTER.to_owned()]));
+        }
+        for index in 0..contexts.all.len() {
+            if contexts.all[index].name.is_empty() {
+                contexts.all[index].name = contexts.unused_name(host(&contexts.all[index].addresses[0]));
+            }
+        }
+        contexts
+    }
+
+    fn text(&self) -> String {
+        let mut text = self.comments.clone();
+        for context in self
+            .all
+            .iter()
+            .filter(|context| context.name != LOCAL || context.is_current)
+        {
+            context.write(&mut text).expect("a string can grow");
+        }
+        text
+    }
+
+    pub(crate) fn current(&self) -> Option<&Context> {
+        self.all.iter().find(|context| context.is_current)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<&Context, Failure> {
+        self.all.iter().find(|context| context.name == name).ok_or_else(|| {
+            let text = format!("no context is named `{name}`; `proffer context ls` lists them");
+            Failure::new(FailureKind::NotFound, text)
+        })
+    }
+
+    /// A context that may be changed.
+    pub(crate) fn get_mut(&mut self, name: &str) -> Result<&mut Context, Failure> {
+        self.get(name)?;
+        let found = self
+            .all
+            .iter_mut()
+            .find(|context| context.name == name && name != LOCAL);
+        found.ok_or_else(|| Failure::new(FailureKind::Usage, format!("the context `{LOCAL}` is built in")))
+    }
+
+    pub(crate) fn select(&mut self, name: &str) -> Result<(), Failure> {
+        self.get(name)?;
+        for context in &mut self.all {
+            context.is_current = context.name == name;
+        }
+        Ok(())
+    }
+
+    /// A valid name like `wanted` that no context has.
+    pub(crate) fn unused_name(&self, wanted: &str) -> String {
+        let valid = wanted.chars().map(|c| if is_name_char(c) { c } else { '-' });
+        let base: String = valid.skip_while(|c| *c == '-').take(NAME_BYTES_MAX - 8).collect();
+        let base = if base.is_empty() { "cluster".to_owned() } else { base };
+        let mut names = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
+        names.find(|name| self.get(name).is_err()).unwrap_or_default()
+    }
+}
+
+/// Checks the name for a new context.
+pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
+    let is_valid =
+        (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.starts_with('-') && name.chars().all(is_name_char);
+    let text = match name {
+        LOCAL => format!("the context `{LOCAL}` is built in; choose another name"),
+        _ if is_valid => return Ok(()),
+        _ => format!(
+            "invalid context name {name:?}: use 1 to {NAME_BYTES_MAX} characters of `A-Z a-z 0-9 . _ @ -`, and no leading `-`"
+        ),
+    };
+    Err(Failure::new(FailureKind::Usage, text))
+}
+
+/// The key of a token's cluster.
+pub(crate) fn pin(token: &str) -> Option<Pin> {
+    Token::of_setting(token).ok().map(|token| token.pin)
+}
+
+/// Replaces a token, if it is in the file.
 pub(crate) fn replace(before: &str, after: &str) -> Result<(), Failure> {
-    let Some(path) = file().filter(|_| before != after) else {
+    let has_it = |context: &Context| context.token.as_deref() == Some(before);
+    if before == after || !Contexts::load().is_ok_and(|contexts| contexts.all.iter().any(has_it)) {
         return Ok(());
-    };
-    let Some(text) = read(&path).ok().flatten().filter(|text| text.contains(before)) else {
-        return Ok(());
-    };
-    let written = write_secretly(&path, text.replace(before, after));
-    written.map_err(|error| Failure::new(FailureKind::Failed, format!("cannot write {}: {error}", path.display())))
-}
-
-fn with(before: &str, masters: &Masters, token: &str, ends_ms: Option<i64>) -> String {
-    let others = before
-        .lines()
-        .filter(|line| Line::of(line).is_none_or(|line| !line.is_for(masters)));
-    let ends = ends_ms.map_or(String::new(), |ends| format!(" {}", ends / 1000));
-    let own = format!("{masters} {token}{ends}");
-    others.chain([own.as_str()]).map(|line| format!("{line}\n")).collect()
-}
-
-/// The text of the file, if there is one. One that others can read is refused: they have the token already.
-fn read(path: &Path) -> Result<Option<String>, String> {
-    let failed = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
-    let metadata = match fs::metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        metadata => metadata.map_err(failed)?,
-    };
-    if metadata.mode() & 0o077 != 0 {
-        return Err(format!("{}: others can read it; \"chmod 600\" it", path.display()));
     }
-    fs::read_to_string(path).map(Some).map_err(failed)
+    Contexts::update(|contexts| {
+        for context in contexts.all.iter_mut().filter(|context| has_it(context)) {
+            context.token = Some(after.to_owned());
+        }
+        Ok(())
+    })
 }
 
-fn file() -> Option<PathBuf> {
+/// The time since the file was written.
+pub(crate) fn age() -> Option<Duration> {
+    fs::metadata(file()?).ok()?.modified().ok()?.elapsed().ok()
+}
+
+pub(crate) fn file() -> Option<PathBuf> {
     let of = |name: &str| {
         std::env::var_os(name)
             .filter(|value| !value.is_empty())
@@ -146,31 +277,92 @@ fn file() -> Option<PathBuf> {
     Some(directory?.join("proffer/credentials"))
 }
 
+/// The host of `host:port`.
+pub(crate) fn host(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = host(address);
+    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}
+
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "._@-".contains(c)
+}
+
+/// The text of the file; empty if there is none. A file that others can read is refused.
+fn read(path: &Path) -> Result<String, Failure> {
+    let failed =
+        |error: io::Error| Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", path.display()));
+    let metadata = match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
+        metadata => metadata.map_err(failed)?,
+    };
+    if metadata.mode() & 0o077 != 0 {
+        let path = path.display().to_string();
+        let text = format!("{path}: others can read it; run `chmod 600 {}`", shell_word(&path));
+        return Err(Failure::new(FailureKind::Usage, text));
+    }
+    fs::read_to_string(path).map_err(failed)
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
+    use proffer_proto::masters::Master;
+
     use super::*;
 
     #[test]
-    fn each_cluster_has_a_line() {
-        let masters = |text: &str| text.parse::<Masters>().unwrap();
-        let text = with("", &masters("a:1,b:1"), "t1", Some(5000));
-        let text = with(&text, &masters("c:1"), "t2", None);
-        assert_eq!(text, "a:1,b:1 t1 5\nc:1 t2\n");
-        let text = with(&text, &masters("b:1"), "t3", None);
-        assert_eq!(text, "c:1 t2\nb:1 t3\n");
+    fn a_file_of_an_older_release_gets_names_and_keeps_its_first_words() {
+        let mut contexts = Contexts::parse("# mine\na:1,b:1 t1 5\na:2 t2\n[::1]:1 t3\n");
+        assert!(contexts.current().is_none());
+        contexts.select("a-2").unwrap();
+        contexts.get_mut("1").unwrap().token = None;
+        let text = "# mine\na:1,b:1 t1 5 name=a\na:2 t2 - name=a-2 current\n# [::1]:1 - - name=1\n";
+        assert_eq!(contexts.text(), text);
+        assert!(Contexts::parse(text).all == contexts.all);
+    }
+
+    #[test]
+    fn a_context_follows_its_group_and_keeps_typed_addresses() {
+        let mut context = Context::new("prod", &["balancer:1".to_owned(), "a:1".to_owned()]);
+        let mut learn = |members: &[&str]| {
+            let master = |address: &&str| Master {
+                address: (*address).to_owned(),
+                ..Master::default()
+            };
+            context.learn(&MastersList {
+                masters: members.iter().map(master).collect(),
+                ..MastersList::default()
+            });
+            context.addresses.join(",")
+        };
+        assert_eq!(learn(&["127.0.0.1:1"]), "balancer:1,a:1");
+        assert_eq!(learn(&["b:1", "a:1"]), "balancer:1,a:1,b:1");
+        assert_eq!(learn(&["b:1", "c:1"]), "balancer:1,b:1,c:1");
+    }
+
+    #[test]
+    fn names_cannot_break_a_line_or_look_like_flags() {
+        for name in ["", "a b", "a\nb", "-x", LOCAL, &"x".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name}");
+            check_name(&Contexts::parse("").unused_name(name)).unwrap();
+        }
     }
 
     #[test]
     fn a_file_that_others_can_read_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("credentials");
-        assert_eq!(read(&path), Ok(None));
+        assert_eq!(read(&path).unwrap(), "");
         fs::write(&path, "text").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(read(&path).unwrap_err().contains("\"chmod 600\" it"));
+        assert!(read(&path).unwrap_err().message.contains("`chmod 600 /"));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(read(&path), Ok(Some("text".to_owned())));
+        assert_eq!(read(&path).unwrap(), "text");
     }
 }

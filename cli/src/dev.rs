@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_master::access::administrator;
+use proffer_proto::permissions::shell_word;
 
+use crate::commands::DEFAULT_MASTER;
+use crate::credentials::{Contexts, LOCAL};
 use crate::exit::{Failure, FailureKind};
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
@@ -114,10 +117,14 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         eprintln!("  token   {} (for curl and other programs)", token.display());
     }
     let masters = cluster.masters().to_string();
-    if masters != "127.0.0.1:5050" {
-        eprintln!("  for other commands: export PROFFER_MASTER={masters}");
+    // Without the variable, commands would go to the cluster of the current context.
+    let has_context = Contexts::load().is_ok_and(|all| all.current().is_some_and(|current| current.name != LOCAL));
+    let mut flag = String::new();
+    if masters != DEFAULT_MASTER || has_context {
+        flag = format!(" --master {}", shell_word(&masters));
+        eprintln!("  for other commands: export PROFFER_MASTER={}", shell_word(&masters));
     }
-    eprintln!("try `proffer run -- echo hello` in another terminal; Ctrl-C stops the cluster and its tasks");
+    eprintln!("try `proffer run{flag} -- echo hello` in another terminal; Ctrl-C stops the cluster and its tasks");
     watch(&mut cluster, &mut schedulers).await?;
     eprintln!("stopping");
     if let Some(schedulers) = schedulers {

@@ -1,12 +1,9 @@
 //! What a failed command says and the exit code it ends with.
 
 use std::fmt;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use proffer_proto::causes::with_causes;
-
-use crate::output::printable;
 
 /// Why a command failed; decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,8 +56,7 @@ impl Failure {
 
     /// Prints the message and gives the exit code.
     pub(crate) fn report(&self) -> ExitCode {
-        // Standard error may be on the same full disk.
-        let _ = writeln!(std::io::stderr(), "proffer: {}", printable(&self.message));
+        eprintln!("proffer: {}", self.message);
         ExitCode::from(self.kind.code())
     }
 }

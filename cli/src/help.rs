@@ -2,7 +2,8 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 6] = [
+    ("Log in", "login logout whoami context"),
     ("Run workloads", "run service stream"),
     (
         "Inspect a cluster",
@@ -11,7 +12,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Debug tasks", "logs exec attach stats kill"),
     (
         "Manage a cluster",
-        "maintenance masters quota weights reserve unreserve volumes state secret login access",
+        "maintenance masters quota weights reserve unreserve volumes state secret access",
     ),
     (
         "Start programs",

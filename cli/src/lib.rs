@@ -3,6 +3,13 @@
 //! It also holds every other program: `proffer master`, `proffer agent` and the schedulers are the same as the separate
 //! programs. So a machine needs only one file.
 
+/// Replaces the standard macro in this crate, so that no message can pass users' control characters to a terminal.
+macro_rules! eprintln {
+    ($($argument:tt)+) => {
+        $crate::output::message(format_args!($($argument)+))
+    };
+}
+
 mod commands;
 mod completions;
 mod credentials;
@@ -18,6 +25,8 @@ mod output;
 mod pages;
 pub mod preflight;
 mod settings;
+mod suggestion;
+mod target;
 mod times;
 mod watch;
 
@@ -36,6 +45,9 @@ pub use exit::{Failure, FailureKind};
     propagate_version = true
 )]
 struct Cli {
+    /// Context to use instead of the current one; the flag may also follow the command.
+    #[arg(long = "context", value_name = "NAME")]
+    global_context: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -211,11 +223,20 @@ enum Command {
     /// List, add and remove masters; transfer leadership; back up and restore.
     #[command(subcommand)]
     Masters(commands::masters::MastersCommand),
-    /// Log in to a cluster: reads a token from standard input and keeps it for further commands.
-    Login {
+    /// Log in to a cluster: read a token from standard input, and store it with the masters in a context.
+    Login(target::Selection),
+    /// Delete the stored token of a context.
+    Logout(target::Selection),
+    /// Show your name and permissions.
+    Whoami {
         #[command(flatten)]
         cluster: ClusterArgs,
+        #[command(flatten)]
+        format: commands::FormatArgs,
     },
+    /// List, switch, rename and remove contexts: the clusters that you have logged in to.
+    #[command(subcommand)]
+    Context(commands::context::ContextCommand),
     /// Say who may do what in the cluster, and let machines join it.
     #[command(subcommand)]
     Access(commands::access::AccessCommand),
@@ -260,6 +281,11 @@ enum Daemon {
     Master(Box<proffer_master::Args>),
     /// Run an agent.
     Agent(Box<proffer_agent::Args>),
+}
+
+/// The tree of commands and their flags.
+pub fn command() -> clap::Command {
+    settings::command()
 }
 
 /// Runs the command that the arguments name.
@@ -313,7 +339,8 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
         .worker_threads(2)
         .enable_all()
         .build()?;
-    runtime.block_on(async {
+    target::warn_of_expiry();
+    let running = async {
         let asked = match command {
             // They end as what they ran has ended.
             Command::Run { cluster, args } => return commands::run::run(&cluster, &args).await,
@@ -356,7 +383,10 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             Command::Kill { cluster, args } => commands::kill::run(&cluster, &args).await,
             Command::Masters(command) => commands::masters::run(command).await,
             Command::Access(command) => commands::access::run(command).await,
-            Command::Login { cluster } => commands::login::run(&cluster).await,
+            Command::Login(selection) => commands::login::login(&selection).await,
+            Command::Logout(selection) => commands::login::logout(&selection),
+            Command::Whoami { cluster, format } => commands::login::whoami(&cluster, &format).await,
+            Command::Context(command) => commands::context::run(command),
             Command::Secret(command) => commands::secret::run(command).await,
             Command::State(command) => commands::state::run(command).await,
             Command::Stream(command) => commands::stream::run(command).await,
@@ -364,6 +394,14 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             _ => unreachable!("dispatched before"),
         };
         asked.map(|()| ExitCode::SUCCESS)
+    };
+    runtime.block_on(async {
+        let refresh = target::Refresh::start();
+        let result = running.await;
+        if let Some(refresh) = refresh {
+            refresh.finish().await;
+        }
+        result
     })
 }
 
@@ -381,7 +419,8 @@ mod tests {
         // Nothing, or progress and confirmations.
         "agents drain, agents deactivate, agents reactivate, agents gone, maintenance schedule, maintenance unschedule, \
          maintenance start, maintenance stop, frameworks rm, weights set, reserve, unreserve, volumes create, volumes destroy, \
-         volumes grow, volumes shrink, kill, login, access rm, access grant, access revoke, access close, access open, \
+         volumes grow, volumes shrink, kill, login, logout, context use, context rm, context rename, \
+         access rm, access grant, access revoke, access close, access open, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, config check",

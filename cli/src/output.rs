@@ -113,6 +113,13 @@ pub(crate) fn bytes(bytes: &[u8]) -> io::Result<bool> {
     flush(io::stdout().write_all(bytes))
 }
 
+/// Prints a message to standard error, with symbols for control characters, and with suggested commands [adapted](crate::suggestion).
+pub(crate) fn message(message: fmt::Arguments<'_>) {
+    let text = printable(&crate::suggestion::text(&message.to_string()));
+    // Standard error may be on a full disk.
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
 /// Completes a write to standard output. Returns false if the pipe is closed.
 pub(crate) fn flush(written: io::Result<()>) -> io::Result<bool> {
     match written.and_then(|()| io::stdout().flush()) {

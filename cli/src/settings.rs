@@ -2,12 +2,14 @@
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand as _};
 use proffer_settings::{Origins, PROGRAMS};
 
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
-use crate::{Cli, Daemon, help};
+use crate::target::GLOBAL_CONTEXT;
+use crate::{Cli, Daemon, help, suggestion};
 
 /// The command with all that it takes.
 pub(crate) fn command() -> Command {
@@ -53,6 +55,11 @@ fn watch(matches: &ArgMatches) -> Option<(u64, Format)> {
     Some((*seconds, *deepest.try_get_one("output").ok()??))
 }
 
+/// The value of `--context` before the subcommand.
+pub(crate) fn global_context(matches: &ArgMatches) -> Option<&String> {
+    matches.try_get_one("global_context").ok()?
+}
+
 /// Prints a usage error, the help or the version, and exits. `clap::Error::exit` would ignore a failed write.
 fn exit(error: &clap::Error) -> ! {
     let printed = error.print();
@@ -84,9 +91,18 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
             }
         }
     }
-    let parsed = command
-        .try_get_matches_from_mut(arguments)
-        .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, watch(&matches))));
+    let parsed = command.try_get_matches_from_mut(arguments).and_then(|matches| {
+        if let Some(context) = global_context(&matches) {
+            // These read their file of settings only as the first word.
+            if let Some(program) = matches.subcommand_name().filter(|name| PROGRAMS.contains(name)) {
+                let text = format!("`proffer {program}` does not use contexts");
+                return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+            }
+            GLOBAL_CONTEXT.get_or_init(|| context.clone());
+        }
+        suggestion::remember(&matches);
+        Ok((Cli::from_arg_matches(&matches)?, watch(&matches)))
+    });
     let (cli, watch) = parsed.unwrap_or_else(|error| exit(&error.format(&mut command)));
     Parsed { cli, origins, watch }
 }

@@ -13,7 +13,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use crate::calls::CallError;
-use crate::connection::MESSAGE_BYTES_MAX;
 use crate::finder::Failed;
 use crate::leader::{Connection, Leader};
 use crate::masters::{Masters, leader_of, open};
@@ -32,6 +31,8 @@ pub use passes::Passes;
 
 pub use crate::master_group::{GroupClient, GroupError};
 
+/// Lists grow with the cluster, so an answer may be as long as gRPC allows.
+const ANSWER_BYTES_MAX: usize = u32::MAX as usize;
 /// How long a connection to an agent may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -207,7 +208,7 @@ fn attempt_within(
     timeout: Duration,
 ) -> BoxFuture<'_, Result<master::Response, (CallError, Failed)>> {
     Box::pin(async move {
-        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client = GrpcClient::new(connection.line.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         match proffer_http::timeout(timeout, client.submit(call)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             // An operator has no subscription: what fails a precondition cannot be done as things are.
@@ -263,7 +264,7 @@ impl AgentClient {
 
     fn on(channel: Channel, passes: Option<Passes>) -> Self {
         AgentClient {
-            client: AgentOperatorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            client: AgentOperatorClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX),
             authorization: None,
             passes,
         }

@@ -71,6 +71,8 @@ struct AgentRow {
     attributes: BTreeMap<String, Dual<Typed>>,
     /// Milliseconds since 1970.
     unreachable_since_ms: Option<i64>,
+    /// The agent is short of disk space.
+    disk_full: bool,
 }
 
 impl Row for AgentRow {
@@ -96,6 +98,7 @@ impl Row for AgentRow {
             self.address.to_string(),
             match since {
                 Some(since) => format!("{} since {}", self.state, show_time(since)),
+                None if self.disk_full => format!("{} (disk full)", self.state),
                 None => self.state.to_owned(),
             },
             self.total.to_string(),
@@ -255,6 +258,7 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(
         reserved: resources::reserved(&info.resources),
         attributes: attributes(&info.attributes),
         unreachable_since_ms: None,
+        disk_full: false,
     }));
     output::print(output.output, &rows)?;
     warn_incomplete(&operator);
@@ -288,6 +292,7 @@ fn row(agent: &Agent) -> AgentRow {
         reserved: resources::reserved(&agent.total_resources),
         attributes: attributes(&agent.agent_info.attributes),
         unreachable_since_ms: agent.unreachable_time.map(|time| time.nanoseconds / 1_000_000),
+        disk_full: agent.disk_full(),
     }
 }
 

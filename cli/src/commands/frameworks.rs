@@ -87,7 +87,7 @@ fn confirm(question: &str) -> Result<(), Failure> {
         let text = "--yes is needed if standard input is not a terminal";
         return Err(Failure::new(FailureKind::Usage, text));
     }
-    eprint!("{question} [y/N] ");
+    eprint!("{} [y/N] ", output::printable(question));
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;

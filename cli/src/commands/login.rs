@@ -1,47 +1,187 @@
-//! `proffer login`: keeps a token for the commands of this user.
+//! `proffer login`, `proffer logout` and `proffer whoami`.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
+use proffer_identity::administrators;
 use proffer_proto::utc;
-use proffer_sdk::operator::AccessClient;
-use proffer_sdk::{Credential, InvalidCredential};
+use proffer_sdk::Credential;
+use proffer_sdk::operator::GroupClient;
+use serde::Serialize;
 
-use super::{ClusterArgs, access};
-use crate::credentials;
+use super::context::warn_of_variables;
+use super::{ClusterArgs, DEFAULT_MASTER, FormatArgs, access};
+use crate::credentials::{self, Context, Contexts, LOCAL};
 use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Format, Row};
+use crate::target::{Refresh, Selection};
 
-/// A token is longer than no text that is worth reading.
+/// Far more than a token has.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
-/// Reads a token from standard input, asks the masters whose it is, and keeps it. Arguments would stay in the shell's history.
-pub(crate) async fn run(cluster: &ClusterArgs) -> Result<(), Failure> {
-    if std::io::stdin().is_terminal() {
-        eprint!("Token: ");
+/// Reads a token from standard input, verifies it, and stores it in a context, which becomes the current one. An argument would stay in
+/// the shell's history.
+pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
+    selection.context.as_deref().map(credentials::check_name).transpose()?;
+    let masters = selection.addresses(&Contexts::load()?)?;
+    let token = read()?;
+    let credential = Credential::read(&token).map_err(|error| Failure::new(FailureKind::Usage, error))?;
+    let cluster = ClusterArgs {
+        master: masters.with_credential(Some(credential)),
+        timeout: selection.timeout,
+        context: None,
+    };
+    let me = cluster.whoami().await?;
+    let mut context = Context::new("", cluster.master.addresses());
+    (context.token, context.user) = (Some(token), me.name.clone());
+    context.expires = me.ends_ms.map(|ends| ends / 1000);
+    // A token without any `list` may not see the group.
+    let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
+    let group = group.list().await.unwrap_or_default();
+    context.learn(&group);
+    let addresses = context.addresses.join(",");
+    let name = Contexts::update(|contexts| store(contexts, context, selection.context.as_deref(), &group.cluster))?;
+    let until = me.ends_ms.map(|ends| format!(" until {}", utc::show(ends / 1000)));
+    let file = credentials::file().unwrap_or_default();
+    let lines = [
+        format!(
+            "logged in as {}{}; the token is in {}",
+            me.name(),
+            until.unwrap_or_default(),
+            file.display()
+        ),
+        format!("{} may: {}", me.name(), access::grants::show(&me.grants)),
+        format!("the current context is `{name}`, with the masters {addresses}"),
+    ];
+    eprintln!("{}", lines.join("\n"));
+    if administrators::find(&[DEFAULT_MASTER.to_owned()]).is_some() {
+        eprintln!("`proffer context use {LOCAL}` makes you the administrator of this machine's master again");
     }
-    let text = read()?;
-    let wrong = |error: InvalidCredential| Failure::new(FailureKind::Usage, error);
-    let credential = Credential::read(&text).map_err(wrong)?;
-    let masters = cluster.master.clone().with_credential(Some(credential));
-    let mut client = AccessClient::new(masters).timeout(Duration::from_secs(cluster.timeout));
-    let me = client.whoami().await.map_err(|error| cluster.failure(error))?;
-    let path = credentials::keep(&cluster.master, &text, me.ends_ms)?;
-    let name = me.name.unwrap_or_default();
-    let until = me
-        .ends_ms
-        .map_or(String::new(), |ends| format!(" until {}", utc::show(ends / 1000)));
-    eprintln!("logged in as {name}{until}; the token is in {}", path.display());
-    eprintln!("{name} may: {}", access::show_grants(&me.grants));
+    warn_of_variables();
     Ok(())
+}
+
+/// Stores a context as the current one, and returns its name. Without a `name` it replaces that of the same user and cluster.
+fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster: &str) -> Result<String, Failure> {
+    let is_same = |old: &&Context| {
+        let is_same_cluster = old.pin() == new.pin() || old.has_any(&new.addresses);
+        old.name != LOCAL && is_same_cluster && (old.user.is_none() || old.user == new.user)
+    };
+    let same = contexts.current().into_iter().chain(&contexts.all).find(is_same);
+    let name = match (name, same, cluster) {
+        (Some(name), ..) => name.to_owned(),
+        (None, Some(old), _) => old.name.clone(),
+        (None, None, "") => contexts.unused_name(credentials::host(&new.addresses[0])),
+        (None, None, cluster) => contexts.unused_name(cluster),
+    };
+    new.name.clone_from(&name);
+    contexts.all.retain(|old| old.name != name);
+    // Older releases take the first line with a matching address.
+    contexts.all.insert(0, new);
+    contexts.select(&name)?;
+    Ok(name)
 }
 
 /// One line from a terminal, everything from a file or a pipe.
 fn read() -> Result<String, Failure> {
     let mut text = String::new();
-    match std::io::stdin().is_terminal() {
-        true => std::io::stdin().read_line(&mut text)?,
-        false => std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text)?,
-    };
-    // Whatever white space is in it would end up in the file.
+    if std::io::stdin().is_terminal() {
+        eprint!("Token: ");
+        std::io::stdin().read_line(&mut text)?;
+    } else {
+        std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text)?;
+    }
+    // White space would end up in the file.
     Ok(text.split_whitespace().collect())
+}
+
+/// Deletes the token of a context. The context keeps its masters for the next login.
+pub(crate) fn logout(selection: &Selection) -> Result<(), Failure> {
+    let Some(name) = selection
+        .stored(&Contexts::load()?)?
+        .map(|context| context.name.clone())
+    else {
+        let text = "you are not logged in there; `proffer context ls` lists the contexts";
+        return Err(Failure::new(FailureKind::NotFound, text));
+    };
+    Contexts::update(|contexts| {
+        let context = contexts.get_mut(&name)?;
+        (context.token, context.expires) = (None, None);
+        Ok(())
+    })?;
+    eprintln!("logged out of `{name}`; copies of the token stay valid until an administrator renews or removes it");
+    Ok(())
+}
+
+#[derive(Debug, Serialize)]
+struct CallerRow {
+    /// Absent without a credential, in an open cluster.
+    name: Option<String>,
+    /// Absent if the token is not from a context.
+    context: Option<String>,
+    masters: Vec<String>,
+    rights: access::grants::RightsField,
+    users: Vec<String>,
+    token_ends: Option<String>,
+}
+
+impl Row for CallerRow {
+    const TITLES: &'static [&'static str] = &["NAME", "CONTEXT", "MASTERS", "RIGHTS", "USERS", "TOKEN ENDS"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.name.as_deref().unwrap_or("-").to_owned(),
+            self.context.as_deref().unwrap_or("-").to_owned(),
+            self.masters.join(","),
+            self.rights.to_string(),
+            self.users.join(","),
+            self.token_ends.as_deref().unwrap_or("never").to_owned(),
+        ]
+    }
+}
+
+/// Prints who the caller is to the masters.
+pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result<(), Failure> {
+    let me = cluster.whoami().await?;
+    let row = CallerRow {
+        context: cluster.context.clone(),
+        masters: cluster.master.addresses().to_vec(),
+        rights: access::grants::field(&me.grants),
+        users: me.grants.users().map(str::to_owned).collect(),
+        token_ends: me.ends_ms.map(|ends| utc::show(ends / 1000)),
+        name: me.name,
+    };
+    match format.output {
+        Format::Table => output::print(Format::Table, &[row])?,
+        format => output::document(format, &row)?,
+    }
+    Refresh::now().await;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_identity::{Authority, Kind, Secret, Token};
+
+    use super::*;
+
+    #[test]
+    fn a_login_replaces_only_the_token_of_the_same_user_and_cluster() {
+        let (red, blue) = (Authority::generate().pin(), Authority::generate().pin());
+        let mut contexts = Contexts::parse("");
+        let mut login = |pin, address: &str, user: &str, name| {
+            let mut context = Context::new("", &[address.to_owned()]);
+            context.token = Some(Token::new(Kind::Principal, pin, [0; 10], Secret::random()).to_string());
+            context.user = Some(user.to_owned());
+            let name = store(&mut contexts, context, name, "proffer").unwrap();
+            assert_eq!(contexts.current().unwrap().name, name);
+            name
+        };
+        assert_eq!(login(red, "a:1", "anna", None), "proffer");
+        assert_eq!(login(red, "b:1", "anna", None), "proffer");
+        assert_eq!(login(red, "b:1", "bert", None), "proffer-2");
+        assert_eq!(login(blue, "c:1", "anna", None), "proffer-3");
+        assert_eq!(login(red, "a:1", "anna", Some("red")), "red");
+        assert_eq!(contexts.all.len(), 5);
+    }
 }

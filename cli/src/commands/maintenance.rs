@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use proffer_proto::permissions::shell_word;
 use proffer_proto::utc;
 use proffer_proto::v1::allocator::inverse_offer_status::Status;
 use proffer_proto::v1::maintenance::{Schedule, Window};
@@ -172,8 +173,9 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     for machine in status.draining_machines {
         if machine.agents == Some(0) && machines.contains(&machine.id) {
             eprintln!(
-                "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance unschedule` cancels",
-                show(&machine.id)
+                "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance unschedule {}` cancels",
+                show(&machine.id),
+                shell_word(machine.id.hostname.as_deref().unwrap_or(machine.id.ip()))
             );
         }
     }

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::{ClusterArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Row};
+use crate::target::Refresh;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MastersCommand {
@@ -187,6 +188,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
         }
     };
     let list = result.map_err(|error| failure(&cluster, error))?;
+    Refresh::now().await;
     if list.leader.is_none() {
         eprintln!("no master leads at the moment; this list is from a follower");
     }

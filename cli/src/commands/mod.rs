@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod agents;
 pub(crate) mod attach;
 pub(crate) mod config;
+pub(crate) mod context;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod frameworks;
@@ -37,34 +38,57 @@ pub(crate) mod why;
 
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use proffer_proto::access::Me;
 use proffer_proto::v1::{Resource, Task, TaskState, master};
 use proffer_sdk::operator::{AccessClient, GroupError, OperatorClient};
 use proffer_sdk::{CallError, Masters};
 
-use crate::credentials;
 use crate::exit::{Failure, FailureKind};
-use crate::output::Format;
+use crate::output::{Format, printable};
+use crate::target::Selection;
 
 /// Where a master of this machine is reached.
 pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 
 /// How every asking command finds its cluster and prints.
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone)]
 pub(crate) struct ClusterArgs {
-    /// Addresses of the masters, as `host:port`, separated by commas.
-    #[arg(
-        long,
-        short = 'm',
-        env = "PROFFER_MASTER",
-        default_value = DEFAULT_MASTER,
-        value_name = "ADDRESSES",
-        value_parser = credentials::masters
-    )]
+    /// The masters, with the credential for them.
     pub(crate) master: Masters,
     /// Seconds to wait for a leading master.
-    #[arg(long, default_value_t = 5, value_name = "SECONDS")]
     pub(crate) timeout: u64,
+    /// The context whose token is used.
+    context: Option<String>,
+}
+
+impl clap::Args for ClusterArgs {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        Selection::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Selection::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for ClusterArgs {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let selection = Selection::from_arg_matches(matches)?;
+        let invalid = |failure: Failure| clap::Error::raw(ErrorKind::ValueValidation, printable(&failure.message));
+        let (master, context) = selection.resolve().map_err(invalid)?;
+        let timeout = selection.timeout;
+        Ok(Self {
+            master,
+            timeout,
+            context,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
 }
 
 /// How a listing is printed.
@@ -167,7 +191,8 @@ impl ClusterArgs {
                 self.master,
                 self.timeout,
                 match self.master.to_string() == DEFAULT_MASTER {
-                    true => "; is one running there? `proffer dev` starts one, and --master names others",
+                    true =>
+                        "; is one running there? `proffer dev` starts one; for another cluster use --master, or `proffer login --master HOST`",
                     false => "",
                 }
             ),

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::v1::master::response::GetAgents;
-use proffer_proto::v1::{AgentId, Task};
+use proffer_proto::v1::task_status::Reason;
+use proffer_proto::v1::{AgentId, Task, TaskStatus};
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
@@ -75,6 +76,18 @@ fn hosts(agents: &GetAgents) -> BTreeMap<AgentId, String> {
     known.collect()
 }
 
+/// The message, with the output of a check if the masters show it to the caller.
+fn message(status: &TaskStatus) -> String {
+    let is_of_check = matches!(
+        status.reason(),
+        Reason::TaskCheckStatusUpdated | Reason::TaskHealthCheckStatusUpdated
+    );
+    match status.data() {
+        output @ [_, ..] if is_of_check => format!("{}: {}", status.message(), String::from_utf8_lossy(output)),
+        _ => status.message().to_owned(),
+    }
+}
+
 fn row(task: &Task, hosts: &BTreeMap<AgentId, String>) -> TaskRow {
     TaskRow {
         id: task.task_id.value.clone(),
@@ -84,6 +97,6 @@ fn row(task: &Task, hosts: &BTreeMap<AgentId, String>) -> TaskRow {
         hostname: hosts.get(&task.agent_id).cloned().into(),
         state: state_name(task.state()),
         resources: resources::field(&task.resources),
-        message: optional(task.statuses.last().map_or("", |status| status.message())),
+        message: optional(task.statuses.last().map(message).unwrap_or_default()),
     }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
         let text = match status::read(cluster).await {
             Ok(model) => picture(&model, size),
             // The masters may be back at the next look.
-            Err(failure) => format!("{failure}\n"),
+            Err(failure) => output::printable(&failure.message),
         };
         output::text(&format!("{CLEAR}{}", text.trim_end()))?;
         tokio::time::sleep(Duration::from_secs(args.interval)).await;

@@ -1,5 +1,6 @@
 //! `proffer volumes`.
 
+use proffer_proto::permissions::shell_word;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::call::{CreateVolumes, DestroyVolumes, GrowVolume, ShrinkVolume, Type};
 use proffer_proto::v1::master::response::get_agents::Agent;
@@ -180,8 +181,13 @@ fn space(agent: Option<&Agent>, role: &str, mebibytes: f64) -> Result<Resource, 
     let found = all.to_wire().into_iter().find(enough);
     let scalar = Some(value::Scalar { value: mebibytes });
     found.map(|disk| Resource { scalar, ..disk }).ok_or_else(|| {
-        let text =
-            format!("the agent has less than {mebibytes} MiB of disk reserved for `{role}`; reserve it first with `proffer reserve`");
+        let id = agent.and_then(|agent| agent.agent_info.id.as_ref());
+        let text = format!(
+            "the agent has less than {mebibytes} MiB of disk reserved for `{role}`; reserve it first with `proffer reserve {} \
+             disk:{mebibytes} --role {}`",
+            id.map_or("AGENT", |id| &id.value),
+            shell_word(role)
+        );
         Failure::new(FailureKind::NotFound, text)
     })
 }

@@ -9,7 +9,7 @@ use crate::exit::{Failure, FailureKind};
 pub(crate) struct ChangeArgs {
     /// Name of the person or program.
     name: String,
-    /// Right: list, read, exec, run, manage, operate or admin.
+    /// Right: list, read, exec, run, manage, operate, admin or metrics.
     #[arg(value_parser = grants::right, required_unless_present_any = ["users", "namespaces"])]
     right: Option<Right>,
     /// Roles that the right is for, with the roles below them; `all` for every role.
@@ -26,8 +26,8 @@ pub(crate) struct ChangeArgs {
 impl ChangeArgs {
     fn grants(&self) -> Result<Grants, Failure> {
         let grant = |right: Right| {
-            if self.roles.is_empty() && !grants::is_of_cluster(right) {
-                let text = format!("`{}` needs one role or more, or `{ALL}`", grants::name(right));
+            if self.roles.is_empty() && !right.is_cluster_wide() {
+                let text = format!("`{}` needs one role or more, or `{ALL}`", right.name());
                 return Err(Failure::new(FailureKind::Usage, text));
             }
             Ok(Grant {

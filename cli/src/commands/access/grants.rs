@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::permissions::ALL;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::output::Dual;
 
 const RIGHTS: [Right; 8] = [
     Right::List,
@@ -15,23 +19,14 @@ const RIGHTS: [Right; 8] = [
     Right::Admin,
     Right::Metrics,
 ];
-/// Stands for every role.
-pub(super) const ALL: &str = "all";
 
-/// A right as it is written.
-pub(super) fn name(right: Right) -> String {
-    right.as_str_name().to_ascii_lowercase()
-}
+/// The roles of each right, or true for a right without roles; as a string, `list=all read=web`.
+pub(in crate::commands) type RightsField = Dual<BTreeMap<String, Value>>;
 
 /// Reads the name of a right.
 pub(super) fn right(text: &str) -> Result<Right, String> {
-    let found = RIGHTS.into_iter().find(|right| name(*right) == text);
-    found.ok_or_else(|| format!("one of {} is accepted", RIGHTS.map(name).join(", ")))
-}
-
-/// Whether a right is for the whole cluster, and has no roles.
-pub(super) fn is_of_cluster(right: Right) -> bool {
-    matches!(right, Right::Operate | Right::Admin | Right::Metrics)
+    let found = RIGHTS.into_iter().find(|right| right.name() == text);
+    found.ok_or_else(|| format!("one of {} is accepted", RIGHTS.map(Right::name).join(", ")))
 }
 
 /// A right with its roles, as `read=web,db`, or one for the whole cluster, as `operate`.
@@ -40,8 +35,8 @@ pub(super) fn grant(text: &str) -> Result<Grant, String> {
         Some((name, roles)) => (right(name)?, roles.split(',').map(str::to_owned).collect()),
         None => (right(text)?, Vec::new()),
     };
-    if roles.is_empty() && !is_of_cluster(right) {
-        let name = name(right);
+    if roles.is_empty() && !right.is_cluster_wide() {
+        let name = right.name();
         return Err(format!("`{name}` needs roles: {name}=web,db, or {name}={ALL}"));
     }
     Ok(Grant {
@@ -142,11 +137,23 @@ impl From<Entry> for Grants {
     }
 }
 
+/// The rights as a field of a row.
+pub(in crate::commands) fn field(grants: &Grants) -> RightsField {
+    let rights = grants.rights.iter().map(|grant| {
+        let roles = match grant.right().is_cluster_wide() {
+            true => Value::Bool(true),
+            false => grant.roles.clone().into(),
+        };
+        (grant.right().name(), roles)
+    });
+    Dual::new(rights.collect(), show(grants))
+}
+
 /// The rights in one line, as `list=all read=web operate`.
 pub(in crate::commands) fn show(grants: &Grants) -> String {
     let one = |grant: &Grant| match grant.roles.is_empty() {
-        true => name(grant.right()),
-        false => format!("{}={}", name(grant.right()), grant.roles.join(",")),
+        true => grant.right().name(),
+        false => format!("{}={}", grant.right().name(), grant.roles.join(",")),
     };
     let all: Vec<String> = grants.rights.iter().map(one).collect();
     match all.is_empty() {

@@ -1,22 +1,18 @@
 //! `proffer access ls`.
 
-use std::collections::BTreeMap;
-
 use proffer_proto::access::Principal;
 use proffer_proto::utc;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::{AccessArgs, grants};
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{self, Dual, Row};
+use crate::output::{self, Row};
 
 #[derive(Debug, Serialize)]
 struct PrincipalRow {
     name: String,
-    /// The roles of each right, or true for a right without roles; as a string, `list=all read=web`.
-    rights: Dual<BTreeMap<String, Value>>,
+    rights: grants::RightsField,
     users: Vec<String>,
     namespaces: Vec<String>,
     /// Whether it has a token at all.
@@ -51,16 +47,9 @@ impl Row for PrincipalRow {
 impl From<&Principal> for PrincipalRow {
     fn from(principal: &Principal) -> Self {
         let latest = principal.tokens.last();
-        let rights = principal.grants.rights.iter().map(|grant| {
-            let roles = match grants::is_of_cluster(grant.right()) {
-                true => Value::Bool(true),
-                false => grant.roles.clone().into(),
-            };
-            (grants::name(grant.right()), roles)
-        });
         Self {
             name: principal.name.clone(),
-            rights: Dual::new(rights.collect(), grants::show(&principal.grants)),
+            rights: grants::field(&principal.grants),
             users: principal.grants.users.clone(),
             namespaces: principal.grants.namespaces.clone(),
             has_token: latest.is_some(),

@@ -3,7 +3,7 @@
 mod add;
 mod change;
 mod file;
-mod grants;
+pub(super) mod grants;
 mod join;
 mod key;
 mod ls;
@@ -13,10 +13,8 @@ mod status;
 
 use std::path::PathBuf;
 
+use proffer_proto::permissions::ALL;
 use proffer_sdk::operator::AccessClient;
-
-use grants::ALL;
-pub(super) use grants::show as show_grants;
 
 use super::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};

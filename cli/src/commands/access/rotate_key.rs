@@ -4,7 +4,7 @@ use proffer_sdk::CallError;
 
 use super::AccessArgs;
 use crate::exit::{Failure, FailureKind};
-use crate::{credentials, output};
+use crate::{credentials, output, suggestion};
 
 pub(super) async fn run(access: &AccessArgs) -> Result<(), Failure> {
     let masters = &access.cluster.master;
@@ -31,8 +31,9 @@ pub(super) async fn run(access: &AccessArgs) -> Result<(), Failure> {
             rotated.missed
         );
     }
-    text += "people and programs that were not connected need `proffer access renew`\nback up the new cluster.key\n";
-    Ok(output::text(&text)?)
+    text +=
+        "people and programs that were not connected need `proffer access renew NAME`\nback up the new cluster.key\n";
+    Ok(output::text(&suggestion::text(&text))?)
 }
 
 /// Finds out which key the masters have after a rotation that was not answered.

@@ -8,6 +8,7 @@ use super::AccessArgs;
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{self, Format, Row};
+use crate::suggestion;
 
 #[derive(Debug, Serialize)]
 struct StatusObject {
@@ -77,7 +78,7 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
     };
     match output.output {
         Format::Table => {
-            output::text(mode(status.closed))?;
+            output::text(&suggestion::text(mode(status.closed)))?;
             if !status.unknown.is_empty() {
                 output::print(Format::Table, &status.unknown)?;
             }

@@ -1,7 +1,7 @@
 //! The standard streams of this process as a data channel: no error is mistaken for the end of the data.
 
 use std::fmt;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::event::{PollFd, PollFlags};
@@ -9,7 +9,6 @@ use rustix::io::Errno;
 use tokio::sync::mpsc;
 
 use crate::exit::{Failure, FailureKind};
-use crate::output::printable;
 
 /// The exit code after the reader closed the pipe, as a shell reports SIGPIPE.
 pub(crate) const BROKEN_PIPE_CODE: u8 = 141;
@@ -58,10 +57,9 @@ impl fmt::Display for Stream {
     }
 }
 
-/// Prints a message of this command. Unlike `eprintln!` it does not panic when standard error fails.
+/// Prints a message of this command. Other tasks go on while standard error blocks.
 pub(crate) fn warn(message: impl fmt::Display) {
-    let message = printable(&message.to_string());
-    let _ = tokio::task::block_in_place(|| writeln!(io::stderr(), "proffer: {message}"));
+    tokio::task::block_in_place(|| eprintln!("proffer: {message}"));
 }
 
 /// Reads standard input on a detached thread, until the receiver is dropped. The last item is an empty chunk or an error.

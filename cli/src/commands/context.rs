@@ -1,0 +1,106 @@
+//! `proffer context`: the clusters and tokens that `proffer login` has stored.
+
+use proffer_proto::utc;
+use serde::Serialize;
+
+use super::FormatArgs;
+use crate::credentials::{self, Context, Contexts, LOCAL};
+use crate::exit::{Failure, FailureKind};
+use crate::output::{self, Row};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum ContextCommand {
+    /// List contexts.
+    Ls(FormatArgs),
+    /// Make a context the current one.
+    Use {
+        /// Name of the context; `local` is the master on this machine.
+        name: String,
+    },
+    /// Remove a context with its token.
+    Rm {
+        /// Name of the context.
+        name: String,
+    },
+    /// Rename a context.
+    Rename {
+        /// Name of the context.
+        name: String,
+        /// Its new name.
+        new_name: String,
+    },
+}
+
+#[derive(Debug, Serialize)]
+struct ContextRow {
+    name: String,
+    current: bool,
+    user: Option<String>,
+    masters: Vec<String>,
+    has_token: bool,
+    token_ends: Option<String>,
+}
+
+impl Row for ContextRow {
+    const TITLES: &'static [&'static str] = &["CURRENT", "NAME", "USER", "MASTERS", "TOKEN ENDS"];
+
+    fn cells(&self) -> Vec<String> {
+        let never = if self.has_token { "never" } else { "has none" };
+        vec![
+            if self.current { "*" } else { "" }.to_owned(),
+            self.name.clone(),
+            self.user.as_deref().unwrap_or("-").to_owned(),
+            self.masters.join(","),
+            self.token_ends.as_deref().unwrap_or(never).to_owned(),
+        ]
+    }
+}
+
+pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
+    match command {
+        ContextCommand::Ls(format) => {
+            let contexts = Contexts::load()?;
+            let current = contexts.current().map_or(LOCAL, |context| &context.name);
+            let row = |context: &Context| ContextRow {
+                name: context.name.clone(),
+                current: context.name == current,
+                user: context.user.clone(),
+                masters: context.addresses.clone(),
+                has_token: context.token.is_some(),
+                token_ends: context.expires.map(utc::show),
+            };
+            let mut rows: Vec<ContextRow> = contexts.all.iter().map(row).collect();
+            rows.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(output::print(format.output, &rows)?)
+        }
+        ContextCommand::Use { name } => {
+            Contexts::update(|contexts| contexts.select(&name))?;
+            eprintln!("the current context is `{name}`");
+            warn_of_variables();
+            Ok(())
+        }
+        ContextCommand::Rm { name } => Contexts::update(|contexts| {
+            contexts.get_mut(&name)?;
+            contexts.all.retain(|context| context.name != name);
+            Ok(())
+        }),
+        ContextCommand::Rename { name, new_name } => Contexts::update(|contexts| {
+            credentials::check_name(&new_name)?;
+            if contexts.get(&new_name).is_ok() {
+                let text = format!("the context `{new_name}` exists; `proffer context rm {new_name}` removes it");
+                return Err(Failure::new(FailureKind::Usage, text));
+            }
+            contexts.get_mut(&name)?.name = new_name;
+            Ok(())
+        }),
+    }
+}
+
+/// Names the variables that take precedence over the current context.
+pub(super) fn warn_of_variables() {
+    for name in ["PROFFER_CONTEXT", "PROFFER_MASTER", proffer_sdk::CREDENTIAL_VARIABLE] {
+        if std::env::var_os(name).is_some_and(|value| !value.is_empty()) {
+            eprintln!("{name} is set, and takes precedence over the current context");
+        }
+    }
+}

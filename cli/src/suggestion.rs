@@ -1,0 +1,150 @@
+//! Suggested commands in messages, adapted so that they reach the same cluster and scheduler as the command that was run.
+
+use std::sync::OnceLock;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use proffer_proto::permissions::shell_word;
+
+use crate::target::GLOBAL_CONTEXT;
+
+/// The flags of this process. Variables need no repeating, because the shell still has them.
+static FLAGS: OnceLock<Flags> = OnceLock::new();
+
+#[derive(Debug, Default)]
+struct Flags {
+    /// `--master` and `--context`.
+    cluster: String,
+    /// The first word of the command, such as `service`.
+    family: String,
+    /// `--framework` and `--control` of `service` or `stream`.
+    scheduler: String,
+}
+
+/// Records the flags of this process.
+pub(crate) fn remember(matches: &ArgMatches) {
+    FLAGS.get_or_init(|| Flags::of(matches));
+}
+
+/// Adapts one command, such as `proffer tasks --all`.
+#[allow(dead_code)]
+pub(crate) fn command(line: &str) -> String {
+    FLAGS.get().map_or_else(|| line.to_owned(), |flags| flags.command(line))
+}
+
+/// Adapts the commands that a message has in backticks or double quotes.
+pub(crate) fn text(message: &str) -> String {
+    FLAGS
+        .get()
+        .map_or_else(|| message.to_owned(), |flags| flags.text(message))
+}
+
+impl Flags {
+    fn of(matches: &ArgMatches) -> Self {
+        let mut deepest = matches;
+        while let Some((_, below)) = deepest.subcommand() {
+            deepest = below;
+        }
+        let flag = |id: &str| {
+            let value = deepest.try_get_raw(id).ok()??.next()?.to_str()?;
+            let is_flag = deepest.value_source(id) == Some(ValueSource::CommandLine);
+            is_flag.then(|| format!(" --{id} {}", shell_word(value)))
+        };
+        let global = GLOBAL_CONTEXT
+            .get()
+            .map(|name| format!(" --context {}", shell_word(name)));
+        let family = matches.subcommand_name().unwrap_or_default();
+        let scheduler = ["framework", "control"].map(flag).into_iter().flatten();
+        Self {
+            cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
+            scheduler: scheduler.filter(|_| matches!(family, "service" | "stream")).collect(),
+            family: family.to_owned(),
+        }
+    }
+
+    fn command(&self, line: &str) -> String {
+        let (head, tail) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
+        let is_complete = [" --master ", " --context ", " --help"]
+            .iter()
+            .any(|flag| head.contains(flag));
+        if is_complete || self.cluster.is_empty() && self.scheduler.is_empty() {
+            return line.to_owned();
+        }
+        let all = crate::settings::command();
+        let mut words = head.split(' ').skip(1);
+        let is_of_family = words.clone().next() == Some(&self.family);
+        let mut command = &all;
+        while let Some(below) = words.next().and_then(|word| command.find_subcommand(word)) {
+            command = below;
+        }
+        if !command.get_arguments().any(|flag| flag.get_id() == "context") {
+            return line.to_owned();
+        }
+        let scheduler = if is_of_family && !head.contains(" --framework ") {
+            &self.scheduler
+        } else {
+            ""
+        };
+        format!("{head}{}{scheduler}{tail}", self.cluster)
+    }
+
+    fn text(&self, message: &str) -> String {
+        let (mut adapted, mut rest) = (String::new(), message);
+        while let Some(start) = ["`proffer ", "\"proffer "]
+            .iter()
+            .filter_map(|mark| rest.find(mark))
+            .min()
+        {
+            let (before, quoted) = rest.split_at(start + 1);
+            let Some((line, after)) = quoted.split_once(&before[start..]) else {
+                break;
+            };
+            // An administrator has other contexts.
+            let is_for_other = before[..start].ends_with("administrator can run ");
+            adapted += before;
+            adapted += &if is_for_other {
+                line.to_owned()
+            } else {
+                self.command(line)
+            };
+            adapted += &before[start..];
+            rest = after;
+        }
+        adapted + rest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flags(line: &str) -> Flags {
+        Flags::of(&crate::settings::command().get_matches_from(line.split(' ')))
+    }
+
+    #[test]
+    fn a_suggestion_gets_the_flags_that_its_command_takes() {
+        let flags = flags("proffer service ls -m [::1]:1 --framework blue");
+        for (message, adapted) in [
+            (
+                "see `proffer tasks --all`.",
+                "see `proffer tasks --all --master '[::1]:1'`.",
+            ),
+            ("\"proffer login\"", "\"proffer login --master '[::1]:1'\""),
+            ("`proffer run -- true`", "`proffer run --master '[::1]:1' -- true`"),
+            (
+                "`proffer service show web`, `proffer stream ls`",
+                "`proffer service show web --master '[::1]:1' --framework blue`, `proffer stream ls --master '[::1]:1'`",
+            ),
+        ] {
+            assert_eq!(flags.text(message), adapted);
+        }
+        for unchanged in [
+            "`proffer dev` or `proffer context ls`",
+            "an administrator can run \"proffer access renew anna\"",
+            "`proffer login --help` `proffer tasks",
+        ] {
+            assert_eq!(flags.text(unchanged), unchanged);
+        }
+    }
+}

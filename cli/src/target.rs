@@ -1,0 +1,311 @@
+//! Selection of the cluster and the token of a command.
+//!
+//! Flags precede variables, and variables precede the current context. Where the address does not decide which token applies, a TLS
+//! handshake does: a token names the key of its cluster, and is never sent to a server with another key.
+
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, value_parser};
+use proffer_proto::utc;
+use proffer_sdk::operator::GroupClient;
+use proffer_sdk::{Credential, Masters};
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::commands::DEFAULT_MASTER;
+use crate::credentials::{self, Context, Contexts};
+use crate::exit::{Failure, FailureKind};
+
+/// Users are warned this long before their token expires.
+const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+/// For the handshakes with one token's key.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this time a command waits for the list of masters, even if one of them is slow.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long any other command waits for it at its end.
+const REFRESH_GRACE: Duration = Duration::from_millis(100);
+
+/// The value of `--context` before the subcommand.
+pub(crate) static GLOBAL_CONTEXT: OnceLock<String> = OnceLock::new();
+/// The context whose token this process uses.
+static IN_USE: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
+
+/// The flags and variables that select a cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Selection {
+    master: Option<Masters>,
+    pub(crate) context: Option<String>,
+    /// The context is named by a flag, and not by the variable.
+    is_flag: bool,
+    /// Seconds to wait for a leading master.
+    pub(crate) timeout: u64,
+}
+
+impl clap::Args for Selection {
+    fn augment_args(command: Command) -> Command {
+        let flag = |id: &'static str, value_name: &'static str| Arg::new(id).long(id).value_name(value_name);
+        command.args([
+            flag("master", "ADDRESSES")
+                .short('m')
+                .env("PROFFER_MASTER")
+                .value_parser(|text: &str| text.parse::<Masters>())
+                .help("Addresses of the masters, as `host:port`, separated by commas; by default those of the context, or 127.0.0.1:5050"),
+            flag("context", "NAME")
+                .env("PROFFER_CONTEXT")
+                .help("Context: a cluster and a token that `proffer login` has stored; by default the current one"),
+            flag("timeout", "SECONDS")
+                .default_value("5")
+                .value_parser(value_parser!(u64))
+                .help("Seconds to wait for a leading master"),
+        ])
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for Selection {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let named = matches.get_one::<String>("context");
+        let flag = named.filter(|_| is_flag("context")).or(GLOBAL_CONTEXT.get());
+        let master = matches
+            .get_one("master")
+            .filter(|_| is_flag("master") || flag.is_none());
+        Ok(Self {
+            master: master.cloned(),
+            context: flag.or(named.filter(|name| !name.is_empty())).cloned(),
+            is_flag: flag.is_some(),
+            timeout: matches.get_one("timeout").copied().unwrap_or_default(),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Selection {
+    /// The masters with their credential, and the name of the context whose token that is.
+    pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
+        let of_environment = Credential::of_environment().map_err(usage)?;
+        let contexts = match Contexts::load() {
+            // A program with its own credential does not depend on the file.
+            Err(_) if of_environment.is_some() && self.context.is_none() => Contexts::parse(""),
+            contexts => contexts?,
+        };
+        let (masters, candidates) = self.candidates(&contexts, of_environment.as_ref())?;
+        let context = match candidates[..] {
+            [] => None,
+            [only] if self.is_flag => Some(only),
+            _ => choose(&masters, &candidates),
+        };
+        let masters = match context {
+            Some(context) => masters.with_credential(credential(context)?),
+            None => masters,
+        };
+        *IN_USE.lock().unwrap_or_else(PoisonError::into_inner) = context.map(|used| (used.clone(), masters.clone()));
+        Ok((masters, context.map(|context| context.name.clone())))
+    }
+
+    /// The masters for `proffer login`, whose context may be a new one.
+    pub(crate) fn addresses(&self, contexts: &Contexts) -> Result<Masters, Failure> {
+        let named = self.context.as_ref().and_then(|name| contexts.get(name).ok());
+        self.masters(named.or(contexts.current()))
+    }
+
+    /// The context for `proffer logout`: the named one, else one with an address of `--master`, else the current one.
+    pub(crate) fn stored<'a>(&self, contexts: &'a Contexts) -> Result<Option<&'a Context>, Failure> {
+        let (masters, candidates) = self.candidates(contexts, None)?;
+        let mut candidates = candidates.into_iter();
+        Ok(candidates.find(|context| self.is_flag || context.has_any(masters.addresses())))
+    }
+
+    fn masters(&self, context: Option<&Context>) -> Result<Masters, Failure> {
+        match (&self.master, context) {
+            (Some(masters), _) => Ok(masters.clone()),
+            (None, Some(context)) => context.addresses.join(",").parse().map_err(usage),
+            (None, None) => DEFAULT_MASTER.parse().map_err(usage),
+        }
+    }
+
+    /// The masters, and the contexts whose token may be for them, the preferred one first.
+    fn candidates<'a>(
+        &self,
+        contexts: &'a Contexts,
+        of_environment: Option<&Credential>,
+    ) -> Result<(Masters, Vec<&'a Context>), Failure> {
+        let named = self.context.as_ref().map(|name| contexts.get(name)).transpose()?;
+        if let Some(credential) = of_environment.filter(|_| !self.is_flag) {
+            let pin = credentials::pin(&credential.token());
+            let current = contexts.current().filter(|current| current.pin() == pin);
+            return Ok((self.masters(named.or(current))?, Vec::new()));
+        }
+        let preferred = named.or(contexts.current());
+        let mut candidates: Vec<&Context> = preferred.into_iter().collect();
+        if !self.is_flag && (self.master.is_some() || preferred.is_none()) {
+            candidates.extend(contexts.all.iter().filter(|context| Some(*context) != preferred));
+        }
+        candidates.retain(|context| context.token.is_some());
+        Ok((self.masters(preferred)?, candidates))
+    }
+}
+
+/// Chooses among the tokens of the contexts and that of a master on this machine, for which it returns `None`.
+///
+/// The order is: contexts with one of the addresses, the local administrator, other contexts.
+fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context> {
+    let (known, others): (Vec<&Context>, Vec<&Context>) = contexts
+        .iter()
+        .partition(|context| context.has_any(masters.addresses()));
+    let with_credential = |context: &&'a Context| Some((Some(*context), credential(context).ok()??));
+    let administrator = masters.credential().ok().flatten().map(|found| (None, found));
+    let mut tokens: Vec<_> = known.iter().filter_map(with_credential).chain(administrator).collect();
+    let pin = |index: usize| credentials::pin(&tokens[index].1.token());
+    if !known.is_empty() && (1..tokens.len()).all(|index| pin(index) == pin(0)) {
+        return known.first().copied();
+    }
+    tokens.extend(others.iter().filter_map(with_credential));
+    let probe = || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .ok()?;
+        let mut tokens = tokens.iter();
+        let found = tokens.find(|(_, token)| runtime.block_on(has_key_of(masters, token)));
+        // A name lookup may still block.
+        runtime.shutdown_background();
+        found.map(|(context, _)| *context)
+    };
+    // Completions get here inside a runtime.
+    let found = std::thread::scope(|scope| scope.spawn(probe).join().ok().flatten());
+    found.unwrap_or(known.first().copied())
+}
+
+/// Returns whether one of the masters has the key that the credential names. The token is not sent.
+async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
+    let mut probes = JoinSet::new();
+    for master in masters.addresses().iter().filter_map(|one| one.parse::<Masters>().ok()) {
+        let master = master.with_credential(Some(credential.clone()));
+        probes.spawn(async move { master.authority_certificate().await.is_ok() });
+    }
+    let any = async {
+        while let Some(matched) = probes.join_next().await {
+            if matched.unwrap_or(false) {
+                return true;
+            }
+        }
+        false
+    };
+    tokio::time::timeout(PROBE_TIMEOUT, any).await.unwrap_or(false)
+}
+
+fn credential(context: &Context) -> Result<Option<Credential>, Failure> {
+    let read = context.token.as_deref().map(Credential::read).transpose();
+    read.map_err(|error| usage(format!("the token of the context `{}`: {error}", context.name)))
+}
+
+fn usage(error: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Usage, error)
+}
+
+fn in_use() -> Option<(Context, Masters)> {
+    IN_USE.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// Warns if the token in use expires soon. The masters report one that has expired.
+pub(crate) fn warn_of_expiry() {
+    let Some((context, _)) = in_use() else { return };
+    let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+    let soon = seconds(utc::now())..seconds(utc::now() + EXPIRY_WARNING);
+    if let Some(expires) = context.expires.filter(|expires| soon.contains(expires)) {
+        let (time, user) = (utc::show(expires), context.user.as_deref().unwrap_or("NAME"));
+        eprintln!("your token expires at {time}; an administrator can run \"proffer access renew {user}\"");
+    }
+}
+
+/// Updates the masters of the context in use, beside the command. A failure is ignored: the next command tries again.
+pub(crate) struct Refresh(JoinHandle<Option<()>>, Duration);
+
+impl Refresh {
+    pub(crate) fn start() -> Option<Self> {
+        let (context, masters) = in_use()?;
+        let is_due = credentials::age().is_none_or(|age| age > REFRESH_INTERVAL);
+        let task = tokio::spawn(async move {
+            let group = GroupClient::new(masters).timeout(Duration::ZERO).list().await.ok();
+            let group = group.filter(|group| group.leader.is_some())?;
+            let mut learnt = context.clone();
+            learnt.learn(&group);
+            if !is_due && learnt == context {
+                return None;
+            }
+            let updated = Contexts::update(|contexts| {
+                let stored = contexts.get_mut(&context.name)?;
+                // Another command may have logged in to another cluster meanwhile.
+                if stored.token == context.token {
+                    stored.learn(&group);
+                }
+                Ok(())
+            });
+            updated.ok()
+        });
+        Some(Self(task, if is_due { REFRESH_TIMEOUT } else { REFRESH_GRACE }))
+    }
+
+    /// Refreshes now, and waits for it.
+    pub(crate) async fn now() {
+        if let Some(Self(task, _)) = Self::start() {
+            Self(task, REFRESH_TIMEOUT).finish().await;
+        }
+    }
+
+    pub(crate) async fn finish(self) {
+        let _ = tokio::time::timeout(self.1, self.0).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_identity::{Authority, Kind, Secret, Token};
+
+    use super::*;
+
+    fn token() -> String {
+        Token::new(Kind::Principal, Authority::generate().pin(), [0; 10], Secret::random()).to_string()
+    }
+
+    #[test]
+    fn flags_and_variables_precede_the_current_context() {
+        let (prod, other) = (token(), token());
+        let text = format!("s:1 {other} - name=staging\np:1,p:2 {prod} - name=prod current\n# o:1 - - name=out\n");
+        let contexts = Contexts::parse(&text);
+        for (master, context, is_flag, variable, expected) in [
+            (None, None, false, None, "p:1,p:2 prod"),
+            (Some("x:1"), None, false, None, "x:1 prod staging"),
+            (None, Some("staging"), false, None, "s:1 staging"),
+            (Some("x:1"), Some("staging"), false, None, "x:1 staging prod"),
+            (Some("x:1"), Some("staging"), true, None, "x:1 staging"),
+            (None, Some("out"), true, None, "o:1"),
+            (None, Some("local"), true, None, "127.0.0.1:5050"),
+            (None, None, false, Some(&prod), "p:1,p:2"),
+            (None, None, false, Some(&other), "127.0.0.1:5050"),
+            (None, Some("staging"), false, Some(&prod), "s:1"),
+            (None, Some("staging"), true, Some(&prod), "s:1 staging"),
+        ] {
+            let selection = Selection {
+                master: master.map(|text| text.parse().unwrap()),
+                context: context.map(str::to_owned),
+                is_flag,
+                timeout: 0,
+            };
+            let variable = variable.map(|token| Credential::read(token).unwrap());
+            let (masters, candidates) = selection.candidates(&contexts, variable.as_ref()).unwrap();
+            let names: String = candidates.iter().map(|context| format!(" {}", context.name)).collect();
+            assert_eq!(format!("{masters}{names}"), expected, "{selection:?}");
+        }
+    }
+}
