@@ -13,6 +13,8 @@ use crate::server::Server;
 /// # Errors
 /// A setting is wrong, the master cannot start, or it cannot go on.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
+    // sled has no setting for the modes of its files.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let origins = args.origins.clone();
     let result = run(args);
     result.map_err(|error| {

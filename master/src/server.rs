@@ -14,6 +14,7 @@ use axum::Router;
 use proffer_http::guard::Hosts;
 use proffer_identity::server::HostCertificate;
 use proffer_identity::{Authority, JoinRefusal, Kind, Machine, Token, client, server as tls};
+use proffer_proto::modes;
 use proffer_proto::raft::Founding;
 use proffer_proto::registry::Member;
 use proffer_proto::utc;
@@ -128,6 +129,7 @@ impl Server {
         let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
         if let Some(path) = &address_file {
             write_whole(path, &advertise)
+                .and_then(|()| modes::set(path, modes::PUBLIC_FILE))
                 .with_context(|| format!("cannot write the address file {}", path.display()))?;
         }
         tracing::info!(%address, advertise, "the master serves");
@@ -492,6 +494,7 @@ impl Plan {
                 codes,
             },
         );
+        tracing::debug!(target: "proffer::routes", ?router, "serving routes");
         drop(routers.send_replace(router));
         if !elsewhere.is_empty() {
             running.incoming.seek(elsewhere);

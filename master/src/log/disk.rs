@@ -2,8 +2,10 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+
+use proffer_proto::modes;
 
 const CHUNK: usize = 16 << 10;
 
@@ -47,7 +49,7 @@ impl Directory {
     /// It cannot be made.
     pub fn create(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
-            std::fs::create_dir_all(path)?;
+            modes::create_directory(path, modes::PRIVATE_DIRECTORY)?;
             if let Some(parent) = path.parent() {
                 File::open(parent)?.sync_all()?;
             }
@@ -94,6 +96,7 @@ impl Disk for Directory {
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
+            .mode(modes::PRIVATE_FILE)
             .open(self.path.join(name))?;
         // Reserved space makes the later syncs cheaper; without it the file grows as it is written.
         let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, reserve);

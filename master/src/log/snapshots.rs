@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use proffer_proto::modes;
 use proffer_replication::eraftpb::Snapshot;
 use proffer_replication::{Position, position};
 use protobuf::Message as _;
@@ -52,7 +53,7 @@ impl Snapshots {
     /// # Errors
     /// It cannot be made.
     pub fn create(directory: PathBuf) -> io::Result<Self> {
-        fs::create_dir_all(&directory)?;
+        modes::create_directory(&directory, modes::PRIVATE_DIRECTORY)?;
         Ok(Self { directory })
     }
 
@@ -117,6 +118,7 @@ impl Snapshots {
         let body = snapshot.write_to_bytes().map_err(io::Error::other)?;
         let unfinished = path.with_extension("unfinished");
         let mut file = File::create(&unfinished)?;
+        modes::set(&unfinished, modes::PRIVATE_FILE)?;
         file.write_all(MAGIC)?;
         file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
         file.write_all(&body)?;

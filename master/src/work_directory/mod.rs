@@ -10,6 +10,8 @@
 //! <work_dir>/registry/            the applied registry; may be removed while no master runs
 //! ```
 //!
+//! Directories have mode 0700 and files 0600: the log has the environments and files of all services.
+//!
 //! The identity is written twice: with the master's id before anybody hears of it, and with the cluster's id after the
 //! log and the first snapshot are durable. If a crash came before the second write, what it left is made again.
 
@@ -18,13 +20,14 @@ mod identity;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use proffer_identity::Pin;
 use proffer_proto::compiled::Compiled as _;
+use proffer_proto::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
 use proffer_proto::registry::{Member, Registry};
 use proffer_replication::eraftpb::{HardState, Snapshot};
 use proffer_replication::{bootstrap, position};
@@ -35,6 +38,17 @@ pub use identity::{Apart, Identity, Standing, Way};
 use crate::faults;
 use crate::log::snapshots::{self, Snapshots};
 use crate::log::{self, Directory, Options, Position, Recovered, Wal};
+
+/// The master's entries in the directory. Each may have one more extension.
+const OWN: [&str; 7] = [
+    "lock",
+    "identity",
+    "cluster.key",
+    "admin",
+    "log",
+    "snapshots",
+    "registry",
+];
 
 /// The work directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -106,13 +120,16 @@ pub struct Home {
 }
 
 impl WorkDirectory {
-    /// Locks a work directory; creates it with mode 700 if it is missing.
+    /// Locks a work directory; creates it if it is missing, and makes it private.
     ///
     /// # Errors
     /// Another master has it, its identity cannot be read, or the file system failed.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        create(path).map_err(io_error("create", path))?;
+        modes::create_directory(path, PRIVATE_DIRECTORY).map_err(io_error("create", path))?;
         let lock = lock(path)?;
+        if let Err(error) = modes::protect_state(path, &OWN) {
+            tracing::warn!(path = %path.display(), %error, "cannot make the work directory private; tasks may be able to read it");
+        }
         Ok(Self {
             path: path.to_path_buf(),
             lock,
@@ -322,20 +339,13 @@ pub fn new_cluster_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-/// The parents get the default mode: an agent's directory may share them, and its tasks must pass through.
-fn create(path: &Path) -> io::Result<()> {
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
 fn lock(path: &Path) -> Result<File, Error> {
     let file_path = path.join("lock");
     let file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
+        .mode(PRIVATE_FILE)
         .open(&file_path)
         .map_err(io_error("open", &file_path))?;
     match file.try_lock() {
@@ -367,7 +377,7 @@ fn remove_unfinished(path: &Path, log_path: &Path) -> Result<(), Error> {
         });
     }
     fs::remove_dir_all(log_path)
-        .and_then(|()| fs::create_dir(log_path))
+        .and_then(|()| modes::create_directory(log_path, PRIVATE_DIRECTORY))
         .map_err(io_error("clear", log_path))
 }
 

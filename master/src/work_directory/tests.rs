@@ -104,3 +104,29 @@ fn what_an_interrupted_founding_left_is_made_anew_and_a_used_log_is_not() {
         assert!(refused.contains("names no cluster"), "{refused}");
     }
 }
+
+#[test]
+fn a_directory_that_an_earlier_release_left_open_becomes_private() {
+    use std::os::unix::fs::MetadataExt as _;
+    let directory = tempfile::tempdir().unwrap();
+    drop(Home::open(directory.path(), "blue").unwrap());
+    fs::create_dir(directory.path().join("registry.values")).unwrap();
+    fs::write(directory.path().join("registry.values/1"), "").unwrap();
+    let mut all = vec![directory.path().to_owned()];
+    let mut next = 0;
+    while let Some(path) = all.get(next).cloned() {
+        all.extend(
+            fs::read_dir(&path)
+                .into_iter()
+                .flatten()
+                .map(|entry| entry.unwrap().path()),
+        );
+        modes::set(&path, if path.is_dir() { 0o755 } else { 0o644 }).unwrap();
+        next += 1;
+    }
+    assert!(all.len() >= 9, "{all:?}");
+    drop(Home::open(directory.path(), "blue").unwrap());
+    for path in all {
+        assert_eq!(path.metadata().unwrap().mode() & 0o077, 0, "{}", path.display());
+    }
+}

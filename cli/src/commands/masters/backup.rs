@@ -109,7 +109,7 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
         );
     }
     eprintln!(
-        "start the master with --work-dir {}; the other masters need empty work directories and --join, then `proffer masters add`",
+        "start the master with --work-dir {}; the other masters need empty work directories and --join, then `proffer masters add ADDRESS`",
         work_dir.display()
     );
     eprintln!("credentials that were revoked after the backup are valid again: revoke them once more");
