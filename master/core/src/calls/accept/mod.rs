@@ -56,7 +56,7 @@ pub(crate) fn accept(
     request: RequestId,
     mut call: Accept,
 ) {
-    if let Err(rejection) = size::of_secrets(leading, step, slot, &mut call) {
+    if let Err(rejection) = size::of_accept(leading, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
     let redeemed = optimistic::redeem(leading, step, slot, &mut call);

@@ -18,6 +18,8 @@ use crate::ground::step::Step;
 const AGENT_BYTES_MAX: usize = 32 << 20;
 /// The values of all secrets that one ACCEPT refers to, once for each reference. They are sent to the agent with the tasks.
 const SECRETS_BYTES_MAX: usize = 32 << 20;
+/// The copies of the framework's description that one ACCEPT sends to its agent.
+const COPIES_BYTES_MAX: usize = 64 << 20;
 
 fn if_large(bytes: usize) -> usize {
     if bytes > SMALL_METADATA_BYTES_MAX { bytes } else { 0 }
@@ -83,8 +85,35 @@ pub(super) fn on_agent(leading: &Leading, agent: AgentSlot, added: usize) -> Res
     Err(Rejection::new("", problem, accepted))
 }
 
-/// Checks what the references to secrets in an ACCEPT expand to. Secrets of other roles are refused later, and do not count.
-pub(super) fn of_secrets(
+/// Checks what the master adds to the tasks of an ACCEPT on their way to the agent.
+pub(super) fn of_accept(
+    leading: &Leading,
+    step: &Step<'_>,
+    framework: FrameworkSlot,
+    accept: &mut Accept,
+) -> Result<(), Rejection> {
+    of_copies(&leading.frameworks[framework].info, accept)?;
+    of_secrets(leading, step, framework, accept)
+}
+
+/// Each operation, and each change of executor within one, is a message with the framework's description.
+fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
+    let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
+    let tasks = launches.flat_map(|launch| &launch.task_infos);
+    let messages = accept.operations.len() + tasks.filter(|task| task.executor.is_some()).count();
+    if messages <= 1 || messages * info.encoded_len() <= COPIES_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "hold {messages} operations and tasks with an executor, and each carries the {} bytes of `framework_info`",
+        info.encoded_len()
+    );
+    let accepted = format!("at most {} MiB in all; launch fewer at a time", COPIES_BYTES_MAX >> 20);
+    Err(Rejection::new("accept.operations", problem, accepted))
+}
+
+/// Secrets of other roles are refused later, and do not count.
+fn of_secrets(
     leading: &Leading,
     step: &Step<'_>,
     framework: FrameworkSlot,
@@ -118,4 +147,35 @@ pub(super) fn of_secrets(
     let problem = format!("refers to secrets of {total} bytes in all");
     let accepted = format!("at most {} MiB; launch fewer tasks at a time", SECRETS_BYTES_MAX >> 20);
     Err(Rejection::new("accept", problem, accepted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_of_a_large_framework_are_limited() {
+        let framework = |bytes| v1::FrameworkInfo {
+            name: "n".repeat(bytes),
+            ..Default::default()
+        };
+        let accept = Accept {
+            operations: vec![v1::offer::Operation::default(); 10_000],
+            ..Default::default()
+        };
+        assert_eq!(of_copies(&framework(4_000), &accept), Ok(()));
+        let rejection = of_copies(&framework(400_000), &accept).unwrap_err();
+        assert_eq!(rejection.field, "accept.operations");
+    }
+
+    #[test]
+    fn a_gang_member_may_have_large_data_but_no_large_metadata() {
+        let mut info = v1::TaskInfo {
+            data: Some(vec![0; 1 << 20]),
+            ..Default::default()
+        };
+        assert_eq!(member(&info), Ok(()));
+        info.name = "n".repeat(100_000);
+        assert_eq!(member(&info).unwrap_err().field, "name");
+    }
 }

@@ -11,6 +11,8 @@ use crate::market::wishes::{self, Terms};
 
 /// The largest encoded description. The registry stores it, and every launch carries it to an agent.
 const INFO_BYTES_MAX: usize = 512 << 10;
+/// `LOGIN_NAME_MAX` of Linux. Every task's record repeats the user.
+const USER_BYTES_MAX: usize = 256;
 /// The regular expressions in the offer constraints of all roles. Each may compile to thousands of times its length.
 const REGEXES_MAX: usize = 256;
 const REGEX_BYTES_MAX: usize = 8 << 10;
@@ -63,6 +65,10 @@ fn check_constraints(stated: &scheduler::OfferConstraints) -> Result<(), Rejecti
 
 fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
     limits::check_size(info, "a framework", INFO_BYTES_MAX)?;
+    if info.user.len() > USER_BYTES_MAX {
+        let problem = format!("has {} bytes", info.user.len());
+        return Err(Rejection::new("user", problem, format!("up to {USER_BYTES_MAX} bytes")));
+    }
     let timeout = info.failover_timeout();
     if timeout.is_nan() || timeout < 0.0 {
         let problem = format!("is {timeout}");
@@ -148,6 +154,15 @@ mod tests {
         scheduler::OfferConstraints {
             role_constraints: (0..roles).map(of_role).collect(),
         }
+    }
+
+    #[test]
+    fn a_long_user_is_refused() {
+        let info = v1::FrameworkInfo {
+            user: "u".repeat(257),
+            ..Default::default()
+        };
+        assert_eq!(check_info(&info).unwrap_err().field, "user");
     }
 
     #[test]
