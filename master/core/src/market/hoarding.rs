@@ -234,7 +234,7 @@ pub(crate) fn due(market: &Market, step: &Step<'_>) -> Option<Timestamp> {
     let deadline = offer.deadline.into_iter().chain(optimistic::due(market)).min();
     let hoarding = &market.hoarding;
     let patience = step.config.offer_patience;
-    let Some(patience) = patience.filter(|_| market.allocator.active_claims() > 1) else {
+    let Some(patience) = patience.filter(|_| is_contended(market)) else {
         return deadline;
     };
     // After that time the offer waits for probes, and each of those is a step.
@@ -243,6 +243,15 @@ pub(crate) fn due(market: &Market, step: &Step<'_>) -> Option<Timestamp> {
     let stirred = (hoarding.stirred && *first <= hoarding.aged).then_some(hoarding.next);
     let all = [deadline, young, stirred, hoarding.trial_ends];
     all.into_iter().flatten().min()
+}
+
+/// Returns whether a framework may be waiting for another's offer. The holder need not want offers itself: it may have suppressed
+/// them, or be reading too slowly.
+fn is_contended(market: &Market) -> bool {
+    match market.allocator.only_active_claim() {
+        Some(claim) => market.bidders[market.claims[claim].framework].offers.len() < market.offers.len(),
+        None => market.allocator.active_claims() > 1,
+    }
 }
 
 /// The first offer that has not been held for the patience.
@@ -265,7 +274,7 @@ pub(super) fn find(market: &mut Market, step: &Step<'_>, stirred: bool) -> Held 
         return Held::default();
     };
     market.hoarding.stirred |= stirred;
-    if market.allocator.active_claims() < 2 {
+    if !is_contended(market) {
         return Held::default();
     }
     let mut aged = false;

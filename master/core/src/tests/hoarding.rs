@@ -1,7 +1,8 @@
 //! Offers that are held too long: what is rescinded, for whom, and what it costs the others.
 
-use super::check;
 use super::city::{City, Habit};
+use super::{World, check};
+use crate::Config;
 
 /// Tasks that a worker has finished in a cluster beside others.
 fn finished(seed: u64, agents: usize, cpus: usize, seconds: u64, others: &[Habit], weight: u32) -> usize {
@@ -149,6 +150,29 @@ fn who_lets_an_offer_be_rescinded_is_served_last_and_then_tried() {
            f1 <- offers o7 a1 cpus{allocated to a}:4;mem{allocated to a}:1024
          > 33100ms tick",
     );
+}
+
+#[test]
+fn a_holder_that_wants_no_more_offers_loses_an_unanswered_one_too() {
+    for (holder, waiter_at, rescinded_at) in [
+        ("suppresses", 500, 1000),
+        ("is-behind", 500, 1000),
+        ("suppresses", 9000, 9000),
+    ] {
+        let mut world = World::new(Config::default());
+        world.line("wakes");
+        world.line("0ms f1 subscribes roles=a");
+        world.line("0ms a1 registers cpus:4;mem:1024");
+        world.line(&format!("1ms f1 {holder}"));
+        world.line(&format!("{waiter_at}ms f2 subscribes roles=b"));
+        if waiter_at < rescinded_at {
+            assert!(world.out.contains("wake 1000ms"), "{}", world.out);
+            assert_eq!(world.open_offers("f2"), []);
+            world.line(&format!("{rescinded_at}ms tick"));
+        }
+        assert!(world.out.contains("f1 <- rescind o1"), "{}", world.out);
+        assert_eq!(world.open_offers("f2").len(), 1, "{}", world.out);
+    }
 }
 
 #[test]

@@ -677,6 +677,12 @@ impl Hierarchical {
         self.roles.active()
     }
 
+    /// The active claim, if there is exactly one.
+    pub fn only_active_claim(&self) -> Option<ClaimSlot> {
+        let index = (self.active_claims() == 1).then(|| self.active.iter().next())??;
+        Some(ClaimSlot::from_index(index as u32))
+    }
+
     /// Whether somebody may want more than when this was asked last.
     pub fn take_stirred(&mut self) -> bool {
         std::mem::take(&mut self.stirred)
