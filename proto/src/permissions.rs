@@ -3,6 +3,10 @@
 //! A scheduler runs tasks under its own credential, so the masters cannot check a service or a job against the person who
 //! submits it. The scheduler does that, with the same functions that the masters use for frameworks.
 
+mod requests;
+
+pub use requests::{ADMINISTRATOR, NotForwarded, Recipient, framework_roles, subject_role};
+
 use crate::access::{Grant, Grants, Right};
 use crate::roles;
 use crate::v1::scheduler::event::{Ask, ask};
@@ -138,7 +142,7 @@ impl Grants {
         self.may(right, role) || self.may(Right::Run, role)
     }
 
-    /// Decides whether a request reaches a scheduler. The masters and the scheduler's control port both use this.
+    /// Checks the method of a request against the roles that it concerns. [`Grants::forward`] chooses these roles.
     ///
     /// # Errors
     /// The caller lacks the right that the method needs: `list` for GET and HEAD, else `run`.

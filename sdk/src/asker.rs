@@ -9,6 +9,7 @@ use http::StatusCode;
 use http::request::Parts;
 use proffer_proto::access::{Grants, Right};
 use proffer_proto::permissions::refusal;
+use proffer_proto::v1::scheduler::event::Ask;
 use serde_json::json;
 
 /// The caller of a request to a scheduler. Handlers take it as an argument, or find it among the request's extensions.
@@ -16,7 +17,8 @@ use serde_json::json;
 /// For most schedulers the masters and the control port have checked the request against the framework's roles. A
 /// [shared](crate::Framework::shared) scheduler gets requests from callers of any role, and checks each workload itself.
 ///
-/// As an argument it is [`unrestricted`](Asker::unrestricted) in an open cluster, where callers need no credential.
+/// As an argument it is [`unrestricted`](Asker::unrestricted) for a caller without a credential in an open cluster. At an open
+/// path of a closed cluster it may list every role, and do nothing else.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Asker {
     pub(crate) name: Option<String>,
@@ -26,6 +28,11 @@ pub struct Asker {
 
 // `Grants` holds no floating-point number.
 impl Eq for Asker {}
+
+/// The caller at an open path. Handlers that look for an extension [`Asker`] do not find it.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "program"), allow(dead_code))]
+pub(crate) struct AtOpenPath(pub(crate) Asker);
 
 /// The role and the Unix user of a service or a job, with the defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +56,21 @@ impl Asker {
             name: Some(name.into()),
             reads: grants.may_all(Right::Read) || grants.may_all(Right::Run),
             grants,
+        }
+    }
+
+    /// The caller of a request that the masters or the control port have authorized.
+    pub(crate) fn of(ask: &Ask) -> Self {
+        let mut grants = Grants::read_from(ask);
+        // A role is repeated for each right that includes `list`.
+        for grant in &mut grants.rights {
+            grant.roles.sort();
+            grant.roles.dedup();
+        }
+        Self {
+            name: ask.caller.clone(),
+            grants,
+            reads: ask.reads(),
         }
     }
 
@@ -133,7 +155,9 @@ impl<S: Sync> FromRequestParts<S> for Asker {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        Ok(parts.extensions.get().cloned().unwrap_or_else(Self::unrestricted))
+        let at_open_path = parts.extensions.get().map(|AtOpenPath(asker)| asker);
+        let asker = parts.extensions.get().or(at_open_path);
+        Ok(asker.cloned().unwrap_or_else(Self::unrestricted))
     }
 }
 

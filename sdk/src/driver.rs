@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, Event, call};
-use proffer_proto::v1::{FrameworkId, Offer, OperationStatus, TaskState, TaskStatus, task_status};
-use tokio::sync::mpsc;
+use proffer_proto::v1::{FrameworkId, FrameworkInfo, Offer, OperationStatus, TaskState, TaskStatus, task_status};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::backoff::Backoff;
@@ -96,6 +96,8 @@ pub struct Driver<S: Scheduler> {
     gate: Gate,
     identity: Option<Identity>,
     requests: Requests,
+    /// The framework's present description, by which the control port authorizes requests.
+    description: watch::Sender<FrameworkInfo>,
     ticks: Option<tokio::time::Interval>,
     kills_next: Instant,
     /// Updates that the driver itself makes.
@@ -117,9 +119,11 @@ impl<S: Scheduler> Driver<S> {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             ticks
         });
+        let context = Context::new(&options, outbox, Sender::new(sender));
         Driver {
             scheduler,
-            context: Context::new(&options, outbox, Sender::new(sender)),
+            description: watch::Sender::new(context.framework.clone()),
+            context,
             outbox: calls,
             messages,
             endings: (Stopper::new(stopper), endings),
@@ -158,6 +162,12 @@ impl<S: Scheduler> Driver<S> {
     pub fn answer(&mut self, router: axum::Router) {
         self.requests.answer_with(router);
         self.context.publisher().take_requests();
+    }
+
+    /// Follows the framework's description.
+    #[cfg(feature = "program")]
+    pub(crate) fn description(&self) -> watch::Receiver<FrameworkInfo> {
+        self.description.subscribe()
     }
 
     /// Ends the run from elsewhere.
@@ -284,6 +294,9 @@ impl<S: Scheduler> Driver<S> {
             }
             while let Some(status) = self.own_updates.pop_front() {
                 self.update(status, lanes).await;
+            }
+            if !self.description.is_closed() && *self.description.borrow() != self.context.framework {
+                self.description.send_replace(self.context.framework.clone());
             }
             self.send_queued(lanes);
             if let Some(ending) = self.context.ending {

@@ -110,6 +110,14 @@ impl Publisher {
         }
     }
 
+    /// The role of the subject that a request's path is about.
+    #[cfg(feature = "program")]
+    pub(crate) fn role_at(&self, path: &str) -> Option<String> {
+        let state = self.lock();
+        let subjects = state.subjects.values().map(|entry| &entry.subject);
+        proffer_proto::permissions::subject_role(subjects, path).map(str::to_owned)
+    }
+
     /// Tells that the scheduler answers requests.
     pub(crate) fn take_requests(&self) {
         self.lock().takes_requests = true;

@@ -5,7 +5,6 @@ use axum::body::{Body, to_bytes};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::{Request, StatusCode, header};
-use proffer_proto::access::Grants;
 use proffer_proto::v1::scheduler::{call, event};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -105,11 +104,7 @@ async fn answer(router: Router, ask: event::Ask) -> call::Answer {
         content_type: Some("application/json".to_owned()),
         content_encoding: None,
     };
-    let asker = Asker {
-        name: ask.caller.clone(),
-        grants: Grants::read_from(&ask),
-        reads: ask.reads(),
-    };
+    let asker = Asker::of(&ask);
     let request = Request::builder()
         .method(ask.method.as_str())
         .uri(ask.path)

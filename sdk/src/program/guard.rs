@@ -1,28 +1,29 @@
-//! Who may make requests at the control port. In a closed cluster callers need a credential there, as at the masters.
+//! Authentication and authorization at the control port, by the rule that the masters apply to the requests that they forward.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::extract::connect_info::ConnectInfo;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use proffer_proto::access::{Grant, Grants, Me, Right};
-use proffer_proto::permissions::{ALL, Scope, refusal};
+use proffer_proto::permissions::{ADMINISTRATOR, ALL, NotForwarded, Recipient, is_shared, refusal};
+use proffer_proto::v1::FrameworkInfo;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::Config;
-use crate::asker::Asker;
+use crate::asker::{Asker, AtOpenPath};
 use crate::calls::CallError;
 use crate::credential::Credential;
 use crate::operator::AccessClient;
+use crate::publisher::Publisher;
 
 /// How often the masters are asked whether the cluster is closed.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -44,45 +45,73 @@ struct Shared {
     config: Config,
     /// Paths that need no credential on this host, with those below them.
     open: Vec<&'static str>,
-    is_closed: watch::Sender<bool>,
-    /// Whether a master has said so once.
-    has_heard: AtomicBool,
+    framework: watch::Receiver<FrameworkInfo>,
+    publisher: Publisher,
+    cluster: watch::Sender<Cluster>,
     checked: Mutex<HashMap<String, (Instant, Me)>>,
 }
 
+/// The masters' latest answer about this process.
+#[derive(Debug)]
+struct Cluster {
+    is_closed: bool,
+    /// Whether the masters are of a release with credentials.
+    knows_credentials: bool,
+    /// The roles for which this process has `run`.
+    served: Vec<String>,
+}
+
 impl Guard {
-    /// Asks the masters whether the cluster is closed. Where they do not say it in time, a credential of this process means that it is.
-    pub(super) async fn new(config: Config, open: Vec<&'static str>) -> Self {
-        let guard = Self(Arc::new(Shared {
-            is_closed: watch::Sender::new(matches!(config.masters.credential(), Ok(Some(_)))),
-            has_heard: AtomicBool::new(false),
+    /// Until the masters answer, a credential of this process means that the cluster is closed.
+    pub(super) fn new(
+        config: Config,
+        open: Vec<&'static str>,
+        framework: watch::Receiver<FrameworkInfo>,
+        publisher: Publisher,
+    ) -> Self {
+        let has_credential = matches!(config.masters.credential(), Ok(Some(_)));
+        Self(Arc::new(Shared {
+            cluster: watch::Sender::new(Cluster {
+                is_closed: has_credential,
+                knows_credentials: has_credential,
+                served: vec![ALL.to_owned()],
+            }),
             config,
             open,
+            framework,
+            publisher,
             checked: Mutex::default(),
-        }));
-        guard.look().await;
-        guard
+        }))
     }
 
-    async fn look(&self) {
+    /// Asks the masters whether the cluster is closed, and in which roles this process may run.
+    pub(super) async fn refresh(&self) {
         let mut access = AccessClient::new(self.0.config.masters.clone()).timeout(ANSWER);
-        let is_closed = match access.whoami().await {
-            Ok(me) => {
-                self.0.has_heard.store(true, Ordering::Relaxed);
-                me.closed
+        match access.whoami().await {
+            Ok(me) => self.learn(&me),
+            // Older masters do not know the call. Others refuse this process only if the cluster is closed or its token is revoked.
+            Err(CallError::Rejected(_)) => {
+                self.0
+                    .cluster
+                    .send_modify(|cluster| cluster.is_closed = cluster.knows_credentials);
             }
-            // Older masters know no credentials. Others refuse a process without one when the cluster is closed.
-            Err(CallError::Rejected(_)) => self.0.has_heard.load(Ordering::Relaxed),
-            Err(_) => return,
-        };
-        self.0.is_closed.send_replace(is_closed);
+            Err(_) => {}
+        }
     }
 
-    /// Keeps up with what the masters say.
+    fn learn(&self, me: &Me) {
+        self.0.cluster.send_replace(Cluster {
+            is_closed: me.closed,
+            knows_credentials: true,
+            served: me.grants.roles(Right::Run).map(str::to_owned).collect(),
+        });
+    }
+
+    /// Refreshes periodically.
     pub(super) async fn follow(self) {
         loop {
             sleep(INTERVAL).await;
-            self.look().await;
+            self.refresh().await;
         }
     }
 
@@ -103,13 +132,9 @@ impl Guard {
         path == "/health" || (is_near || self.0.config.opens_to_hosts) && self.0.open.iter().any(is_at)
     }
 
-    /// Whose credential it is.
-    async fn identify(&self, shown: &HeaderValue) -> Result<Me, (StatusCode, String)> {
+    /// Asks the masters whose token it is.
+    async fn identify(&self, token: &str) -> Result<Me, (StatusCode, String)> {
         let refused = |why: String| (StatusCode::UNAUTHORIZED, why);
-        let token = shown.to_str().ok().and_then(|shown| shown.strip_prefix("Bearer "));
-        // `@` would name a file of this host.
-        let token = token.map(str::trim).filter(|token| token.starts_with("pfr_"));
-        let token = token.ok_or_else(|| refused("this credential is not accepted".to_owned()))?;
         let checked = || self.0.checked.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, me)) = checked().get(token)
             && at.elapsed() < CHECKED
@@ -131,23 +156,38 @@ impl Guard {
         Ok(me)
     }
 
-    fn permit(&self, method: &Method, path: &str, me: Me) -> Result<Asker, (StatusCode, String)> {
-        let Config { role, is_shared, .. } = &self.0.config;
-        let name = me.name.unwrap_or_default();
-        if path == "/metrics" && method.is_safe() && me.grants.has(Right::Metrics) {
-            return Ok(lister(Some(name)));
-        }
-        let own_role = [role.as_str()];
-        let scope = match is_shared {
-            true => Scope::Shared(&[ALL]),
-            false => Scope::Roles(&own_role),
+    fn permit(&self, method: &Method, path: &str, me: &Me) -> Result<Asker, (StatusCode, String)> {
+        let name = me.name.as_deref().filter(|name| *name != ADMINISTRATOR);
+        let subject_role = self.0.publisher.role_at(path);
+        let (framework, cluster) = (self.0.framework.borrow(), self.0.cluster.borrow());
+        let served: Vec<&str> = cluster.served.iter().map(String::as_str).collect();
+        let recipient = Recipient {
+            framework: &framework,
+            served: &served,
+            subject_role: subject_role.as_deref(),
         };
-        let admitted = me.grants.admit(method.as_str(), scope);
-        admitted.map_err(|denied| (StatusCode::FORBIDDEN, refusal(&name, denied.right, Some(role))))?;
-        let mut asker = Asker::new(name, me.grants);
-        asker.reads |= !is_shared && asker.reads_in(role);
-        Ok(asker)
+        if path == "/metrics" && method.is_safe() && me.grants.has(Right::Metrics) {
+            return Ok(lister(name.map(str::to_owned)));
+        }
+        let why = match me.grants.forward(name, method.as_str(), recipient) {
+            Ok(ask) => return Ok(Asker::of(&ask)),
+            Err(NotForwarded::Forbidden(why)) => why,
+            // The masters deny that the scheduler exists, which its own port cannot do.
+            Err(NotForwarded::Hidden) => {
+                let right = if method.is_safe() { Right::List } else { Right::Run };
+                let role = served.first().copied().filter(|_| is_shared(&framework));
+                refusal(name.unwrap_or_default(), right, role.or(Some(&self.0.config.role)))
+            }
+        };
+        Err((StatusCode::FORBIDDEN, why))
     }
+}
+
+/// The Proffer token of a request. Other texts are left alone: `@` would name a file of this host.
+fn token(request: &Request) -> Option<String> {
+    let shown = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
+    let token = shown.strip_prefix("Bearer ")?.trim();
+    token.starts_with("pfr_").then(|| token.to_owned())
 }
 
 /// The caller of metrics and of open paths, who may list every role and do nothing else.
@@ -168,26 +208,34 @@ fn lister(name: Option<String>) -> Asker {
 }
 
 async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
-    if !*guard.0.is_closed.borrow() {
-        return next.run(request).await;
-    }
+    let is_closed = guard.0.cluster.borrow().is_closed;
     if guard.is_open(&request) {
-        // Handlers of other schedulers expect no caller at an open path.
-        if guard.0.config.is_shared {
+        // Handlers of schedulers that are not shared expect no extension `Asker` at an open path.
+        if is_closed && is_shared(&guard.0.framework.borrow()) {
             request.extensions_mut().insert(lister(None));
+        } else if is_closed {
+            request.extensions_mut().insert(AtOpenPath(lister(None)));
         }
         return next.run(request).await;
     }
-    let refuse = |(status, why): (StatusCode, String)| (status, Json(json!({ "error": why }))).into_response();
-    let Some(shown) = request.headers().get(header::AUTHORIZATION).cloned() else {
-        return refuse((StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL.to_owned()));
+    let unauthenticated = |why: &str| Err((StatusCode::UNAUTHORIZED, why.to_owned()));
+    let me = match token(&request) {
+        // As at the masters, a token limits its caller also in an open cluster.
+        Some(token) => guard.identify(&token).await,
+        None if !is_closed => return next.run(request).await,
+        None if request.headers().contains_key(header::AUTHORIZATION) => {
+            unauthenticated("this credential is not accepted")
+        }
+        None => unauthenticated(WITHOUT_CREDENTIAL),
     };
-    let me = guard.identify(&shown).await;
-    match me.and_then(|me| guard.permit(request.method(), request.uri().path(), me)) {
+    match me.and_then(|me| guard.permit(request.method(), request.uri().path(), &me)) {
         Ok(asker) => {
             request.extensions_mut().insert(asker);
             next.run(request).await
         }
-        Err(refusal) => refuse(refusal),
+        Err((status, why)) => (status, Json(json!({ "error": why }))).into_response(),
     }
 }
+
+#[cfg(test)]
+mod tests;

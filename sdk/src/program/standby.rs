@@ -100,7 +100,9 @@ impl<P: Program> Seat<P> {
             beside: JoinSet::new(),
         };
         let (mut driver, remote) = self.program.begin(&mut turn).await?;
-        let guard = Guard::new(self.config.clone(), turn.open).await;
+        let guard = Guard::new(self.config.clone(), turn.open, driver.description(), driver.publisher());
+        guard.refresh().await;
+        tracing::debug!(target: "proffer::routes", router = ?turn.router, "serving routes");
         driver.answer(turn.router.clone());
         self.door.enter(guard.before(turn.router));
         turn.beside.spawn(guard.follow());

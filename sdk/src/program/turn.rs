@@ -62,9 +62,8 @@ impl Turn {
 
     /// Answers at the control port during this turn, and requests that come through the masters. Without it, `GET /health` is answered with 200.
     ///
-    /// In a closed cluster callers of the control port need a credential: to look, one that may list what runs in the role of the
-    /// framework, else one that may run something there. The masters check others. Either way handlers find an extension
-    /// [`Asker`](crate::Asker).
+    /// In a closed cluster callers of the control port need a credential. The port and the masters authorize a request by the same
+    /// rule, and handlers get the same [`Asker`](crate::Asker).
     pub fn answer(&mut self, router: Router) {
         self.router = router;
     }

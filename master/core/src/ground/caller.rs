@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use proffer_proto::permissions::ADMINISTRATOR;
 use proffer_proto::v1;
 
 /// A caller. What it may do is looked up at each call, so that a change holds at once.
@@ -51,7 +52,7 @@ impl Caller {
         match self {
             Caller::Unknown(_) => "a caller without a credential",
             Caller::Principal(name) => name,
-            Caller::Administrator => "the administrator",
+            Caller::Administrator => ADMINISTRATOR,
             Caller::Task(_) => "a task",
         }
     }

@@ -93,18 +93,6 @@ impl Subjects {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Published> {
         self.by_name.values()
     }
-
-    /// The one that requests at this path are about.
-    pub(crate) fn at_path(&self, path: &str) -> Option<&Subject> {
-        let path = path.split('?').next().unwrap_or_default();
-        let is_at = |subject: &Subject| {
-            let rest = subject.path.as_deref().and_then(|own| path.strip_prefix(own));
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        self.iter()
-            .map(|published| &*published.subject)
-            .find(|subject| subject.path.as_ref().is_some_and(|path| !path.is_empty()) && is_at(subject))
-    }
 }
 
 #[cfg(test)]
@@ -151,17 +139,5 @@ mod tests {
         subjects.remove("service", "web");
         assert_eq!(subjects.role_of("web", true), Some("a"));
         assert_eq!(subjects.role_of("web", false), None);
-    }
-
-    #[test]
-    fn a_path_is_that_of_a_subject_or_below_it() {
-        let mut subjects = Subjects::default();
-        subjects.put(subject("web", ""), Timestamp(0));
-        let found = |path: &str| subjects.at_path(path).map(|subject| subject.name.as_str());
-        assert_eq!(found("/v1/services/web"), Some("web"));
-        assert_eq!(found("/v1/services/web?version=3"), Some("web"));
-        assert_eq!(found("/v1/services/web/scale"), Some("web"));
-        assert_eq!(found("/v1/services/web2"), None);
-        assert_eq!(found("/v1/services"), None);
     }
 }

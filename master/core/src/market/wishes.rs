@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use proffer_proto::Rejection;
+use proffer_proto::permissions::framework_roles;
 use proffer_proto::resources::Scalar;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::{self, scheduler};
-use proffer_proto::{Rejection, roles};
 
 use crate::ground::framework::Framework;
 use crate::ground::slots::FrameworkSlot;
@@ -26,16 +27,7 @@ pub(crate) struct Terms {
 
 /// The roles that a description names.
 pub(crate) fn roles_of(info: &v1::FrameworkInfo) -> BTreeSet<String> {
-    let multi_role = info
-        .capabilities
-        .iter()
-        .any(|own| own.r#type == Some(Capability::MultiRole as i32));
-    if multi_role {
-        return info.roles.iter().cloned().collect();
-    }
-    #[allow(deprecated)]
-    let role = info.role.clone();
-    BTreeSet::from([role.unwrap_or_else(|| roles::ANY.to_owned())])
+    framework_roles(info).map(str::to_owned).collect()
 }
 
 /// Makes constraints ready for the allocator.

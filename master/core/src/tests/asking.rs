@@ -125,19 +125,50 @@ fn who_may_only_list_changes_nothing_and_who_may_not_knows_of_nothing() {
          > 8ms operator requests f1 GET /v1/services
            answer forbidden: anna may not list the role db; an administrator can run "proffer access grant anna list db"
          > 9ms operator requests f1 GET /v1/services/store
-           answer rejected: `ask.framework_id` is "m1-F0001", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer forbidden: anna may not list the role db; an administrator can run "proffer access grant anna list db"
          > 10ms operator gets GET_SUBJECTS
            answer GET_SUBJECTS; service shop in web
          > as bob
          > 11ms operator requests f1 POST /v1/services/shop/scale
            f1 <- ask #2 POST /v1/services/shop/scale by bob, who reads, runs in [web]
          > 12ms operator requests f1 POST /v1/services/store/scale
-           answer rejected: `ask.framework_id` is "m1-F0001", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer forbidden: bob may not run the role db; an administrator can run "proffer access grant bob run db"
          > as carl
          > 13ms operator gets GET_SUBJECTS
            answer GET_SUBJECTS; service store in db
          > as dora
          > 14ms operator requests f1 GET /v1/services/shop
            answer unidentified"#,
+    );
+}
+
+#[test]
+fn a_shared_scheduler_gets_the_requests_of_the_roles_that_its_principal_may_run() {
+    check(
+        r#"> 0ms level 4
+         > 0ms access add services run=web,db
+           propose principals services
+           answer Some(Done(Done))
+         > 0ms access add bert run=db/a
+           propose principals bert
+           answer Some(Done(Done))
+         > 0ms access add carl run=mail
+           propose principals carl
+           answer Some(Done(Done))
+         > as services
+         > 1ms f1 subscribes can=MULTI_ROLE shared=true user=nobody
+           propose put f1
+           answer accepted
+           f1 <- subscribed as m1-F0001
+         > 2ms f1 publishes shop role=web asks=yes
+           answer accepted
+         > 3ms operator requests f1 GET /v1/services
+           f1 <- ask #1 GET /v1/services by services, who reads, runs in [db web]
+         > as bert
+         > 4ms operator requests f1 PUT /v1/services/shop
+           f1 <- ask #2 PUT /v1/services/shop by bert, runs in [db/a]
+         > as carl
+         > 5ms operator requests f1 GET /v1/services
+           answer rejected: `ask.framework_id` is "m1-F0001", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one"#,
     );
 }

@@ -449,7 +449,8 @@ impl World {
     /// - `a1 registers cpus:4 [tasks=f1/t1:RUNNING:cpus,1;mem,32+f1/t2:...] [executors=f1/e1:cpus,1] [old=yes]`,
     ///   `a1 disconnects|leaves|pongs`, `a1 applies [fail=web/v1+...]` (the layout that it was sent last),
     ///   `a1 resizes cpus:2`, `a1 updates f1/t1 RUNNING #1 [latest=FINISHED] [checked=healthy]`
-    /// - `f1 subscribes [timeout=10] [roles=a,b] [suppressed=a] [can=PARTITION_AWARE] [user=root]`, `f1 updates` with the same,
+    /// - `f1 subscribes [timeout=10] [roles=a,b] [suppressed=a] [can=PARTITION_AWARE] [user=root] [role=a] [shared=true]`,
+    ///   `f1 updates` with the same,
     ///   `f1 disconnects`, `f1 accepts o1 [o2] [launch=t1:cpus,1;mem,32+t2:...] [refuse=5] [on=a1]`,
     ///   where `executor=e1:cpus,1;mem,32` launches on a custom executor, and `group=` instead of `launch=` a task group,
     ///   on the agent's own executor unless `custom=yes`, `do=reserve@op1:cpus(web!),1+launch:t1:cpus(web!),1` any operations,
@@ -721,6 +722,14 @@ impl World {
             id: self.ids.get(who).map(|id| v1::FrameworkId::from(id.as_str())),
             failover_timeout: option("timeout").map(|seconds| seconds.parse().expect("seconds")),
             principal: option("principal"),
+            #[allow(deprecated)]
+            role: option("role"),
+            labels: option("shared").map(|value| v1::Labels {
+                labels: vec![v1::Label {
+                    key: proffer_proto::permissions::SHARED_LABEL.to_owned(),
+                    value: Some(value),
+                }],
+            }),
             offer_filters: words.options.get("min").map_or(BTreeMap::new(), |text| {
                 roles.iter().map(|role| (role.clone(), minimum(text))).collect()
             }),

@@ -1,0 +1,117 @@
+//! The rule for requests to a scheduler. The masters and the scheduler's control port both apply it.
+
+use super::{ALL, Scope, is_shared, refusal};
+use crate::access::{Grants, Right};
+use crate::roles;
+use crate::v1::FrameworkInfo;
+use crate::v1::framework_info::capability::Type as Capability;
+use crate::v1::scheduler::Subject;
+use crate::v1::scheduler::event::Ask;
+
+/// The name under which the masters report the administrator. No principal can have it.
+pub const ADMINISTRATOR: &str = "the administrator";
+
+/// The scheduler that a request is for.
+#[derive(Clone, Copy, Debug)]
+pub struct Recipient<'a> {
+    /// The description of its framework.
+    pub framework: &'a FrameworkInfo,
+    /// The roles for which its principal has `run`.
+    pub served: &'a [&'a str],
+    /// The role of the subject at the request's path: see [`subject_role`].
+    pub subject_role: Option<&'a str>,
+}
+
+/// The reason why a request does not reach a scheduler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NotForwarded {
+    /// The caller may not list the scheduler.
+    Hidden,
+    /// The caller lacks a right. The message names it.
+    Forbidden(String),
+}
+
+/// The roles of a framework: `roles` with the capability MULTI_ROLE, else the deprecated `role`.
+pub fn framework_roles(framework: &FrameworkInfo) -> impl Iterator<Item = &str> {
+    let mut capabilities = framework.capabilities.iter();
+    let is_multi_role = capabilities.any(|own| own.r#type == Some(Capability::MultiRole as i32));
+    #[allow(deprecated)]
+    let single = (!is_multi_role).then(|| framework.role.as_deref().unwrap_or(roles::ANY));
+    let several = framework.roles.iter().filter(move |_| is_multi_role);
+    several.map(String::as_str).chain(single)
+}
+
+/// The role of the subject that a path is at or below. Of nested subjects the innermost counts.
+pub fn subject_role<'a>(subjects: impl Iterator<Item = &'a Subject>, path: &str) -> Option<&'a str> {
+    let path = path.split('?').next().unwrap_or_default();
+    let matching = subjects.filter(|subject| {
+        let rest = path.strip_prefix(subject.path());
+        !subject.path().is_empty() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    });
+    matching.max_by_key(|subject| subject.path().len())?.role.as_deref()
+}
+
+impl Grants {
+    /// Authorizes a request, and returns an event with the caller's name and permissions. The administrator has no name.
+    ///
+    /// A shared scheduler gets the requests of every caller with a role that it serves. For another scheduler the caller needs the
+    /// right for the role of the request's subject, or else for each role of the framework.
+    ///
+    /// # Errors
+    /// The caller lacks the right that the method needs: `list` for GET and HEAD, else `run`.
+    pub fn forward(&self, caller: Option<&str>, method: &str, to: Recipient<'_>) -> Result<Ask, NotForwarded> {
+        let is_shared = is_shared(to.framework);
+        let mut roles: Vec<&str> = match to.subject_role {
+            _ if is_shared => Vec::new(),
+            Some(role) if self.may_on_workload(Right::List, role) => vec![role],
+            // A subject that the caller may not list is answered like a path without one.
+            hidden => framework_roles(to.framework).chain(hidden).collect(),
+        };
+        if roles.is_empty() {
+            roles.extend(to.served);
+        }
+        roles.sort_unstable();
+        let scope = match roles.is_empty() {
+            true => Scope::Roles(&[ALL]),
+            false if is_shared => Scope::Shared(&roles),
+            false => Scope::Roles(&roles),
+        };
+        self.admit(method, scope).map_err(|denied| match denied.is_hidden {
+            true => NotForwarded::Hidden,
+            false => NotForwarded::Forbidden(refusal(caller.unwrap_or_default(), denied.right, Some(denied.role))),
+        })?;
+        let (Scope::Roles(concerned) | Scope::Shared(concerned)) = scope;
+        let mut ask = Ask {
+            caller: caller.map(str::to_owned),
+            reads: Some(concerned.iter().all(|role| self.may_on_workload(Right::Read, role))),
+            ..Ask::default()
+        };
+        self.write_to(&mut ask);
+        Ok(ask)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_belongs_to_the_innermost_subject() {
+        let subject = |path: &str, role: &str| Subject {
+            path: Some(path.to_owned()),
+            role: Some(role.to_owned()),
+            ..Subject::default()
+        };
+        let subjects = [subject("/v1/a", "web"), subject("/v1/a/b", "db"), subject("", "x")];
+        for (path, role) in [
+            ("/v1/a", Some("web")),
+            ("/v1/a?version=3", Some("web")),
+            ("/v1/a/scale", Some("web")),
+            ("/v1/a/b/scale", Some("db")),
+            ("/v1/a2", None),
+            ("/v1", None),
+        ] {
+            assert_eq!(subject_role(subjects.iter(), path), role, "{path}");
+        }
+    }
+}
