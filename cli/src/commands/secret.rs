@@ -13,14 +13,14 @@ use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum SecretCommand {
-    /// Store a secret that is read from standard input. Nobody can read it back; tasks of its role can have it.
+    /// Store a secret from standard input for the tasks of a role. It cannot be read back. Needs `run` for the role.
     Put {
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Role and name, such as `web/db-password`. `all/NAME` is for every role.
+        /// Role and name, such as `web/db-password`. `all/NAME` is for every role, and needs `admin`.
         name: String,
     },
-    /// List the names of all secrets.
+    /// List the secrets of the roles in which you may run.
     Ls {
         #[command(flatten)]
         cluster: ClusterArgs,

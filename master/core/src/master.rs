@@ -320,7 +320,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
             dialect,
             caller,
             mut call,
-        } => match access::subscribe(step, &caller, &mut call) {
+        } => match access::subscribe(leading, step, &caller, &mut call) {
             Ok(()) => frameworks::subscribe(leading, step, request, (stream, dialect, caller), *call),
             Err(refusal) => step.effects.answer(request, refusal),
         },

@@ -62,7 +62,10 @@ fn named(leading: &Leading, step: &Step<'_>, filter: Filter<'_>, call: &Explain)
         claims.filter_map(move |(role, claim)| filter.shows_role(&framework.id, role).then_some(*claim))
     };
     let claims: Vec<ClaimSlot> = match &call.framework_id {
-        Some(id) => of_framework(frameworks::find(leading, step, id)?).collect(),
+        Some(id) => match frameworks::find(leading, step, id)? {
+            slot if filter.shows_id(id) => of_framework(slot).collect(),
+            _ => return Err(frameworks::unknown(id)),
+        },
         None if call.role.is_none() => {
             let accepted = "`framework_id`, `role`, or both";
             return Err(Rejection::new("", "names nothing to explain", accepted));

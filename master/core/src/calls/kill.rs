@@ -71,18 +71,14 @@ fn find(leading: &Leading, step: &Step<'_>, call: &v1::master::call::KillTask) -
     let framework = frameworks::find(leading, step, &call.framework_id)?;
     match leading.frameworks[framework].tasks.get(&call.task_id) {
         Some(task) if !leading.tasks[task].state().is_terminal() => Ok(task),
-        _ => {
-            let problem = format!(
-                "is {:?}, which names no running task of the framework",
-                call.task_id.value
-            );
-            Err(Rejection::new(
-                "task_id",
-                problem,
-                "the id of a task that has not ended",
-            ))
-        }
+        _ => Err(unknown(&call.task_id)),
     }
+}
+
+/// The rejection of a task that is not running, or that the caller may not list.
+pub(crate) fn unknown(task: &v1::TaskId) -> Rejection {
+    let problem = format!("is {:?}, which names no running task of the framework", task.value);
+    Rejection::new("task_id", problem, "the id of a task that has not ended")
 }
 
 fn check(policy: Option<&KillPolicy>) -> Result<(), Rejection> {

@@ -122,7 +122,12 @@ fn dispatch(
         }
         Type::UpdateFramework => {
             let mut payload = call.update_framework.ok_or_else(|| missing("update_framework"))?;
-            if let Some(caller) = &leading.frameworks[slot].caller {
+            let framework = &leading.frameworks[slot];
+            // SUBSCRIBE has filled in the default, which the scheduler does not know.
+            if payload.framework_info.user.is_empty() {
+                payload.framework_info.user.clone_from(&framework.info.user);
+            }
+            if let Some(caller) = &framework.caller {
                 let described = access::describe(step, caller, &mut payload.framework_info);
                 described.map_err(|rejection| rejection.within("update_framework"))?;
             }

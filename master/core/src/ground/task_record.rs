@@ -130,7 +130,6 @@ impl Record {
     }
 
     /// The id of the task's executor. A task without one has its own id as that of its executor.
-    #[allow(dead_code)]
     pub(crate) fn executor(&self) -> String {
         let named = Named::decode(self.encoded.as_slice()).unwrap_or_default();
         named.executor_id.map_or(named.task_id.value, |id| id.value)

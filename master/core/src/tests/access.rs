@@ -109,7 +109,7 @@ impl World {
                         .find(|right| right_name(*right) == name)
                         .map(Into::into),
                     framework_id: only("task").map(|_| self.framework_id().value),
-                    executor_id: only("task"),
+                    executor_id: only("task").filter(|task| task != "any"),
                 })
             }
             "whoami" => Body::Whoami(wire::Whoami {}),
@@ -129,14 +129,13 @@ impl World {
         known.next().map_or_else(String::new, |(id, _)| id.value.clone())
     }
 
-    /// Of the first framework.
-    fn framework_id(&self) -> FrameworkId {
-        let mut known = self.master.registry.frameworks.iter();
-        known.next().expect("a framework has subscribed").0.clone()
+    /// Of the framework `f1`.
+    pub(super) fn framework_id(&self) -> FrameworkId {
+        self.id("f1").into()
     }
 
     /// What the last call was answered with.
-    fn answer(&mut self, line: &str) -> Answer {
+    pub(super) fn answer(&mut self, line: &str) -> Answer {
         self.last.clear();
         self.line(line);
         let mut answers = self.last.iter().filter_map(|effect| match effect {
@@ -147,7 +146,7 @@ impl World {
     }
 }
 
-fn world(lines: &[&str]) -> World {
+pub(super) fn world(lines: &[&str]) -> World {
     let mut world = World::new(Config::default());
     world.line("0ms level 4");
     lines.iter().for_each(|line| world.line(line));
@@ -262,10 +261,8 @@ fn a_framework_from_before_gains_its_principal_once() {
     );
     world.line("as other");
     let refused = world.answer("5ms f1 subscribes roles=web timeout=100");
-    assert!(
-        matches!(&refused, Answer::Rejected(rejection) if rejection.field.ends_with("principal")),
-        "{refused:?}"
-    );
+    let expected = "the framework m1-F0001 belongs to services, not to other";
+    assert_eq!(refused, Answer::Forbidden(expected.to_owned()));
 }
 
 #[test]

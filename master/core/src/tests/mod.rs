@@ -29,6 +29,7 @@ mod operations;
 mod operator;
 mod optimistic;
 mod orphans;
+mod ownership;
 mod random;
 mod reconcile;
 mod registry;

@@ -351,7 +351,7 @@ fn an_operators_reservation_takes_back_the_offers_that_hold_it() {
            answer accepted
            a1 <- launch f1/t1 cpus{allocated to web}:1;mem{allocated to web}:32
          > 3ms operator has a1 reserve:cpus(other!),1
-           answer rejected: `reserve_resources` needs cpus:1, and not all of it is free; accepted: what no task uses: at most cpus(other){reserved}:3;mem:992
+           answer rejected: `reserve_resources` needs cpus:1, and not all of it is free; accepted: what no task uses: at most mem:992
          > 4ms operator has a9 reserve:cpus(other!),1
            answer rejected: `reserve_resources.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
          > 5ms a1 disconnects

@@ -1,7 +1,9 @@
 //! What the grants of a caller allow.
 
 use proffer_proto::access::{Principal, Right};
+use proffer_proto::permissions::framework_roles;
 pub use proffer_proto::permissions::{ALL, covers};
+use proffer_proto::v1::FrameworkInfo;
 
 use crate::ground::caller::{Caller, TaskScope};
 use crate::ground::registry::Access;
@@ -62,13 +64,19 @@ impl<'a> Powers<'a> {
         }
     }
 
-    /// Whether a framework with this principal is its own.
+    /// Whether a framework's principal has the caller's name. The name may have belonged to another principal before, so the
+    /// caller also needs `run` for the role concerned.
     pub fn owns(&self, principal: &str) -> bool {
         match self {
             Powers::All => true,
             Powers::Of(own) => own.name == principal && self.has(Right::Run),
             Powers::Task(_) | Powers::None => false,
         }
+    }
+
+    /// Whether the framework has the caller's name as its principal, and only roles in which the caller may run.
+    pub fn owns_framework(&self, framework: &FrameworkInfo) -> bool {
+        self.owns(framework.principal()) && framework_roles(framework).all(|role| self.may(Right::Run, role))
     }
 
     /// Whether it may use a namespace that belongs to no framework, beside what a right for every role allows.

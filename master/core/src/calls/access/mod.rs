@@ -7,7 +7,9 @@
 mod asking;
 mod edit;
 mod grants;
+mod namespaces;
 mod orders;
+mod ownership;
 mod passes;
 mod rights;
 mod schedulers;
@@ -18,14 +20,13 @@ mod tasks;
 mod unknown;
 
 use proffer_proto::access::Right;
-use proffer_proto::secrets::NAMESPACE;
+use proffer_proto::v1::Resource;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
-use proffer_proto::v1::{FrameworkId, Resource};
-use proffer_proto::{Rejection, state};
 
 pub(crate) use asking::{ask, served_roles};
 pub use grants::{ALL, Powers, covers};
+pub(crate) use namespaces::{state, watch};
 pub(crate) use orders::{call, call_anywhere, committed, settled};
 pub use rights::{Need, WITHOUT_CREDENTIAL, name as right_name};
 pub use schedulers::user_of;
@@ -34,12 +35,10 @@ pub(crate) use streams::Lost;
 pub use table::{METHODS, agent_operator, executor, method, operator as operator_need, scheduler as scheduler_need};
 
 use crate::calls::Leading;
-use crate::cluster::frameworks;
 use crate::ground::caller::Caller;
 use crate::ground::effect::Answer;
-use crate::ground::framework::Framework;
 use crate::ground::input::{RequestId, StreamId};
-use crate::ground::registry::{Access as Known, OWNED_PREFIX};
+use crate::ground::registry::Access as Known;
 use crate::ground::step::Step;
 
 /// What a leader knows of callers beside the registry.
@@ -128,46 +127,16 @@ pub(crate) fn operator(leading: &Leading, step: &Step<'_>, caller: &Caller, call
             let role = roles_named(call).into_iter().find(|role| !powers.may(right, role));
             role.map_or(Ok(()), |role| Err(forbidden(caller, right, &role)))
         }
-        Need::EachOrOwn(right) => about_framework(leading, step, caller, right, call),
-        _ => Ok(()),
+        _ => match (kind, &call.teardown, &call.kill_task) {
+            (Type::Teardown, Some(teardown), _) => ownership::teardown(leading, step.registry, caller, teardown),
+            (Type::KillTask, _, Some(kill)) => ownership::kill_task(leading, step.registry, caller, kill),
+            _ => Ok(()),
+        },
     }
 }
 
 fn forbidden(caller: &Caller, right: Right, role: &str) -> Answer {
     Answer::Forbidden(rights::refusal(caller.name(), right, Some(role)))
-}
-
-/// Checks a call that is about a framework or one of its tasks. One that the caller cannot see is answered as if it were not there.
-fn about_framework(
-    leading: &Leading,
-    step: &Step<'_>,
-    caller: &Caller,
-    right: Right,
-    call: &Call,
-) -> Result<(), Answer> {
-    let (id, task, field) = match (&call.teardown, &call.kill_task) {
-        (Some(teardown), _) if call.r#type() == Type::Teardown => (&teardown.framework_id, None, "teardown"),
-        (_, Some(kill)) => (&kill.framework_id, Some(&kill.task_id), "kill_task"),
-        _ => return Ok(()),
-    };
-    let Some(slot) = leading.framework_ids.get(id) else {
-        return Ok(());
-    };
-    let framework: &Framework = &leading.frameworks[*slot];
-    let powers = Powers::of(&step.registry.access, caller);
-    if powers.owns(framework.info.principal()) {
-        return Ok(());
-    }
-    let task = task.and_then(|task| framework.tasks.get(task));
-    let roles: Vec<&str> = match task {
-        Some(task) => vec![leading.claims[leading.tasks[task].claim].role.as_str()],
-        None => framework.claims.keys().map(String::as_str).collect(),
-    };
-    match roles.iter().find(|role| !powers.may(right, role)) {
-        None => Ok(()),
-        Some(role) if powers.may(Right::List, role) => Err(forbidden(caller, right, role)),
-        Some(_) => Err(Answer::Rejected(frameworks::unknown(id).within(field))),
-    }
 }
 
 /// The roles that a call is about which changes something of roles or reservations.
@@ -218,36 +187,6 @@ fn roles_named(call: &Call) -> Vec<String> {
     roles
 }
 
-/// Checks a call about the frameworks' state.
-pub(crate) fn state(step: &Step<'_>, caller: &Caller, call: &state::Call) -> Result<(), Answer> {
-    use state::call::Body;
-    let Some(body) = &call.body else { return Ok(()) };
-    let right = match table::state(body) {
-        Need::State(right) => right,
-        _ => return Ok(()),
-    };
-    let keys = match body {
-        Body::Get(get) => Keys::One(&get.key),
-        Body::Put(put) => Keys::One(&put.key),
-        Body::Delete(delete) => Keys::One(&delete.key),
-        Body::List(_) => Keys::Many,
-    };
-    may_use(step, caller, right, &call.namespace, keys)
-}
-
-/// Checks a watch of the frameworks' state, whose stream ends when the caller may not watch any more.
-pub(crate) fn watch(
-    leading: &mut Leading,
-    step: &Step<'_>,
-    caller: &Caller,
-    stream: StreamId,
-    watch: &state::Watch,
-) -> Result<(), Answer> {
-    may_use(step, caller, Right::Read, &watch.namespace, Keys::Many)?;
-    leading.access.streams.watch(stream, caller, &watch.namespace);
-    Ok(())
-}
-
 /// Checks the subscription of an operator.
 pub(crate) fn operator_stream(
     leading: &mut Leading,
@@ -258,47 +197,4 @@ pub(crate) fn operator_stream(
     permit(&step.registry.access, caller, table::operator(Type::Subscribe))?;
     leading.access.streams.subscribe(stream, caller);
     Ok(())
-}
-
-/// Which keys of a namespace are used.
-#[derive(Debug, Clone, Copy)]
-enum Keys<'a> {
-    One(&'a str),
-    Many,
-}
-
-/// Whether the caller may read or write such keys of a namespace.
-fn may_use(step: &Step<'_>, caller: &Caller, right: Right, namespace: &str, keys: Keys<'_>) -> Result<(), Answer> {
-    let powers = Powers::of(&step.registry.access, caller);
-    if namespace == NAMESPACE {
-        return permit(&step.registry.access, caller, Need::Cluster(Right::Admin)).map_err(Answer::from);
-    }
-    let owner = namespace.strip_prefix(OWNED_PREFIX);
-    let owner = owner.and_then(|id| step.registry.frameworks.get(&FrameworkId::from(id)));
-    let may = match powers {
-        Powers::All => true,
-        Powers::None => return Err(Answer::Unidentified),
-        Powers::Task(scope) => {
-            let framework = step.registry.frameworks.contains_key(&scope.framework);
-            let is_own = matches!(keys, Keys::One(key) if scope.keys.iter().any(|own| own == key));
-            framework && scope.namespace == namespace && is_own
-        }
-        Powers::Of(_) => {
-            powers.keeps_state_in(namespace)
-                || owner.is_some_and(|owner| powers.owns(owner.info.principal()))
-                || powers.may_all(right)
-        }
-    };
-    if may {
-        return Ok(());
-    }
-    let name = caller.name();
-    let verb = if right == Right::Read { "read" } else { "write" };
-    let problem = format!("is {namespace:?}, where {name} may not {verb}");
-    let accepted = format!(
-        "a namespace that {name} has: an administrator can run \"proffer access grant {name} --namespace {namespace}\""
-    );
-    Err(Answer::Forbidden(
-        Rejection::new("namespace", problem, accepted).to_string(),
-    ))
 }

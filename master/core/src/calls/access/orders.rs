@@ -262,7 +262,10 @@ fn added(known: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, R
     edit::check_name(&add.name)?;
     if known.principal(&add.name).is_some() {
         let problem = format!("is {:?}, which is there already", add.name);
-        let accepted = "another name; \"proffer access renew\" gives a principal another token, \"grant\" more rights";
+        let accepted = format!(
+            "another name; \"proffer access renew {}\" prints another token",
+            add.name
+        );
         return Err(Rejection::new("name", problem, accepted));
     }
     if known.principals().count() >= PRINCIPALS_MAX {

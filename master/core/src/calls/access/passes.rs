@@ -6,13 +6,16 @@ use proffer_proto::access::{PassAnswer, PassRequest, Right};
 use proffer_proto::v1::{AgentId, FrameworkId};
 use proffer_proto::{Rejection, registry as wire};
 
-use super::grants::Powers;
-use super::rights;
+use super::grants::{ALL, Powers};
+use super::ownership::{Denial, Target};
+use super::{forbidden, rights};
 use crate::calls::Leading;
 use crate::cluster::frameworks;
+use crate::ground::agent::{Agent, Phase};
 use crate::ground::caller::Caller;
 use crate::ground::effect::Answer;
 use crate::ground::registry::Registry;
+use crate::ground::slots::FrameworkSlot;
 use crate::ground::step::Step;
 
 /// Looks at what a pass is wanted for. The answer has the agent's certificate, if the caller needs a pass there.
@@ -81,55 +84,58 @@ fn is_granted_everywhere(registry: &Registry, caller: &Caller, asked: &PassReque
     }
 }
 
-/// Whether the caller has the right for the roles of a framework, or of one of its executors. What he may not see is answered as if it were
-/// not there.
+/// Checks the right for the roles of one executor, or else for every role of the framework.
 fn may_within(leading: &Leading, step: &Step<'_>, caller: &Caller, asked: &PassRequest) -> Result<(), Answer> {
-    let (powers, right) = (Powers::of(&step.registry.access, caller), asked.right());
-    let forbidden = |role: &str| Answer::Forbidden(rights::refusal(caller.name(), right, Some(role)));
+    let (registry, right) = (step.registry, asked.right());
     let Some(id) = asked.framework_id.as_deref().map(FrameworkId::from) else {
-        return Err(forbidden(super::ALL));
+        return Err(forbidden(caller, right, ALL));
     };
-    let unknown = || Answer::Rejected(frameworks::unknown(&id).within("pass"));
-    let slot = leading.framework_ids.get(&id).ok_or_else(unknown)?;
-    if powers.owns(leading.frameworks[*slot].info.principal()) {
+    let slot = leading.framework_ids.get(&id).copied();
+    let target = match (slot, registry.completed_info(&id)) {
+        (Some(slot), _) => Target::new(registry, caller, &leading.frameworks[slot]),
+        (None, Some(removed)) => Target::described(registry, caller, removed),
+        (None, None) => return Err(Answer::Rejected(frameworks::unknown(&id).within("pass"))),
+    };
+    let Err(of_framework) = target.check_all(right) else {
         return Ok(());
-    }
-    let roles = match &asked.executor_id {
-        Some(executor) => roles_of(leading, &id, executor, &asked.agent_id),
-        None => BTreeSet::new(),
     };
-    let roles = match roles.is_empty() {
-        true => leading.frameworks[*slot].claims.keys().cloned().collect(),
-        false => roles,
+    let agent = leading.agent_ids.get(&AgentId::from(&*asked.agent_id));
+    let (Some(slot), Some(agent), Some(executor)) = (slot, agent, &asked.executor_id) else {
+        return Err(target.refuse(right, &of_framework, "pass"));
     };
-    match roles.iter().find(|role| !powers.may(right, role)) {
-        None if roles.is_empty() => Err(unknown()),
-        None => Ok(()),
-        Some(role) if powers.may(Right::List, role) => Err(forbidden(role)),
-        Some(_) => Err(unknown()),
-    }
+    let agent = &leading.agents[*agent];
+    let roles = roles_of(leading, slot, agent, executor);
+    let checked = match roles.is_empty() {
+        true => Err(of_framework),
+        false => target.check(right, roles.iter().map(String::as_str)),
+    };
+    checked.map_err(|denial| match denial {
+        // The agent has not reported its tasks since the election. Clients retry after this answer.
+        Denial::HiddenRole if agent.phase == Phase::Recovered => Answer::NotLeader,
+        Denial::HiddenRole => {
+            let problem = format!("is {executor:?}, which names no task or executor of the framework");
+            let accepted = "the id of a task that \"proffer tasks --all\" lists, or of its executor";
+            Answer::Rejected(Rejection::new("pass.executor_id", problem, accepted))
+        }
+        denial => target.refuse(right, &denial, "pass"),
+    })
 }
 
-/// The roles that an executor and its tasks have had; none of one that nobody remembers.
-fn roles_of(leading: &Leading, framework: &FrameworkId, executor: &str, agent: &str) -> BTreeSet<String> {
-    let Some(slot) = leading.framework_ids.get(framework) else {
-        return BTreeSet::new();
-    };
-    let known = &leading.frameworks[*slot];
-    let command = known.tasks.get(&executor.into());
-    let command = command.map(|task| leading.claims[leading.tasks[task].claim].role.clone());
-    let ended = known.completed.get(&executor.into()).and_then(|record| {
-        let task = record.task();
-        let mut roles = task
-            .resources
-            .into_iter()
-            .filter_map(|resource| resource.allocation_info?.role);
-        roles.next()
+/// The roles of an executor and of its tasks, ended ones included. A pass covers every run of the executor's id on the agent.
+fn roles_of(leading: &Leading, slot: FrameworkSlot, agent: &Agent, executor: &str) -> BTreeSet<String> {
+    let framework = &leading.frameworks[slot];
+    let known = agent.tasks.iter().map(|task| &leading.tasks[*task]);
+    let known = known.filter(|task| task.framework == slot && task.record.executor() == executor);
+    let known = known.map(|task| leading.claims[task.claim].role.clone());
+    let ended = framework
+        .completed
+        .records()
+        .filter(|record| record.executor() == executor);
+    let ended = ended.filter_map(|record| {
+        let mut resources = record.task().resources.into_iter();
+        resources.find_map(|resource| resource.allocation_info?.role)
     });
-    let custom = leading.agent_ids.get(&AgentId::from(agent)).and_then(|agent| {
-        let executors = &leading.agents[*agent].executors;
-        executors.get(&(framework.clone(), executor.into()))
-    });
-    let custom = custom.map(|executor| executor.role.clone());
-    command.into_iter().chain(ended).chain(custom).collect()
+    let running = agent.executors.get(&(framework.id.clone(), executor.into()));
+    let running = running.map(|executor| executor.role.clone());
+    known.chain(ended).chain(running).collect()
 }

@@ -6,8 +6,8 @@ use proffer_proto::v1::{CommandInfo, ContainerInfo, ExecutorInfo, FrameworkInfo,
 use proffer_proto::{Rejection, roles};
 
 use super::grants::{ALL, Powers};
-use super::permit;
 use super::rights::Need;
+use super::{ownership, permit};
 use crate::calls::Leading;
 use crate::ground::caller::Caller;
 use crate::ground::effect::Answer;
@@ -17,11 +17,19 @@ use crate::ground::step::Step;
 use crate::market::wishes;
 
 /// Checks a SUBSCRIBE, and fills in what the caller's credential says.
-pub(crate) fn subscribe(step: &Step<'_>, caller: &Caller, call: &mut scheduler::Call) -> Result<(), Answer> {
+pub(crate) fn subscribe(
+    leading: &Leading,
+    step: &Step<'_>,
+    caller: &Caller,
+    call: &mut scheduler::Call,
+) -> Result<(), Answer> {
     permit(&step.registry.access, caller, Need::Run)?;
     let Some(subscribe) = &mut call.subscribe else {
         return Ok(());
     };
+    if let Some(id) = &subscribe.framework_info.id {
+        ownership::subscribe(leading, step.registry, caller, id)?;
+    }
     let described = describe(step, caller, &mut subscribe.framework_info);
     described.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
 }

@@ -1,11 +1,45 @@
-//! Secrets of the masters that tasks name: each is for the tasks of its role.
+//! Secrets by role: who stores them, and which tasks get them.
 
 use proffer_proto::Rejection;
+use proffer_proto::access::Right;
 use proffer_proto::secrets::{NAMESPACE, in_executor, in_task, name_of, role_of};
 use proffer_proto::v1::{ExecutorInfo, Secret, TaskInfo};
 
-use super::grants::covers;
+use super::grants::{ALL, Powers, covers};
+use super::namespaces::Keys;
+use super::rights::Need;
+use super::{forbidden, permit};
+use crate::ground::caller::Caller;
+use crate::ground::effect::Answer;
+use crate::ground::registry::Access;
 use crate::ground::step::Step;
+
+/// Checks a call about the secrets. A refusal does not depend on whether the secret exists. Lists are filtered by [`is_managed_by`].
+pub(super) fn may_use(access: &Access, caller: &Caller, keys: Keys<'_>) -> Result<(), Answer> {
+    let powers = Powers::of(access, caller);
+    let need = match (keys, powers) {
+        _ if powers.has(Right::Admin) => return Ok(()),
+        (Keys::One(name), _) if is_managed_by(powers, name) => return Ok(()),
+        (Keys::One(name), Powers::Of(_)) => match role_of(name) {
+            Some(ALL) => Need::Cluster(Right::Admin),
+            Some(role) => return Err(forbidden(caller, Right::Run, role)),
+            None => return Err(Answer::Rejected(invalid_name(name))),
+        },
+        _ => Need::Run,
+    };
+    permit(access, caller, need).map_err(Answer::from)
+}
+
+/// Returns whether a caller stores, lists and removes a secret: with `run` for its role, or as an administrator.
+pub(crate) fn is_managed_by(powers: Powers<'_>, name: &str) -> bool {
+    powers.has(Right::Admin) || role_of(name).is_some_and(|role| role != ALL && powers.may(Right::Run, role))
+}
+
+/// The rejection of a name without a role.
+pub(crate) fn invalid_name(name: &str) -> Rejection {
+    let accepted = "ROLE/NAME, such as web/password: tasks of the role, and of those below it, may have the secret";
+    Rejection::new("key", format!("is {name:?}"), accepted)
+}
 
 /// Checks that a task in this role may have the secrets that it names.
 pub(crate) fn of_task(step: &Step<'_>, role: &str, task: &mut TaskInfo) -> Result<(), Rejection> {

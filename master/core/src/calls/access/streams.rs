@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use proffer_proto::access::Right;
 
-use super::{Keys, may_use, permit, schedulers, table};
+use super::namespaces::{Keys, may_use};
+use super::{permit, schedulers, table};
 use crate::calls::Leading;
 use crate::ground::caller::Caller;
 use crate::ground::input::StreamId;

@@ -123,6 +123,10 @@ impl ResourceOrder {
         let free = in_use::free(leading, slot);
         if !free.contains(&conversion.consumed) {
             let problem = format!("needs {}, and not all of it is free", conversion.consumed);
+            // The caller is authorized only for the roles that the call names.
+            let named = conversion.consumed.iter().map(|entry| entry.key().reservation_role());
+            let named: Vec<Option<&str>> = named.chain([None]).collect();
+            let free = free.filter(|entry| named.contains(&entry.key().reservation_role()));
             let accepted = if free.is_empty() {
                 "what no task uses, which is nothing at the time".to_owned()
             } else {

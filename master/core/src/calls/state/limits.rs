@@ -4,6 +4,7 @@ use bytes::Bytes;
 use proffer_proto::state::{List, Put};
 use proffer_proto::{Rejection, secrets};
 
+use crate::calls::access::secrets::invalid_name;
 use crate::ground::registry::Registry;
 
 const NAMESPACE_BYTES_MAX: usize = 256;
@@ -74,8 +75,7 @@ pub(super) fn secret(namespace: &str, put: &Put) -> Result<(), Rejection> {
         return Ok(());
     }
     if secrets::role_of(&put.key).is_none() {
-        let accepted = "ROLE/NAME, such as web/password: tasks of the role, and of those below it, may have the secret";
-        return Err(Rejection::new("key", format!("is {:?}", put.key), accepted));
+        return Err(invalid_name(&put.key));
     }
     if !put.value.starts_with(secrets::SEALED) {
         let problem = "cannot be encrypted: the masters have no `cluster.key`";

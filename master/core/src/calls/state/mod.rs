@@ -62,7 +62,11 @@ pub(crate) fn call(leading: &mut Leading, step: &mut Step<'_>, request: RequestI
     };
     match body {
         call::Body::Get(get) => read::ask(leading, step, read::Read::Get(request, namespace, get)),
-        call::Body::List(list) => read::ask(leading, step, read::Read::List(request, namespace, list)),
+        call::Body::List(list) => read::ask(
+            leading,
+            step,
+            read::Read::List(request, caller.clone(), namespace, list),
+        ),
         call::Body::Put(put) => write::put(leading, step, request, namespace, put),
         call::Body::Delete(delete) => write::delete(leading, step, request, namespace, delete),
     }

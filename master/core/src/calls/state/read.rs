@@ -1,11 +1,14 @@
 //! Linearizable reads. All reads that come while a question to the group is under way share the next one: a question that
 //! was asked before a read came proves nothing for it.
 
-use proffer_proto::state as wire;
 use proffer_proto::state::answer::Body;
+use proffer_proto::{secrets, state as wire};
 
 use super::{answer, limits, to_wire, watch};
 use crate::calls::Leading;
+use crate::calls::access::Powers;
+use crate::calls::access::secrets::is_managed_by;
+use crate::ground::caller::Caller;
 use crate::ground::effect::{Answer, Effect};
 use crate::ground::input::{ReadId, RequestId, StreamId};
 use crate::ground::step::Step;
@@ -14,7 +17,7 @@ use crate::ground::step::Step;
 #[derive(Debug)]
 pub(super) enum Read {
     Get(RequestId, String, wire::Get),
-    List(RequestId, String, wire::List),
+    List(RequestId, Caller, String, wire::List),
     Watch(RequestId, StreamId),
 }
 
@@ -72,7 +75,7 @@ pub(crate) fn readable(leading: &mut Leading, step: &mut Step<'_>, read: ReadId)
     for read in leading.state.reads.take(read) {
         match read {
             Read::Get(request, namespace, get) => self::get(step, request, &namespace, &get),
-            Read::List(request, namespace, list) => self::list(step, request, &namespace, &list),
+            Read::List(request, caller, namespace, list) => self::list(step, request, &caller, &namespace, &list),
             Read::Watch(request, stream) => watch::begin(leading, step, request, stream),
         }
     }
@@ -99,14 +102,18 @@ fn get(step: &mut Step<'_>, request: RequestId, namespace: &str, get: &wire::Get
     answer(step, request, Body::Got(wire::Got { entry }));
 }
 
-fn list(step: &mut Step<'_>, request: RequestId, namespace: &str, list: &wire::List) {
+fn list(step: &mut Step<'_>, request: RequestId, caller: &Caller, namespace: &str, list: &wire::List) {
     if let Err(rejection) = limits::namespace(step.registry, namespace) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
     let limit = list.limit.map_or(limits::LIST_DEFAULT, |limit| limit as usize);
     let (mut listed, mut bytes) = (wire::Listed::default(), 0);
     let state = &step.registry.state;
+    let powers = Powers::of(&step.registry.access, caller);
     for (key, entry) in state.range(namespace, list.prefix(), list.after.as_deref()) {
+        if namespace == secrets::NAMESPACE && !is_managed_by(powers, key) {
+            continue;
+        }
         let mut entry = to_wire(key, entry);
         entry.value.take_if(|_| list.keys_only());
         bytes += limits::ENTRY_BYTES + key.len() + entry.value.as_ref().map_or(0, bytes::Bytes::len);

@@ -111,9 +111,12 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
             cluster.streams.remove(&subscription.stream);
             return step.effects.answer(subscription.request, Answer::Removed(rejection));
         }
-        Err(_unknown) if subscription.dialect == Dialect::Mesos => {
+        Err(unknown) if subscription.dialect == Dialect::Mesos => {
             // Its id is from another cluster, or written in its configuration.
             return match ids::check_chosen(&id.value, "framework_id.value") {
+                Ok(()) if is_claimed_by_another(cluster, &subscription.info) => {
+                    refuse(cluster, step, &subscription, unknown)
+                }
                 Ok(()) => found(cluster, step, subscription),
                 Err(rejection) => refuse(cluster, step, &subscription, rejection),
             };
@@ -126,7 +129,14 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
         return;
     }
     description::keep_fixed(&framework.info, &mut subscription.info);
-    if let Err(rejection) = description::check_change(&framework.info, &subscription.info) {
+    let mut before = framework.info.clone();
+    // Authorization has allowed this principal to take over a framework whose own principal does not exist.
+    if matches!(subscription.caller, Caller::Principal(_)) {
+        before
+            .principal
+            .take_if(|name| step.registry.access.principal(name).is_none());
+    }
+    if let Err(rejection) = description::check_change(&before, &subscription.info) {
         let rejection = rejection.within("subscribe.framework_info");
         return refuse(cluster, step, &subscription, rejection);
     }
@@ -142,6 +152,13 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
     };
     framework.in_flight = true;
     propose(cluster, step, change, Proposal::Resubscribe(slot, subscription));
+}
+
+/// Returns whether another principal's framework with the same chosen id is proposed and not yet committed.
+fn is_claimed_by_another(cluster: &Cluster, info: &v1::FrameworkInfo) -> bool {
+    cluster.proposals.values().any(|proposal| {
+        matches!(proposal, Proposal::Found(_, first) if first.id == info.id && first.principal() != info.principal())
+    })
 }
 
 /// An id that no framework has; one that chose its own might have the next.

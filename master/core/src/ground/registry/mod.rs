@@ -136,6 +136,12 @@ impl Registry {
         self.completed_ids.contains(framework)
     }
 
+    /// The last description of a removed framework, while it is remembered.
+    pub(crate) fn completed_info(&self, framework: &v1::FrameworkId) -> Option<&v1::FrameworkInfo> {
+        let mut all = self.completed.iter().map(|completed| &completed.info);
+        all.rfind(|info| info.id.as_ref() == Some(framework))
+    }
+
     /// What has to be forgotten so that the bounds hold; `None` when they do.
     pub(crate) fn excess(&self, completed_max: usize, gone_max: usize) -> Option<wire::ForgetCompleted> {
         let completed = self.completed.len().saturating_sub(completed_max);
