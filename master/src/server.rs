@@ -466,7 +466,7 @@ impl Plan {
             level,
             dial: self.dial.clone(),
             authorities,
-            launch_log: self.audit.launches(),
+            audit_log: Some(self.audit.for_driver()),
             leads: self.leads,
         };
         let running = blocking(move || start(home, &config, address, settings)).await??;

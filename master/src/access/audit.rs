@@ -1,7 +1,8 @@
-//! Who did what: one line of JSON for each change, each pass and each refusal of a known caller. In a file of its own, for each launch, too.
+//! The audit log: one line of JSON for each change, each pass and each denied call of a known caller.
 //!
-//! What a request asks of the driver is written down with the answer when the request is over. The lines go to the file of `--audit-file`, or else to the log, with the target `audit`. Whatever may be secret is not in
-//! them. Strangers are only counted: they could fill a disk.
+//! The line of a request is written when the request ends. The lines go to the file of `--audit-file`, which also gets launches, or
+//! else to the log with the target `audit`. They hold no bodies, environments or secrets. Unauthenticated calls are only counted,
+//! because they could fill a disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -18,13 +19,15 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::driver::LaunchLog;
-use crate::driver::deeds::{self, Deed};
+use crate::driver::DriverLog;
+use crate::driver::deeds::{Recorded, Recorder};
 
 /// A file that is longer is put aside as `FILE.1`, in the place of the one before.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// The longest description of what a call is about.
-const OBJECT_BYTES_MAX: usize = 4096;
+/// The length to which a call's name and its answer are cut.
+const TEXT_BYTES_MAX: usize = 1024;
+/// The answer in the line of a request whose caller did not wait for it.
+const DISCONNECTED: &str = "the caller disconnected; the change may have been made";
 /// How often strangers are told of.
 const STRANGERS_EVERY: Duration = Duration::from_secs(60);
 
@@ -76,7 +79,7 @@ impl Audit {
         Ok(Self(Arc::new(Mutex::new(book))))
     }
 
-    /// Waits for the answer to a request, and writes down what the request did. `path` names a call that did not get far.
+    /// Waits for the answer to a request, and logs what the request did. `path` names a call that was denied before it was decoded.
     pub async fn watch(
         &self,
         caller: &Caller,
@@ -84,22 +87,30 @@ impl Audit {
         path: &str,
         answer: impl Future<Output = Response>,
     ) -> Response {
-        let (response, deed) = deeds::watch(answer).await;
-        let refusal = refusal(&response);
-        if deed.is_some() || !caller.is_unknown() && refusal.as_ref().is_some_and(|(denied, _)| *denied) {
-            let answer = refusal.map_or_else(|| "ok".to_owned(), |(_, reason)| reason);
-            self.write(caller.name(), address(), path, deed.as_ref(), answer);
+        let mut request = OpenRequest {
+            audit: self,
+            caller,
+            address: Some(address),
+            recorder: Recorder::default(),
+        };
+        let response = request.recorder.record(answer).await;
+        match (request.recorder.take(), refusal(&response)) {
+            (Some(recorded), refusal) => {
+                request.write(recorded, refusal.map_or_else(|| "ok".to_owned(), |(_, reason)| reason));
+            }
+            (None, Some((true, reason))) if !caller.is_unknown() => {
+                self.write(caller.name(), request.address(), path, None, reason);
+            }
+            (None, _) => {}
         }
         response
     }
 
-    /// Takes launches, whole, if the lines go to a file of their own. The line about the scheduler's SUBSCRIBE has its address.
-    pub fn launches(&self) -> Option<LaunchLog> {
-        let audit = self.clone();
-        self.lock().file.is_some().then(|| {
-            LaunchLog::new(move |name, deed| {
-                audit.write_line(name, String::new(), &deed.call, Some(&deed.object), "ok".to_owned());
-            })
+    /// The log for the driver's lines, which have no address. It takes launches only if the lines go to a file.
+    pub fn for_driver(&self) -> DriverLog {
+        let (audit, has_file) = (self.clone(), self.lock().file.is_some());
+        DriverLog::new(has_file, move |name, deed, answer| {
+            audit.write(name, String::new(), &deed.call, Some(&deed.object), answer);
         })
     }
 
@@ -117,19 +128,9 @@ impl Audit {
         self.write("strangers", String::new(), "any", None, answer);
     }
 
-    fn write(&self, name: &str, address: String, path: &str, deed: Option<&Deed>, answer: String) {
-        let object = deed.map(|deed| {
-            let length = deed.object.to_string().len();
-            match length > OBJECT_BYTES_MAX {
-                true => json!(format!("{length} bytes")),
-                false => deed.object.clone(),
-            }
-        });
-        let call = deed.map_or(path, |deed| &*deed.call);
-        self.write_line(name, address, call, object.as_ref(), answer);
-    }
-
-    fn write_line(&self, name: &str, address: String, call: &str, object: Option<&Value>, answer: String) {
+    fn write(&self, name: &str, address: String, call: &str, object: Option<&Value>, mut answer: String) {
+        answer.truncate(answer.floor_char_boundary(TEXT_BYTES_MAX));
+        let call = &call[..call.floor_char_boundary(TEXT_BYTES_MAX)];
         let now = utc::now().as_secs();
         let line = Line {
             time: utc::show(i64::try_from(now).unwrap_or(i64::MAX)),
@@ -154,6 +155,43 @@ impl Audit {
     /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
     fn lock(&self) -> MutexGuard<'_, Book> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A request that has not ended. If it is cancelled after it has asked for a change, its line is still written.
+struct OpenRequest<'a, A: FnOnce() -> String> {
+    audit: &'a Audit,
+    caller: &'a Caller,
+    address: Option<A>,
+    recorder: Recorder,
+}
+
+impl<A: FnOnce() -> String> OpenRequest<'_, A> {
+    fn address(&mut self) -> String {
+        self.address.take().map(|address| address()).unwrap_or_default()
+    }
+
+    /// A scheduler's reason for a refusal may quote the specification, so only its status is logged.
+    fn write(&mut self, recorded: Recorded, mut answer: String) {
+        let Recorded { mut deed, status, .. } = recorded;
+        if let Some(status) = status {
+            deed.object["status"] = json!(status);
+            answer = match status {
+                ..400 => "ok".to_owned(),
+                _ => format!("the scheduler answered with status {status}"),
+            };
+        }
+        let address = self.address();
+        self.audit
+            .write(self.caller.name(), address, &deed.call, Some(&deed.object), answer);
+    }
+}
+
+impl<A: FnOnce() -> String> Drop for OpenRequest<'_, A> {
+    fn drop(&mut self) {
+        if let Some(recorded) = self.recorder.take() {
+            self.write(recorded, DISCONNECTED.to_owned());
+        }
     }
 }
 
@@ -203,11 +241,14 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse as _;
+    use futures_util::FutureExt as _;
+    use proffer_master_core::Answer;
     use proffer_proto::access::{AddPrincipal, Grants, NewToken, RenewToken, Whoami, call as access};
+    use proffer_proto::v1::{self, master};
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::driver::Request;
+    use crate::driver::{Request, deeds};
 
     fn call(body: access::Body) -> Request {
         let (reply, _) = oneshot::channel();
@@ -234,7 +275,7 @@ mod tests {
         let anna = Caller::Principal("anna".into());
         let answer = async |body: Option<access::Body>, response: Response| {
             if let Some(body) = body {
-                deeds::note(&call(body));
+                deeds::note(&mut call(body));
             }
             response
         };
@@ -281,6 +322,118 @@ mod tests {
         for secret in ["the id", "the hash", "dGhl"] {
             assert!(!text.contains(secret), "{text}");
         }
+    }
+
+    const MARKER: &str = "marker-secret";
+
+    fn ask(method: &str, path: &str) -> master::Call {
+        master::Call {
+            r#type: Some(master::call::Type::Ask.into()),
+            ask: Some(master::call::Ask {
+                framework_id: "F1".into(),
+                method: method.to_owned(),
+                path: path.to_owned(),
+                body: Some(MARKER.repeat(1000).into()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }
+    }
+
+    /// The lines of an operator's call, whose caller disconnects if no status is given.
+    async fn lines_of(call: master::Call, status: Option<u32>) -> Vec<Value> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit");
+        let audit = Audit::open(Some(&path)).unwrap();
+        let caller = Caller::Principal("anna".into());
+        let handler = async {
+            let (reply, answered) = oneshot::channel();
+            let mut request = Request::Operator {
+                caller: caller.clone(),
+                call: Box::new(call),
+                reply,
+            };
+            deeds::note(&mut request);
+            let (Request::Operator { reply, .. }, Some(status)) = (request, status) else {
+                return std::future::pending().await;
+            };
+            let ask = master::response::Ask {
+                status,
+                body: Some(MARKER.into()),
+                ..Default::default()
+            };
+            let answer = Answer::Response(Box::new(master::Response {
+                ask: Some(ask),
+                ..Default::default()
+            }));
+            reply.send(answer.clone()).unwrap();
+            assert_eq!(answered.await.unwrap(), answer);
+            StatusCode::OK.into_response()
+        };
+        let watched = audit.watch(&caller, String::new, "/api/v1", handler);
+        match status {
+            Some(_) => drop(watched.await),
+            None => assert!(watched.now_or_never().is_none()),
+        }
+        let text = fs::read_to_string(&path).unwrap();
+        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    #[tokio::test]
+    async fn a_request_to_a_scheduler_is_logged_with_its_path_and_status_and_nothing_else() {
+        let put = || ask("PUT", &format!("/v1/jobs/clicks?token={MARKER}&new=true&{MARKER}"));
+        let lines = lines_of(put(), Some(201)).await;
+        let expected = json!({
+            "framework_id": "F1", "method": "PUT", "path": "/v1/jobs/clicks", "query": "new=true", "status": 201,
+        });
+        assert_eq!((&lines[0]["object"], &lines[0]["answer"]), (&expected, &json!("ok")));
+        let lines = lines_of(put(), Some(404)).await;
+        assert_eq!(lines[0]["answer"], "the scheduler answered with status 404");
+        let lines = lines_of(put(), None).await;
+        assert_eq!(lines[0]["answer"], DISCONNECTED);
+        for (status, count) in [(Some(200), 0), (Some(404), 0), (Some(403), 1), (None, 0)] {
+            assert_eq!(
+                lines_of(ask("GET", "/v1/jobs"), status).await.len(),
+                count,
+                "{status:?}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_call_is_shortened_and_keeps_neither_secrets_nor_fields_of_other_calls() {
+        let source = v1::volume::Source {
+            secret: Some(proffer_proto::secrets::of(MARKER.as_bytes())),
+            ..Default::default()
+        };
+        let volume = v1::Volume {
+            container_path: "data".to_owned(),
+            source: Some(source),
+            ..Default::default()
+        };
+        let disk = v1::resource::DiskInfo {
+            volume: Some(volume),
+            ..Default::default()
+        };
+        let resource = v1::Resource {
+            disk: Some(Box::new(disk)),
+            ..Default::default()
+        };
+        let call = master::Call {
+            r#type: Some(master::call::Type::CreateVolumes.into()),
+            create_volumes: Some(master::call::CreateVolumes {
+                agent_id: "A1".into(),
+                volumes: vec![resource; 1000],
+            }),
+            ..ask("PUT", "/")
+        };
+        let lines = lines_of(call, Some(200)).await;
+        let create = &lines[0]["object"]["create_volumes"];
+        assert_eq!(create["agent_id"]["value"], "A1");
+        assert_eq!(create["volumes"][0]["disk"]["volume"]["container_path"], "data");
+        assert_eq!(create["volumes"][16], "and 984 more");
+        let text = lines[0].to_string();
+        assert!(!text.contains("secret") && !text.contains("\"ask\""), "{text}");
     }
 
     #[test]

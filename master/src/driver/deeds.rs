@@ -1,99 +1,224 @@
-//! What requests ask of the driver, for the audit log.
+//! Audit events: the changes that requests ask for.
 //!
-//! Handlers need not know of it: a request that wants to change something is noted on its way to the driver.
+//! Handlers need not know of them, because a request is recorded on its way to the driver. An event names what is changed. It
+//! never holds a request body, a secret or the value of a query parameter.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use proffer_master_core::Answer;
 use proffer_master_core::access::right_name;
 use proffer_proto::access::{Grants, PassRequest, call as access};
 use proffer_proto::compiled::Compiled as _;
+use proffer_proto::permissions::framework_roles;
 use proffer_proto::v1::master::Call;
-use proffer_proto::v1::master::call::Type;
+use proffer_proto::v1::master::call::{Ask, Type};
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 
+use super::handle::Reply;
 use super::{MastersCall, Request};
 
+/// The size above which the lists in an object are shortened.
+const OBJECT_BYTES_MAX: usize = 4096;
+/// The length to which the texts in such an object are cut.
+const TEXT_BYTES_MAX: usize = 256;
+/// The number of entries that a map in such an object keeps.
+const ENTRIES_MAX: usize = 16;
+
 tokio::task_local! {
-    /// What the request that this task answers wants to change.
-    static DEED: RefCell<Option<Deed>>;
+    /// The recorder of the request that this task answers.
+    static RECORDER: Recorder;
 }
 
-/// What a request wants to change.
+/// A change that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deed {
     /// The name of the call.
     pub call: String,
-    /// What it is about.
+    /// What it changes.
     pub object: Value,
 }
 
-/// Waits for the answer to a request, and says what the request wanted to change.
-pub async fn watch<T>(answer: impl Future<Output = T>) -> (T, Option<Deed>) {
-    DEED.scope(RefCell::default(), async {
-        let answer = answer.await;
-        (answer, DEED.with(RefCell::take))
-    })
-    .await
+/// The audit event of one request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recorded {
+    /// The call.
+    pub deed: Deed,
+    /// The HTTP status with which a scheduler answered it.
+    pub status: Option<u32>,
+    /// The call is a read that was denied. A change in the same request replaces it.
+    is_read: bool,
 }
 
-/// Notes what a request asks of the driver, if that changes something.
-pub fn note(request: &Request) {
-    let found = || match request {
-        Request::Operator { call, .. } => of_operator(call),
-        Request::Access { call, .. } => of_access(call.body.as_ref()?),
-        Request::Masters { call, .. } => of_masters(call),
-        Request::Backup { .. } => Some(deed("TAKE_BACKUP", json!({}))),
-        Request::Subscribe { call, .. } => {
-            let info = &call.subscribe.as_ref()?.framework_info;
-            let object = json!({ "framework": info.name, "roles": info.roles, "user": info.user });
-            Some(deed("SUBSCRIBE", object))
+/// Collects the audit event of one request. Its clones share the event.
+#[derive(Debug, Clone, Default)]
+pub struct Recorder(Arc<Mutex<Option<Recorded>>>);
+
+impl Deed {
+    /// An event whose object is shortened if it is large.
+    pub(super) fn new(call: &str, mut object: Value) -> Self {
+        let is_large = |object: &Value| object.to_string().len() > OBJECT_BYTES_MAX;
+        if is_large(&object) {
+            let mut shorter = [16, 4, 1].into_iter().map(|items| shortened(&object, items));
+            let fitting = shorter.find(|shorter| !is_large(shorter));
+            object = fitting.unwrap_or_else(|| shortened(&object, 0));
         }
-        _ => None,
-    };
-    // Whatever is asked outside of a request is nobody's deed.
-    let _ = DEED.try_with(|noted| {
-        if noted.borrow().is_none() {
-            *noted.borrow_mut() = found();
+        Self {
+            call: call.to_owned(),
+            object,
+        }
+    }
+}
+
+impl Recorder {
+    /// Records what the handler of a request asks for.
+    pub async fn record<T>(&self, handler: impl Future<Output = T>) -> T {
+        RECORDER.scope(self.clone(), handler).await
+    }
+
+    /// Takes the event, if there is one.
+    pub fn take(&self) -> Option<Recorded> {
+        self.lock().take()
+    }
+
+    /// Keeps the first change of a request, or else its first denied read.
+    fn put(&self, deed: Deed, status: Option<u32>, is_read: bool) {
+        let mut recorded = self.lock();
+        if recorded.as_ref().is_none_or(|first| first.is_read && !is_read) {
+            *recorded = Some(Recorded { deed, status, is_read });
+        }
+    }
+
+    /// Records a request to a scheduler, and intercepts the answer for its status.
+    fn follow(&self, ask: &Ask, reply: &mut Reply) {
+        let (deed, is_read) = (of_ask(ask), matches!(&*ask.method, "GET" | "HEAD"));
+        if !is_read {
+            self.put(deed.clone(), None, false);
+        }
+        let (interceptor, answered) = oneshot::channel();
+        let (recorder, reply) = (self.clone(), std::mem::replace(reply, interceptor));
+        tokio::spawn(async move {
+            let Ok(answer) = answered.await else { return };
+            let status = match &answer {
+                Answer::Response(response) => response.ask.as_ref().map(|ask| ask.status),
+                _ => None,
+            };
+            if is_read && (matches!(status, Some(401 | 403)) || matches!(answer, Answer::Forbidden(_))) {
+                recorder.put(deed, status, true);
+            } else if let Some(recorded) = recorder.lock().as_mut().filter(|recorded| recorded.deed == deed) {
+                recorded.status = status;
+            }
+            // The caller may have disconnected.
+            let _ = reply.send(answer);
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Recorded>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Records a request to the driver, if it changes something. Outside of a handler it does nothing.
+pub fn note(request: &mut Request) {
+    let _ = RECORDER.try_with(|recorder| {
+        let deed = match request {
+            Request::Operator { call, reply, .. } => match &call.ask {
+                Some(ask) if call.r#type() == Type::Ask => return recorder.follow(ask, reply),
+                _ => of_operator(call),
+            },
+            Request::Access { call, .. } => call.body.as_ref().and_then(of_access),
+            Request::Masters { call, .. } => of_masters(call),
+            Request::Backup { .. } => Some(Deed::new("TAKE_BACKUP", json!({}))),
+            Request::Subscribe { call, .. } => call.subscribe.as_ref().map(|subscribe| {
+                let info = &subscribe.framework_info;
+                let roles: Vec<&str> = framework_roles(info).collect();
+                let mut object = json!({ "framework": info.name, "roles": roles, "user": info.user });
+                if let Some(id) = &info.id {
+                    object["framework_id"] = json!(id.value);
+                }
+                Deed::new("SUBSCRIBE", object)
+            }),
+            _ => None,
+        };
+        if let Some(deed) = deed {
+            recorder.put(deed, None, false);
         }
     });
 }
 
-/// Notes a call that the master carries out without its driver.
+/// Records a call that the master carries out without its driver.
 pub fn note_call(call: &Call) {
-    let _ = DEED.try_with(|noted| *noted.borrow_mut() = of_operator(call));
-}
-
-/// Notes a call that does not reach the core, and is about nothing but the cluster.
-pub fn note_name(call: &str) {
-    let _ = DEED.try_with(|noted| *noted.borrow_mut() = Some(deed(call, json!({}))));
-}
-
-fn deed(call: &str, object: Value) -> Deed {
-    Deed {
-        call: call.to_owned(),
-        object,
+    if let Some(deed) = of_operator(call) {
+        let _ = RECORDER.try_with(|recorder| recorder.put(deed, None, false));
     }
+}
+
+/// Records a call about the whole cluster that does not reach the core.
+pub fn note_name(call: &str) {
+    let _ = RECORDER.try_with(|recorder| recorder.put(Deed::new(call, json!({})), None, false));
+}
+
+/// The path names the service or the job. Of the query only switches are kept, such as `new=true`.
+fn of_ask(ask: &Ask) -> Deed {
+    let (path, query) = ask.path.split_once('?').unwrap_or((&ask.path, ""));
+    let mut object = json!({ "framework_id": ask.framework_id.value, "method": ask.method, "path": path });
+    let is_switch = |pair: &&str| matches!(pair.split_once('='), Some((_, "true" | "false")));
+    let switches: Vec<&str> = query.split('&').filter(is_switch).collect();
+    if !switches.is_empty() {
+        object["query"] = json!(switches.join("&"));
+    }
+    Deed::new("ASK", object)
 }
 
 fn of_operator(call: &Call) -> Option<Deed> {
     let kind = call.r#type();
     let name = kind.as_str_name();
-    let only_reads = name.starts_with("GET_")
-        || matches!(
-            kind,
-            Type::Unknown | Type::ListFiles | Type::ReadFile | Type::Explain | Type::Subscribe
-        );
+    let only_reads = match kind {
+        Type::Unknown | Type::ListFiles | Type::ReadFile | Type::Explain | Type::Subscribe | Type::Ask => true,
+        Type::UpdateQuota => call.update_quota.as_ref().is_some_and(|update| update.dry_run()),
+        _ => name.starts_with("GET_"),
+    };
     (!only_reads).then(|| {
-        let whole = Call {
-            r#type: None,
-            ..call.clone()
-        };
-        deed(
-            name,
-            serde_json::from_slice(&whole.encoded_as_json()).unwrap_or_default(),
-        )
+        let mut object = serde_json::from_slice(&call.encoded_as_json()).unwrap_or_default();
+        if let Value::Object(fields) = &mut object {
+            fields.retain(|field, _| field.eq_ignore_ascii_case(name));
+        }
+        remove_volume_sources(&mut object);
+        Deed::new(name, object)
     })
+}
+
+/// The source of a volume is the only part of a resource that can hold a secret or a registry's password.
+fn remove_volume_sources(value: &mut Value) {
+    match value {
+        Value::Object(fields) if fields.contains_key("container_path") => {
+            fields.retain(|field, _| field == "container_path" || field == "mode");
+        }
+        Value::Object(fields) => fields.values_mut().for_each(remove_volume_sources),
+        Value::Array(items) => items.iter_mut().for_each(remove_volume_sources),
+        _ => {}
+    }
+}
+
+/// The value with short texts, and with at most so many items in each list.
+fn shortened(value: &Value, items_max: usize) -> Value {
+    let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+    let omitted = |count: usize, max: usize| (count > max).then(|| json!(format!("and {} more", count - max)));
+    match value {
+        Value::String(text) => cut(text).into(),
+        Value::Array(items) => {
+            let kept = items.iter().take(items_max).map(|item| shortened(item, items_max));
+            kept.chain(omitted(items.len(), items_max)).collect()
+        }
+        Value::Object(fields) => {
+            let kept = fields.iter().take(ENTRIES_MAX);
+            let kept = kept.map(|(name, value)| (cut(name), shortened(value, items_max)));
+            let rest = omitted(fields.len(), ENTRIES_MAX).map(|rest| ("...".to_owned(), rest));
+            Value::Object(kept.chain(rest).collect())
+        }
+        other => other.clone(),
+    }
 }
 
 /// Tokens are made by whoever asks for them, and not even what the masters know of one is told here.
@@ -135,7 +260,7 @@ fn of_access(body: &access::Body) -> Option<Deed> {
             ("ISSUE_PASS", object)
         }
     };
-    Some(deed(call, object))
+    Some(Deed::new(call, object))
 }
 
 /// Grants as files have them.
@@ -159,5 +284,5 @@ fn of_masters(call: &MastersCall) -> Option<Deed> {
         MastersCall::Remove(remove) => ("REMOVE_MASTER", format!("{remove:?}")),
         MastersCall::Transfer(transfer) => ("TRANSFER_LEADERSHIP", format!("{transfer:?}")),
     };
-    Some(deed(call, json!(object)))
+    Some(Deed::new(call, json!(object)))
 }

@@ -59,6 +59,7 @@ impl Driver {
     }
 
     fn answer(&mut self, request: RequestId, answer: Answer) {
+        self.secret_writes.answered(request, &answer);
         let Some(waiting) = self.waiting.remove(&request) else {
             return;
         };

@@ -305,8 +305,8 @@ impl Handle {
     ///
     /// # Errors
     /// The driver has stopped.
-    pub async fn send(&self, request: Request) -> Result<(), Stopped> {
-        deeds::note(&request);
+    pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
+        deeds::note(&mut request);
         self.requests.send(request).await.map_err(|_| Stopped)
     }
 

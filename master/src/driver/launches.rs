@@ -18,30 +18,40 @@ use super::deeds::Deed;
 /// What is said of a task whose user is named by its image.
 const OF_IMAGE: &str = "the image's";
 
-/// Takes the name of a caller, and what he launched.
-type Write = dyn Fn(&str, &Deed) + Send + Sync;
+/// Takes the name of a caller, the action and its result.
+type Write = dyn Fn(&str, &Deed, String) + Send + Sync;
 
-/// Where it is written who launched what.
+/// The audit log, for the lines that the driver writes.
 #[derive(Clone)]
-pub struct LaunchLog(Arc<Write>);
+pub struct DriverLog {
+    write: Arc<Write>,
+    takes_launches: bool,
+}
 
-impl LaunchLog {
-    /// One that is written by this function.
-    pub fn new(write: impl Fn(&str, &Deed) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(write))
+impl DriverLog {
+    /// A log that calls this function for each line.
+    pub fn new(takes_launches: bool, write: impl Fn(&str, &Deed, String) + Send + Sync + 'static) -> Self {
+        Self {
+            write: Arc::new(write),
+            takes_launches,
+        }
+    }
+
+    pub(super) fn write(&self, caller: &str, deed: &Deed, result: String) {
+        (self.write)(caller, deed, result);
     }
 }
 
-impl fmt::Debug for LaunchLog {
+impl fmt::Debug for DriverLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LaunchLog")
+        f.write_str("DriverLog")
     }
 }
 
 /// What a step launches.
 #[derive(Debug)]
 pub(super) struct Launches {
-    log: Option<LaunchLog>,
+    log: Option<DriverLog>,
     launched: BTreeMap<(FrameworkId, AgentId), Launched>,
 }
 
@@ -55,9 +65,9 @@ struct Launched {
 }
 
 impl Launches {
-    pub(super) fn new(log: Option<LaunchLog>) -> Self {
+    pub(super) fn new(log: Option<DriverLog>) -> Self {
         Self {
-            log,
+            log: log.filter(|log| log.takes_launches),
             launched: BTreeMap::new(),
         }
     }
@@ -85,7 +95,7 @@ impl Launches {
 
     /// Writes down what a step has launched.
     pub(super) fn write(&mut self) {
-        let Some(LaunchLog(write)) = &self.log else { return };
+        let Some(log) = &self.log else { return };
         while let Some(((framework_id, agent), launched)) = self.launched.pop_first() {
             let object = json!({
                 "framework": launched.framework,
@@ -94,7 +104,7 @@ impl Launches {
                 "tasks": launched.tasks,
             });
             let call = "LAUNCH".to_owned();
-            write(launched.caller.name(), &Deed { call, object });
+            log.write(launched.caller.name(), &Deed { call, object }, "ok".to_owned());
         }
     }
 }

@@ -20,6 +20,7 @@ mod registry_writer;
 mod requests;
 mod run;
 mod runtime_load;
+mod secret_writes;
 mod slow_steps;
 pub(crate) mod snapshots;
 mod start;
@@ -46,12 +47,13 @@ pub use handle::{Ended, Handle, Kept, Latest, MastersCall, MastersError, Request
 use handle::{QUEUE_LENGTH, Reply, ViewReply};
 pub use join_tokens::NotCounted;
 use join_tokens::Spending;
-pub use launches::LaunchLog;
+pub use launches::DriverLog;
 use launches::Launches;
 use probe::Prober;
 use raft_ticks::Ticks;
 use registry_writer::Keeper;
 use runtime_load::Turns;
+use secret_writes::SecretWrites;
 use snapshots::SnapshotPolicy;
 pub use start::{Running, start};
 pub use subscriber::Subscriber;
@@ -152,8 +154,8 @@ pub struct Settings {
     pub dial: Dial,
     /// The keys with which secrets are read: that of the cluster, and the one before it.
     pub authorities: Vec<Arc<Authority>>,
-    /// None where nobody wants to know.
-    pub launch_log: Option<LaunchLog>,
+    /// The audit log, for launches and changes of secrets.
+    pub audit_log: Option<DriverLog>,
     /// Told whether this master leads, and anew whenever the leader is heard.
     pub leads: watch::Sender<bool>,
 }
@@ -219,6 +221,7 @@ struct Driver {
     authorities: Vec<Arc<Authority>>,
     spending: Spending,
     launches: Launches,
+    secret_writes: SecretWrites,
     snapshots: SnapshotPolicy,
     ticks: Ticks,
     turns: Turns,

@@ -102,11 +102,13 @@ impl Driver {
             }
             Request::State { caller, call, reply } => {
                 let request = self.wait(Waiting::Alone(reply));
+                self.secret_writes.note(request, &caller, &call);
                 self.inputs.push_back(Input::State { request, caller, call });
             }
             Request::StateCalls { caller, calls } => {
                 for (ticket, call) in calls {
                     let request = self.wait(Waiting::AmongMany(ticket));
+                    self.secret_writes.note(request, &caller, &call);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
                 }

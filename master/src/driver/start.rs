@@ -15,6 +15,7 @@ use super::probe::Prober;
 use super::raft_ticks::Ticks;
 use super::run::Inbox;
 use super::runtime_load::Turns;
+use super::secret_writes::SecretWrites;
 use super::snapshots::SnapshotPolicy;
 use super::{Driver, Error, Group, Handle, Keeper, Latest, QUEUE_LENGTH, Settings, Told, log_entry};
 use crate::applied::AppliedRegistry;
@@ -168,7 +169,8 @@ impl Driver {
             access: told.access,
             authorities: settings.authorities,
             spending: Spending::default(),
-            launches: Launches::new(settings.launch_log),
+            launches: Launches::new(settings.audit_log.clone()),
+            secret_writes: SecretWrites::new(settings.audit_log),
             snapshots,
             ticks: Ticks::start(),
             turns: Turns::of_current(),

@@ -41,7 +41,7 @@ fn settings(level: u32) -> Settings {
         level,
         dial: Dial::default(),
         authorities: Vec::new(),
-        launch_log: None,
+        audit_log: None,
         leads: watch::Sender::default(),
     }
 }

@@ -1,0 +1,61 @@
+//! Audit lines for secrets that are stored or removed.
+//!
+//! These calls arrive in long-lived streams, so the driver logs them, and not the handler of a request.
+
+use std::collections::HashMap;
+
+use proffer_master_core::access::WITHOUT_CREDENTIAL;
+use proffer_master_core::{Answer, Caller, RequestId};
+use proffer_proto::secrets::NAMESPACE;
+use proffer_proto::state::{Call, answer, call};
+use serde_json::json;
+
+use super::deeds::Deed;
+use super::launches::DriverLog;
+
+/// The writes that the core has not answered yet.
+#[derive(Debug)]
+pub(super) struct SecretWrites {
+    log: Option<DriverLog>,
+    pending: HashMap<RequestId, (Caller, Deed)>,
+}
+
+impl SecretWrites {
+    pub(super) fn new(log: Option<DriverLog>) -> Self {
+        Self {
+            log,
+            pending: HashMap::new(),
+        }
+    }
+
+    /// Remembers a call that writes a secret.
+    pub(super) fn note(&mut self, request: RequestId, caller: &Caller, call: &Call) {
+        let (name, key) = match &call.body {
+            _ if call.namespace != NAMESPACE => return,
+            Some(call::Body::Put(put)) => ("PUT_SECRET", &put.key),
+            Some(call::Body::Delete(delete)) => ("REMOVE_SECRET", &delete.key),
+            _ => return,
+        };
+        let deed = Deed::new(name, json!({ "name": key }));
+        self.pending.insert(request, (caller.clone(), deed));
+    }
+
+    /// Writes the line of such a call.
+    pub(super) fn answered(&mut self, request: RequestId, answer: &Answer) {
+        if self.pending.is_empty() {
+            return;
+        }
+        let (Some((caller, deed)), Some(log)) = (self.pending.remove(&request), &self.log) else {
+            return;
+        };
+        let result = match answer {
+            Answer::State(state) if matches!(state.body, Some(answer::Body::Done(_))) => "ok".to_owned(),
+            Answer::State(_) => "the secret has another version".to_owned(),
+            Answer::Rejected(rejection) => rejection.to_string(),
+            Answer::Forbidden(why) | Answer::Refused(why) | Answer::Exhausted(why) => why.clone(),
+            Answer::Unidentified => WITHOUT_CREDENTIAL.to_owned(),
+            _ => "this master does not lead; the change may have been made".to_owned(),
+        };
+        log.write(caller.name(), &deed, result);
+    }
+}
