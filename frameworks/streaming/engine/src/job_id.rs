@@ -3,13 +3,21 @@
 //! A name is unique only within one scheduler, and only until the job is removed. The random uid makes an id unique wherever jobs
 //! meet: in a snapshot store, in Kafka's transactional ids and in the directory of a sink. Local runs, and jobs that were created
 //! by a scheduler without uids, use their name as their id.
+//!
+//! The whole id names the job's snapshot directory, which others must not guess. So sinks get only its [`public`] part.
 
-/// The number of hexadecimal digits in a uid.
-const UID_DIGITS: usize = 16;
+/// The number of hexadecimal digits in each half of a uid.
+const HALF_DIGITS: usize = 16;
 
-/// Returns the id of a job with a random number as its uid.
-pub fn new(name: &str, random: u64) -> String {
-    format!("{name}.{random:0UID_DIGITS$x}")
+/// Returns the id of a job with two random numbers as its uid.
+pub fn new(name: &str, [public, private]: [u64; 2]) -> String {
+    format!("{name}.{public:0HALF_DIGITS$x}{private:0HALF_DIGITS$x}")
+}
+
+/// Returns the id without the second half of its uid. That is an id, too.
+pub fn public(id: &str) -> &str {
+    let private = split(id).1.map_or(0, |uid| uid.len() - HALF_DIGITS);
+    &id[..id.len() - private]
 }
 
 /// Splits an id into the job's name and its uid.
@@ -17,7 +25,8 @@ pub fn new(name: &str, random: u64) -> String {
 /// ```
 /// use proffer_stream_engine::job_id;
 ///
-/// assert_eq!(job_id::split(&job_id::new("clicks", 255)), ("clicks", Some("00000000000000ff")));
+/// let id = job_id::new("clicks", [255, 7]);
+/// assert_eq!(job_id::split(job_id::public(&id)), ("clicks", Some("00000000000000ff")));
 /// assert_eq!(job_id::split("clicks.v2"), ("clicks.v2", None));
 /// ```
 pub fn split(id: &str) -> (&str, Option<&str>) {
@@ -33,5 +42,6 @@ pub fn name(id: &str) -> &str {
 }
 
 fn is_uid(text: &str) -> bool {
-    text.len() == UID_DIGITS && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+    let is_hexadecimal = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    is_hexadecimal && [HALF_DIGITS, 2 * HALF_DIGITS].contains(&text.len())
 }

@@ -177,8 +177,8 @@ impl Store {
     /// Stores a new job with a new id.
     pub(super) async fn create(&mut self, record: &Record) -> Result<(), StoreError> {
         // Each half of a UUID has a few fixed bits.
-        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
-        let id = job_id::new(record.name(), high ^ low);
+        let halves = [(); 2].map(|()| uuid::Uuid::new_v4().as_u64_pair());
+        let id = job_id::new(record.name(), halves.map(|(high, low)| high ^ low));
         let (key, guard) = (snapshot_key(record.name()), encode(&format!("{GUARD}{id}")));
         self.fence.check().await?;
         let version = self.state.put(&key, guard.clone()).await.map_err(failed("put", &key))?;

@@ -15,8 +15,10 @@ const MARKER: &str = "m4rker";
 fn script(teams: &Teams, name: &str) -> anyhow::Result<String> {
     let input = teams.file(&format!("{name}.json"), "{\"page\": \"/\"}\n")?;
     let out = teams.data.join(name).display().to_string();
+    // The script is almost as long as a cluster allows.
+    let padding = "-".repeat(63 << 10);
     let text = format!(
-        "-- {MARKER}
+        "-- {MARKER} {padding}
          CREATE SOURCE s (page VARCHAR) WITH (connector = 'files', path = '{input}');
          CREATE SINK o WITH (connector = 'files', path = '{out}', operation = 'op') AS SELECT COUNT(*) AS n FROM s;"
     );
@@ -73,6 +75,10 @@ async fn two_teams_share_a_scheduler_and_a_store() -> anyhow::Result<()> {
     }
     counted(&teams, "clicks", 1).await?;
     counted(&teams, "orders", 1).await?;
+    let long = fs::read_to_string(teams.data.join("clicks.sql"))? + &" ".repeat(900 << 10);
+    let long = teams.file("long.sql", &long)?;
+    teams.a.succeed(&["stream", "plan", &long]).await?;
+    refused(&teams.a, &["stream", "run", &long], "up to 65536 bytes").await?;
     each_team_has_only_its_jobs(&teams, &control).await?;
     list_shows_no_contents(&teams, &control).await?;
     snapshots_are_private_and_never_shared(&teams).await?;
@@ -175,6 +181,14 @@ async fn snapshots_are_private_and_never_shared(teams: &Teams) -> anyhow::Result
     };
     let (clicks, orders) = (owner_and_mode("clicks")?, owner_and_mode("orders")?);
     ensure!(clicks.0 != orders.0 && (clicks.1, orders.1) == (0o700, 0o700));
+
+    // The names of output files, which others can list, do not reveal the directory.
+    let directory = directories(&store, "orders")?.remove(0);
+    let uid = directory.extension().context("a uid")?.to_string_lossy().into_owned();
+    for file in fs::read_dir(teams.data.join("orders"))? {
+        let name = file?.file_name().to_string_lossy().into_owned();
+        ensure!(name.contains(&uid[..16]) && !name.contains(&uid[16..]), "{name}");
+    }
 
     // Another team takes the name of a removed job, whose directory is still there.
     anna.succeed(&["stream", "cancel", "clicks", "--forget"]).await?;

@@ -8,7 +8,7 @@ use crate::batch::RecordBatch;
 /// What a sink is told about the worker that writes it.
 #[derive(Debug, Clone)]
 pub struct SinkContext {
-    /// The job's [id](crate::job_id).
+    /// The public part of the job's [id](crate::job_id).
     pub job: String,
     /// The attempt.
     pub attempt: u64,

@@ -237,7 +237,7 @@ fn add<'scope>(
         }
         Body::Sink { open } => {
             let context = SinkContext {
-                job: settings.job.clone(),
+                job: crate::job_id::public(&settings.job).to_owned(),
                 attempt: settings.attempt,
                 sink: name.clone(),
                 index: shared.index,

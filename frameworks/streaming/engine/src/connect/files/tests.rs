@@ -313,11 +313,7 @@ fn sink(directory: &Path, attempt: u64, pairs: &[(&str, &str)]) -> Box<dyn Sink>
 #[test]
 fn jobs_of_one_name_remove_only_their_own_staged_files() {
     let dir = tempfile::tempdir().unwrap();
-    let ids = [
-        crate::job_id::new("clicks", 1),
-        crate::job_id::new("clicks", 2),
-        "clicks".to_owned(),
-    ];
+    let ids = ["clicks.0000000000000001", "clicks.0000000000000002", "clicks"];
     for id in &ids {
         sink_of(id, dir.path(), 1, &[]).write(&batch(&[1])).unwrap();
     }
@@ -333,7 +329,7 @@ fn files_have_the_uid_of_their_job_and_the_mode_of_their_sink() {
     for (mode, expected) in [("0600", (0o700, 0o600)), ("666", (0o777, 0o666))] {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().join("out");
-        let mut sink = sink_of(&crate::job_id::new("clicks", 255), &out, 1, &[("mode", mode)]);
+        let mut sink = sink_of("clicks.00000000000000ff", &out, 1, &[("mode", mode)]);
         sink.write(&batch(&[1])).unwrap();
         let handle = sink.prepare(1).unwrap().unwrap();
         sink.commit(&handle).unwrap();
