@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
+use proffer_sdk::proto::secrets;
 use proffer_sdk::proto::v1::scheduler::call;
 use proffer_sdk::proto::v1::{TaskId, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
@@ -106,7 +107,7 @@ impl Agent {
             .envs(
                 variables
                     .iter()
-                    .map(|variable| (variable.name.as_str(), variable.value())),
+                    .map(|variable| (variable.name.as_str(), secrets::variable(variable).unwrap())),
             )
             .env("PROFFER_STREAM_LOG_LEVEL", "error")
             .stdin(Stdio::null())

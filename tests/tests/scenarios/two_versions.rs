@@ -123,5 +123,10 @@ async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> 
         .until("bids", "its end", |job| job.phase == JobPhase::Ended)
         .await?;
     ensure!(seen(&out)? == expected(ROWS), "{:?}", seen(&out)?);
+    if proffer_tests::cluster::released().is_some() {
+        // The job has kept the path that the release gave it, and its mode was corrected.
+        let snapshots = directory.path().join("store/bids").metadata()?;
+        ensure!(snapshots.permissions().mode() & 0o777 == 0o700);
+    }
     streams.end().stop().await
 }
