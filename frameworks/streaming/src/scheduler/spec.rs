@@ -175,6 +175,7 @@ impl JobSpec {
     /// # Errors
     /// What is wrong with which field, and what would be accepted.
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
+        proffer_sdk::yaml::check_limits(text)?;
         let accepted = "one job in YAML or JSON";
         let spec: Self = serde_yaml_ng::from_str(text)
             .map_err(|error| Rejection::new("", format!("cannot be understood ({error})"), accepted))?;
@@ -374,6 +375,7 @@ mod tests {
         let refused = |text: &str| JobSpec::from_yaml(text).unwrap_err().to_string();
         let with = |more: &str| refused(&format!("{{name: clicks, sql: SELECT 1, {more}}}"));
         assert!(refused("{name: a/b, sql: x}").starts_with("`name` is \"a/b\"; accepted: 1 to 64"));
+        assert!(refused(&"[".repeat(50_000)).contains("has too many"));
         assert!(refused("{name: a}").starts_with("`sql` is missing; accepted: either `sql`"));
         assert!(with("program: [x]").starts_with("`program` is set beside `sql`"));
         assert_eq!(
