@@ -90,7 +90,8 @@ impl Lane {
         while let Some(first) = queue.recv().await {
             let mut next = Some(first);
             while let Some(call) = next {
-                if self.calls.overtakes(&call) {
+                // An update takes effect when it is committed. Later calls may name its roles, or undo its suppression.
+                if self.calls.overtakes(&call) || call.update_framework.is_some() {
                     self.settle(0).await?;
                     self.begin(call);
                     self.settle(0).await?;

@@ -47,6 +47,11 @@ pub struct Counts {
 pub struct ServiceStatus {
     /// What is wanted.
     pub spec: ServiceSpec,
+    /// Its role, also where the specification names none.
+    pub role: String,
+    /// Why no instance can start, if the scheduler's credential lacks the role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
     /// The version of what is wanted.
     pub version: u64,
     /// The version that instances are to have.
@@ -169,6 +174,9 @@ pub struct Instance {
     /// When that was, in milliseconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_end_ms: Option<Millis>,
+    /// What its last failed check printed. It needs the permission `read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_output: Option<String>,
     /// What is said of its start, such as how much of its image has come.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
@@ -236,6 +244,7 @@ impl Catalogue {
     pub(crate) fn of(
         plan: &Plan,
         versions: &BTreeMap<String, Versions>,
+        default_role: &str,
         framework_id: Option<String>,
         connected: bool,
         counts: &Counts,
@@ -264,6 +273,8 @@ impl Catalogue {
             let status = ServiceStatus {
                 outage: plan.outage().filter(|_| silent).cloned(),
                 spec: service.spec.clone(),
+                role: service.spec.role_or(default_role).to_owned(),
+                blocked: None,
                 version: service.version,
                 instance_version: service.instance_version,
                 // One that is to end has nothing to say any more.
@@ -411,6 +422,7 @@ fn instance(id: &InstanceId, service: &Service, slot: &Slot, home: Option<&Home>
         due_ms,
         last_end: slot.last_end.clone(),
         last_end_ms: slot.last_end_at,
+        check_output: None,
         progress: slot.progress.clone(),
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
         waits_for: None,

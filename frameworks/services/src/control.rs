@@ -19,11 +19,14 @@
 //!
 //! A change with `?version=N` is made only where that is the service's version, and answered by 409 where it is not. `?by=NAME` says who
 //! wants it, where the caller has no credential: the versions of a service have that.
+//! Every route is authorized by the role of the service, and a service that the caller may not list does not exist for it.
 //! A rejection is a status 400 with `{"error": ..., "field": ...}`.
+
+use std::convert::Infallible;
 
 use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
@@ -34,7 +37,7 @@ use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
 use proffer_proto::causes::with_causes;
-use proffer_sdk::{Asker, hide_contents};
+use proffer_sdk::Asker;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -55,8 +58,20 @@ const AUTHOR_LENGTH_MAX: usize = 200;
 /// The longest that is read to be told how long it is.
 const READ_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
 
-/// Where specifications may have secrets.
-const CONTENTS: [&str; 2] = ["env", "content"];
+/// The longest body that holds one number.
+const NUMBER_BYTES_MAX: usize = 4096;
+
+/// The scheduler as the caller may see and change it. Handlers reach it in no other way.
+struct Authorized(Remote);
+
+impl FromRequestParts<Remote> for Authorized {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, remote: &Remote) -> Result<Self, Infallible> {
+        let asker = Asker::from_request_parts(parts, remote).await?;
+        Ok(Self(remote.on_behalf_of(asker)))
+    }
+}
 
 /// What answers at the control port of an active scheduler.
 pub(crate) fn router(remote: Remote) -> Router {
@@ -71,14 +86,13 @@ pub(crate) fn router(remote: Remote) -> Router {
         .route("/v1/endpoints", get(endpoints))
         .route(
             "/v1/catalogue",
-            get(async |State(remote): State<Remote>| Json(remote.catalogue()).into_response()),
+            get(async |Authorized(remote): Authorized| Json(remote.catalogue()).into_response()),
         )
         .route("/metrics", get(show_metrics))
         .route("/health", get(health))
         .layer(DefaultBodyLimit::max(READ_BYTES_MAX))
         .with_state(remote.clone())
         .merge(discovery::http::router(remote.directory()))
-        .layer(from_fn(|request, next| hide_contents(&CONTENTS, request, next)))
         .layer(from_fn(refuse_foreign_pages))
 }
 
@@ -90,11 +104,11 @@ async fn refuse_foreign_pages(request: Request, next: Next) -> Response {
     }
 }
 
-async fn services(State(remote): State<Remote>) -> Response {
+async fn services(Authorized(remote): Authorized) -> Response {
     Json(remote.catalogue().services).into_response()
 }
 
-async fn service(State(remote): State<Remote>, Path(id): Path<String>) -> Response {
+async fn service(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.explained(&id).await {
         Some(service) => Json(service).into_response(),
         None => unknown(&id, &remote.catalogue()),
@@ -122,14 +136,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Terms {
     }
 }
 
-async fn put(State(remote): State<Remote>, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
+async fn put(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
     match read(&id, &body) {
         Ok(spec) => change(&remote, &id, Change::Spec(Box::new(spec)), terms).await,
         Err(rejection) => rejected(&rejection),
     }
 }
 
-async fn plan(State(remote): State<Remote>, Path(id): Path<String>, body: Bytes) -> Response {
+async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Bytes) -> Response {
     let spec = match read(&id, &body) {
         Ok(spec) => spec,
         Err(rejection) => return rejected(&rejection),
@@ -140,7 +154,7 @@ async fn plan(State(remote): State<Remote>, Path(id): Path<String>, body: Bytes)
     }
 }
 
-async fn scale(State(remote): State<Remote>, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
+async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
     let accepted = "{\"instances\": N} with N from 0 to 100000";
     match number(&body, "instances", accepted) {
         Ok(Some(instances)) => {
@@ -152,18 +166,18 @@ async fn scale(State(remote): State<Remote>, Path(id): Path<String>, terms: Term
     }
 }
 
-async fn restart(State(remote): State<Remote>, Path(id): Path<String>, terms: Terms) -> Response {
+async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms) -> Response {
     change(&remote, &id, Change::Restart, terms).await
 }
 
-async fn rollback(State(remote): State<Remote>, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
+async fn rollback(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
     match number(&body, "version", "{\"version\": N}, or nothing for the one before") {
         Ok(version) => change(&remote, &id, Change::Rollback(version), terms).await,
         Err(rejection) => rejected(&rejection),
     }
 }
 
-async fn versions(State(remote): State<Remote>, Path(id): Path<String>) -> Response {
+async fn versions(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.versions(&id).await {
         Ok(Some(versions)) => Json(versions).into_response(),
         Ok(None) => unknown(&id, &remote.catalogue()),
@@ -186,6 +200,9 @@ fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>
     if body.is_empty() {
         return Ok(None);
     }
+    if body.len() > NUMBER_BYTES_MAX {
+        return Err(Rejection::new("", format!("has {} bytes", body.len()), accepted));
+    }
     let value: Value =
         serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not JSON ({error})"), accepted))?;
     let fields = value.as_object();
@@ -200,7 +217,7 @@ fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>
     number.transpose()
 }
 
-async fn remove(State(remote): State<Remote>, Path(id): Path<String>) -> Response {
+async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.remove(&id).await {
         Ok(true) => StatusCode::ACCEPTED.into_response(),
         Ok(false) => unknown(&id, &remote.catalogue()),
@@ -208,7 +225,7 @@ async fn remove(State(remote): State<Remote>, Path(id): Path<String>) -> Respons
     }
 }
 
-async fn show_metrics(State(remote): State<Remote>) -> Response {
+async fn show_metrics(Authorized(remote): Authorized) -> Response {
     let page = metrics::page(&remote.catalogue());
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], page.as_str().to_owned()).into_response()
 }
@@ -219,7 +236,7 @@ struct Wanted {
     service: Option<String>,
 }
 
-async fn endpoints(State(remote): State<Remote>, Query(wanted): Query<Wanted>) -> Response {
+async fn endpoints(Authorized(remote): Authorized, Query(wanted): Query<Wanted>) -> Response {
     let mut endpoints = remote.catalogue().endpoints();
     if let Some(service) = wanted.service {
         endpoints.retain(|endpoint| endpoint.service == service);
@@ -227,8 +244,8 @@ async fn endpoints(State(remote): State<Remote>, Query(wanted): Query<Wanted>) -
     Json(endpoints).into_response()
 }
 
-async fn health(State(remote): State<Remote>) -> Response {
-    let connected = remote.catalogue().connected;
+async fn health(Authorized(remote): Authorized) -> Response {
+    let connected = remote.is_connected();
     let status = if connected {
         StatusCode::OK
     } else {
@@ -268,9 +285,19 @@ fn failed(error: RequestError) -> Response {
             let body = json!({ "error": error.to_string(), "field": "version", "version": found });
             (StatusCode::CONFLICT, Json(body)).into_response()
         }
+        RequestError::Change(ChangeError::Taken(_)) => {
+            let body = json!({ "error": error.to_string(), "field": "id" });
+            (StatusCode::CONFLICT, Json(body)).into_response()
+        }
+        RequestError::Change(ChangeError::Forbidden(reason)) => {
+            (StatusCode::FORBIDDEN, Json(json!({ "error": reason }))).into_response()
+        }
         error => {
             let body = json!({ "error": with_causes(&error) });
             (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response()
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,10 +16,12 @@
 //! | `scheduler` | shell: the loop on the SDK, the message of a task, the meaning of an update |
 //! | [`store`] | shell: what survives the process |
 //! | [`catalogue`] | what runs where, for others |
+//! | `visibility` | pure: what a caller may see of the catalogue and of versions |
 //! | [`dns`] | the DNS server: the pure `dns::zone` and `dns::message`, and their shell |
 //! | [`discovery`] | shell: how clients find instances, with the pure `discovery::directory` |
 //! | [`render`] | for clients: files, such as those of proxies, that follow the directory |
 //! | `subjects` | what the masters are told, for the web pages |
+//! | `remote` | shell: requests to a running scheduler, on behalf of a caller |
 //! | `control`, `refusal` | shell: the HTTP API |
 //! | `seat` | shell: what a scheduler does when it is active, and while another one is |
 //! | `program` | shell: arguments |
@@ -38,6 +40,7 @@ pub mod plan;
 pub mod preview;
 mod program;
 mod refusal;
+mod remote;
 pub mod render;
 mod scheduler;
 mod seat;
@@ -46,30 +49,25 @@ pub mod store;
 mod subjects;
 pub mod template;
 pub mod versions;
+mod visibility;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::{Rejection, utc};
-use proffer_sdk::operator::OperatorClient;
-use proffer_sdk::{CallError, Masters, RunError, Sender, program as shell};
-use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
+use proffer_proto::Rejection;
+use proffer_sdk::{Masters, RunError, program as shell};
 
 pub use catalogue::{Catalogue, Endpoint, ServiceStatus};
 pub use discovery::Directory;
 pub use dns::DnsConfig;
 pub use preview::Preview;
 pub use program::{Args, main_with};
+pub use remote::{Remote, RequestError};
 pub use scheduler::{Accepted, ChangeError};
 pub use seat::{Handle, Seat, ServicesProgram, listen};
 pub use spec::ServiceSpec;
 pub use store::{Namespace, Place, StoreError};
-
-use scheduler::{Message, Request};
-use versions::{Change, Versions};
 
 /// What a scheduler of services needs to know.
 #[derive(Clone, Debug)]
@@ -80,7 +78,7 @@ pub struct Config {
     pub state: Place,
     /// The name of the framework.
     pub name: String,
-    /// Its role.
+    /// The role of services that name none.
     pub role: String,
     /// The user as whom instances run unless their service names one; the user of this process where absent.
     pub user: Option<String>,
@@ -115,6 +113,7 @@ impl Config {
         config.user.clone_from(&self.user);
         config.failover_timeout = self.failover_timeout;
         config.control = self.control;
+        config.is_shared = true;
         config.opens_to_hosts = self.open_discovery;
         match &self.state {
             Place::Directory(_) => config.takes_turns = false,
@@ -182,212 +181,6 @@ impl From<shell::Error> for Error {
             other => Error::Program(other),
         }
     }
-}
-
-/// Why a request was not carried out.
-#[derive(Debug, thiserror::Error)]
-pub enum RequestError {
-    /// It asks for something invalid.
-    #[error(transparent)]
-    Rejected(#[from] Rejection),
-    /// The change was not made.
-    #[error(transparent)]
-    Change(ChangeError),
-    /// What it asks for could not be kept.
-    #[error("cannot save the request")]
-    Store(#[from] StoreError),
-    /// The masters were asked and did not answer.
-    #[error("cannot ask the masters")]
-    Masters(#[from] CallError),
-    /// The scheduler has ended.
-    #[error("the scheduler has ended")]
-    Ended,
-}
-
-impl From<ChangeError> for RequestError {
-    fn from(error: ChangeError) -> Self {
-        match error {
-            ChangeError::Rejected(rejection) => Self::Rejected(rejection),
-            other => Self::Change(other),
-        }
-    }
-}
-
-/// Makes requests of a running scheduler. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Remote {
-    sender: Sender<Message>,
-    catalogue: watch::Receiver<Catalogue>,
-    directory: watch::Receiver<discovery::Known>,
-    masters: Masters,
-    role: String,
-    asked: Arc<Asked>,
-}
-
-/// What the masters said of the cluster last, for those who ask what instances wait for again and again.
-#[derive(Debug, Default)]
-pub(crate) struct Asked(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
-
-/// How long the masters may take to say what instances wait for.
-const ANSWER: Duration = Duration::from_secs(3);
-
-impl Remote {
-    /// Makes or changes a service.
-    pub async fn put(&self, spec: ServiceSpec) -> Result<Accepted, RequestError> {
-        let id = spec.id.clone();
-        self.change(&id, Change::Spec(Box::new(spec)), None).await
-    }
-
-    /// Changes a service; where a version is expected, only if it has that one. 0 is the version of a service that is not
-    /// there.
-    pub async fn change(&self, id: &str, change: Change, expected: Option<u64>) -> Result<Accepted, RequestError> {
-        self.change_by(None, id, change, expected).await
-    }
-
-    /// The same for somebody, whom the versions of the service name.
-    pub async fn change_by(
-        &self,
-        author: Option<String>,
-        id: &str,
-        change: Change,
-        expected: Option<u64>,
-    ) -> Result<Accepted, RequestError> {
-        if let Change::Spec(spec) = &change {
-            spec.validate()?;
-        }
-        let (answer, answered) = oneshot::channel();
-        let request = Request {
-            id: id.to_owned(),
-            change,
-            expected,
-            author,
-        };
-        self.sender
-            .send(Message::Change(request, answer))
-            .map_err(|_| RequestError::Ended)?;
-        Ok(answered.await.map_err(|_| RequestError::Ended)??)
-    }
-
-    /// Says what a specification would do, and where new instances would go as things are now.
-    pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
-        spec.validate()?;
-        scheduler::validate_role(spec, &self.role)?;
-        let versions = self.versions(&spec.id).await?;
-        if let Some(versions) = &versions {
-            spec::marathon::same_application(&versions.current.spec, spec)?;
-        }
-        let mut operator = OperatorClient::new(self.masters.clone());
-        let cluster = preview::Cluster {
-            // Masters of older versions do not know of loans.
-            loans: operator.get_loans().await.map(|loans| loans.agents).unwrap_or_default(),
-            ..ask(&mut operator).await?
-        };
-        let catalogue = self.catalogue.borrow();
-        Ok(preview::preview(
-            versions.as_ref(),
-            spec,
-            &catalogue,
-            &cluster,
-            &self.role,
-        ))
-    }
-
-    /// One service, with what its instances wait for that are not ready.
-    pub async fn explained(&self, id: &str) -> Option<ServiceStatus> {
-        let catalogue = self.catalogue();
-        let mut status = catalogue.services.get(id)?.clone();
-        let now = utc::now();
-        let now = u64::try_from(now.as_millis()).unwrap_or_default();
-        let cluster = match preview::needs_masters(&status, now) {
-            true => self.cluster().await,
-            false => Some(Arc::default()),
-        };
-        if let Some(outage) = &status.outage {
-            let waits = format!(
-                "{} of {} agents with instances are silent: replacements wait for them",
-                outage.silent, outage.agents
-            );
-            let missing = status.instances.iter_mut().filter(|one| !one.ready || one.silent);
-            missing.for_each(|instance| instance.waits_for = Some(waits.clone()));
-        } else if let Some(cluster) = cluster {
-            let mut waits = preview::waits(&status, &catalogue, &cluster, &self.role, now);
-            for instance in &mut status.instances {
-                instance.waits_for = waits.remove(&instance.index);
-            }
-        }
-        Some(status)
-    }
-
-    /// What the masters say of the cluster, or said a moment ago.
-    async fn cluster(&self) -> Option<Arc<preview::Cluster>> {
-        let mut asked = self.asked.0.lock().await;
-        if let Some((until, cluster)) = &*asked
-            && Instant::now() < *until
-        {
-            return Some(cluster.clone());
-        }
-        let mut operator = OperatorClient::new(self.masters.clone()).timeout(ANSWER);
-        match ask(&mut operator).await {
-            Ok(cluster) => {
-                let cluster = Arc::new(cluster);
-                let until = Instant::now() + scheduler::poll_interval(cluster.agents.len());
-                *asked = Some((until, cluster.clone()));
-                Some(cluster)
-            }
-            Err(error) => {
-                tracing::debug!(%error, "it is not known what instances wait for");
-                None
-            }
-        }
-    }
-
-    /// What is remembered of a service.
-    pub async fn versions(&self, id: &str) -> Result<Option<Versions>, RequestError> {
-        let (answer, answered) = oneshot::channel();
-        self.sender
-            .send(Message::Versions(id.to_owned(), answer))
-            .map_err(|_| RequestError::Ended)?;
-        answered.await.map_err(|_| RequestError::Ended)
-    }
-
-    /// Ends a service. Tells whether it was there; its instances take their time to end.
-    pub async fn remove(&self, id: &str) -> Result<bool, RequestError> {
-        let (answer, answered) = oneshot::channel();
-        self.sender
-            .send(Message::Remove(id.to_owned(), answer))
-            .map_err(|_| RequestError::Ended)?;
-        Ok(answered.await.map_err(|_| RequestError::Ended)??)
-    }
-
-    /// The catalogue as it is now.
-    pub fn catalogue(&self) -> Catalogue {
-        self.catalogue.borrow().clone()
-    }
-
-    /// The catalogue as it changes.
-    pub fn watch(&self) -> watch::Receiver<Catalogue> {
-        self.catalogue.clone()
-    }
-
-    /// What finders of instances are told, as it changes; nothing before it is known.
-    pub fn directory(&self) -> watch::Receiver<Option<Arc<Directory>>> {
-        self.directory.clone()
-    }
-
-    /// Waits until the catalogue is as wanted; fails when the scheduler ends before.
-    pub async fn wait_for(&self, wanted: impl FnMut(&Catalogue) -> bool) -> Result<Catalogue, RequestError> {
-        let mut catalogue = self.catalogue.clone();
-        let found = catalogue.wait_for(wanted).await.map_err(|_| RequestError::Ended)?;
-        Ok(found.clone())
-    }
-}
-
-async fn ask(operator: &mut OperatorClient) -> Result<preview::Cluster, CallError> {
-    Ok(preview::Cluster {
-        agents: operator.get_agents().await?.agents,
-        quota: operator.get_quota().await?,
-        loans: Vec::new(),
-    })
 }
 
 /// Starts a scheduler. It looks for the leading master from then on; requests may be made at once. Where the masters keep

@@ -17,6 +17,7 @@ pub use chooser::Chooser;
 pub(crate) use networks::missing_network;
 pub use ports::FailedPorts;
 pub use round::{Decision, Round};
+pub(crate) use wishes::demand_by_role;
 pub use wishes::{constraints, demand};
 
 #[cfg(test)]

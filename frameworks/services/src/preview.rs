@@ -1,6 +1,7 @@
 //! What a change of a service would do: what is different, what is replaced, where new instances would go. Pure.
 
 use proffer_proto::resources::Resources;
+use proffer_proto::roles;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_proto::v1::master::response::get_loans;
 use proffer_proto::v1::quota::QuotaStatus;
@@ -25,6 +26,8 @@ pub use touches::{QuotaUse, Recall};
 /// What a change would do.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Preview {
+    /// The role that the service would have.
+    pub role: String,
     /// The version that the service has; nothing where there is no such service.
     pub version: Option<u64>,
     /// What is different in the specification.
@@ -61,6 +64,34 @@ pub struct Cluster {
     pub loans: Vec<get_loans::Agent>,
 }
 
+/// The role of a service, and how much of the roles above it the caller may see.
+#[derive(Clone, Copy, Debug)]
+pub struct Scope<'a> {
+    role: &'a str,
+    /// The highest role, of this one and those above it, that the caller may list.
+    top: &'a str,
+}
+
+impl<'a> Scope<'a> {
+    /// For a caller who may list the roles for which `lists` holds.
+    pub fn new(role: &'a str, lists: impl Fn(&str) -> bool) -> Self {
+        let mut above = role.match_indices('/').map(|(end, _)| &role[..end]);
+        let top = above.find(|above| lists(above)).unwrap_or(role);
+        Self { role, top }
+    }
+
+    fn hides(&self, role: &str) -> bool {
+        roles::is_below(self.top, role)
+    }
+}
+
+/// For a caller who may list every role.
+impl<'a> From<&'a str> for Scope<'a> {
+    fn from(role: &'a str) -> Self {
+        Self::new(role, |_| true)
+    }
+}
+
 /// One field that is different.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
@@ -84,13 +115,15 @@ pub struct Start {
 }
 
 /// Says what a specification would do to what there is.
-pub fn preview(
+pub fn preview<'a>(
     current: Option<&Versions>,
     spec: &ServiceSpec,
     catalogue: &Catalogue,
     cluster: &Cluster,
-    role: &str,
+    scope: impl Into<Scope<'a>>,
 ) -> Preview {
+    let scope = scope.into();
+    let role = scope.role;
     let agents = cluster.agents.as_slice();
     let before = current.map_or(0, |versions| versions.current.spec.instances);
     let renews = current.is_some_and(|versions| {
@@ -122,9 +155,12 @@ pub fn preview(
     let starts = places(spec, indices, catalogue, agents, role);
     let shape = shape(spec);
     let without_place = u32::try_from(wanted - starts.len()).unwrap_or(u32::MAX);
+    let mut quota = touches::quota(&cluster.quota, role, &shape, wanted);
+    quota.retain(|quota| !scope.hides(&quota.role));
     Preview {
-        obstacles: (without_place > 0).then(|| obstacles::places(spec, catalogue, cluster, role, false)),
-        quota: touches::quota(&cluster.quota, role, &shape, wanted),
+        role: role.to_owned(),
+        obstacles: (without_place > 0).then(|| obstacles::places(spec, catalogue, cluster, scope, false)),
+        quota,
         recalls: touches::recalls(&cluster.loans, agents, role, &shape, &starts),
         version: current.map(|versions| versions.current.version),
         differences: differences(current.map(|versions| &versions.current.spec), spec),
@@ -140,7 +176,7 @@ fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: 
     let offers: Vec<Offer> = agents.iter().filter_map(|agent| free(agent, role)).collect();
     let machines: Vec<Machine> = agents.iter().map(machine).collect();
     let holds = |service: &str, machine: &Machine| {
-        let known = catalogue.services.get(service);
+        let known = catalogue.services.get(service).filter(|known| known.role == role);
         let mut instances = known.into_iter().flat_map(|service| &service.instances);
         instances.any(|instance| instance.agent_id.as_deref() == Some(machine.agent_id.as_str()))
     };
@@ -174,7 +210,7 @@ fn free(agent: &Agent, role: &str) -> Option<Offer> {
             return false;
         }
         let kept_for = resource.reservations.last().and_then(|kept| kept.role.as_deref());
-        kept_for.is_none_or(|kept_for| kept_for == role)
+        kept_for.is_none_or(|kept_for| kept_for == role || roles::is_below(role, kept_for))
     };
     let of = |resources: &[Resource]| {
         let resources: Vec<Resource> = resources.iter().filter(ours).cloned().collect();

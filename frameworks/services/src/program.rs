@@ -56,6 +56,7 @@ pub struct Args {
 /// Says what the flags of all schedulers mean for services.
 fn explain(flag: clap::Arg) -> clap::Arg {
     let help = match flag.get_id().as_str() {
+        "role" => "Role of services that name none",
         "user" => "User that runs the instances of services that name none; the user of this process by default",
         "failover_timeout" => "Time for which instances run on without a scheduler; `none` for no limit",
         _ => return flag,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use proffer_proto::v1::scheduler::OfferConstraints;
+use proffer_proto::v1::scheduler::{Call, OfferConstraints};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskId, TaskStatus};
 use proffer_sdk::{Context, KnownTask, Offers, Scheduler};
 use tokio::sync::watch;
@@ -15,10 +15,13 @@ use crate::machine::Machines;
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, Observed, Plan};
 use crate::store::{Recovered, Store, StoreError};
-use crate::versions::Versions;
+use crate::versions::{Change, Versions};
 
+mod admission;
 mod change;
+mod check_output;
 mod clock;
+mod demand;
 mod draining;
 mod launching;
 mod leaving;
@@ -26,15 +29,17 @@ mod listening;
 mod message;
 mod publishing;
 mod restoring;
+mod roles;
 mod stalls;
 mod status;
 mod task;
 
-pub(crate) use change::validate_role;
 use change::{Deferred, put_of};
+use check_output::CheckOutputs;
 use clock::Clock;
 use leaving::Asked;
 pub(crate) use listening::{listen, poll_interval};
+pub(crate) use roles::Roles;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
 
@@ -71,7 +76,8 @@ pub struct Services {
     deferred: VecDeque<Deferred>,
     /// Inverse offers that were not answered yet.
     asked: Asked,
-    role: String,
+    roles: Roles,
+    check_outputs: CheckOutputs,
     /// What the master was told of the agents that are of use.
     constraints: Option<OfferConstraints>,
     alarm: Option<(Millis, AbortHandle)>,
@@ -87,7 +93,7 @@ impl Services {
         store: Store,
         recovered: Recovered,
         catalogue: watch::Sender<Catalogue>,
-        role: String,
+        roles: Roles,
         seed: u64,
     ) -> (Self, Vec<KnownTask>) {
         let clock = Clock::new();
@@ -127,7 +133,14 @@ impl Services {
         plan.step(now, Input::Tick, &mut early);
         // Who asks before there is a master is told of what is wanted, not that there is nothing.
         let counts = Counts::default();
-        catalogue.send_replace(Catalogue::of(&plan, &versions, recovered.framework_id, false, &counts));
+        catalogue.send_replace(Catalogue::of(
+            &plan,
+            &versions,
+            &roles.default,
+            recovered.framework_id,
+            false,
+            &counts,
+        ));
         let services = Self {
             plan,
             store,
@@ -144,7 +157,8 @@ impl Services {
             early,
             deferred: VecDeque::new(),
             asked: Asked::new(),
-            role,
+            roles,
+            check_outputs: CheckOutputs::default(),
             constraints: None,
             alarm: None,
             published_at: 0,
@@ -216,7 +230,7 @@ impl Services {
                     drain_ms,
                 } => self.drain(context, task_id, grace_ms, drain_ms),
                 Effect::Revive => self.ask(context),
-                Effect::Suppress => context.suppress(),
+                Effect::Suppress => self.suppress(context),
                 Effect::Forget(task_id) => {
                     self.placed.remove(&task_id);
                     self.draining.remove(&task_id);
@@ -233,7 +247,10 @@ impl Services {
                 Effect::KeepLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
                 Effect::DropHome(id) => self.deferred.push_back(Deferred::NoHome(id)),
                 Effect::Restarted { service, restarts } => self.keep_restarts(&service, restarts),
-                Effect::Removed(service) => tracing::info!(service, "service removed"),
+                Effect::Removed(service) => {
+                    tracing::info!(service, "service removed");
+                    self.check_outputs.remove(&service);
+                }
                 Effect::Settled { service, version } => {
                     self.deferred.push_back(Deferred::Settled { service, version });
                 }
@@ -248,6 +265,7 @@ impl Services {
                 }),
             }
         }
+        self.suppress_idle_roles(context);
         self.give_back(context);
         self.settle(context);
     }
@@ -304,11 +322,13 @@ impl Scheduler for Services {
             .enumerate()
             .filter(|(index, effect)| !matches!(effect, Effect::Revive | Effect::Suppress) || Some(*index) == demand);
         let effects = effects.map(|(_, effect)| effect).collect();
+        self.restore_roles(context).await;
         self.carry_out(context, effects);
         self.finish(context).await;
     }
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
+        self.restore_roles(context).await;
         // A new subscription begins without demand.
         if self.missing().next().is_some() {
             self.ask(context);
@@ -320,6 +340,7 @@ impl Scheduler for Services {
     async fn disconnected(&mut self, context: &mut Context<Message>) {
         // They are made again.
         self.asked.clear();
+        self.reset_roles(context);
         self.step(context, Input::Tick);
     }
 
@@ -374,6 +395,7 @@ impl Scheduler for Services {
 
     async fn update(&mut self, context: &mut Context<Message>, status: TaskStatus) {
         self.note_latency(&status);
+        self.check_outputs.note(&self.plan, &status);
         let draining = status.agent_id.as_ref().filter(|_| status::is_draining(&status));
         let draining = draining.map(|agent| agent.value.clone());
         let news = status::news(status);
@@ -402,8 +424,12 @@ impl Scheduler for Services {
                 self.publish(context);
                 let _ = answer.send(result);
             }
-            Message::Remove(id, answer) => {
-                let result = self.remove(context, id).await;
+            Message::Admit(asker, spec, answer) => {
+                let id = spec.id.clone();
+                let _ = answer.send(self.admit(context, &asker, &id, Change::Spec(spec)).await);
+            }
+            Message::Remove(asker, id, answer) => {
+                let result = self.remove(context, &asker, id).await;
                 self.publish(context);
                 let _ = answer.send(result);
             }
@@ -411,10 +437,19 @@ impl Scheduler for Services {
             Message::Unswitched { service, base } => self.step(context, Input::Switched { service, base }),
             Message::Heard(heard) => self.step(context, Input::Heard(heard)),
             Message::Agents(agents) => self.refresh(context, &agents),
-            Message::Heartbeat => self.heartbeat(context),
+            Message::Heartbeat => {
+                self.heartbeat(context);
+                self.check_roles(context).await;
+            }
             Message::Wake => self.step(context, Input::Tick),
         }
         self.finish(context).await;
+    }
+
+    async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {
+        if call.update_framework.is_some() {
+            self.update_refused();
+        }
     }
 
     async fn error(&mut self, _context: &mut Context<Message>, message: &str) {

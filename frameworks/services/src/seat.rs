@@ -2,20 +2,22 @@
 
 use std::mem;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, Program, Turn, insist};
+use proffer_sdk::state::State;
 use proffer_sdk::{Driver, Options};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::discovery::Known;
-use crate::scheduler::{self, Services};
+use crate::scheduler::{self, Roles, Services};
 use crate::store::{Recovered, Store};
-use crate::{Catalogue, Config, Error, Place, Remote, ServiceSpec, control, discovery, dns, subjects};
+use crate::{
+    Catalogue, ChangeError, Config, Error, Place, Remote, RequestError, ServiceSpec, control, discovery, dns, subjects,
+};
 
 /// How long a scheduler stands by before it says what waits for that.
 const STANDBY_SILENCE: Duration = Duration::from_secs(2);
@@ -114,7 +116,7 @@ impl ServicesProgram {
                 repeating: tokio::spawn(discovery::echo(
                     active.to_owned(),
                     self.config.masters.clone(),
-                    self.config.name.clone(),
+                    State::of(self.config.masters.clone(), &*self.config.program().namespace),
                     self.known.clone(),
                 )),
             });
@@ -151,9 +153,10 @@ impl Program for ServicesProgram {
         let framework_id = recovered.framework_id.clone();
         let (published, catalogue) = watch::channel(Catalogue::default());
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;
-        let (services, known) = Services::new(store, recovered, published, role.clone(), seed);
         let masters = turn.masters().clone();
-        let options = Options::new(masters.clone(), turn.framework())
+        let roles = Roles::new(role.clone(), turn.framework(), masters.clone());
+        let (mut services, known) = Services::new(store, recovered, published, roles, seed);
+        let options = Options::new(masters.clone(), services.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known)
             // They are kept before they are launched.
@@ -164,7 +167,7 @@ impl Program for ServicesProgram {
         let follows = discovery::follow(catalogue.clone(), self.known.clone());
         let listens = scheduler::listen(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
-        let tells = subjects::follow(catalogue.clone(), driver.publisher(), role.clone());
+        let tells = subjects::follow(catalogue.clone(), driver.publisher());
         turn.spawn(async {
             let _told = told;
             tokio::select! {
@@ -174,14 +177,7 @@ impl Program for ServicesProgram {
                 () = tells => {}
             }
         });
-        let remote = Remote {
-            sender: driver.sender(),
-            catalogue,
-            directory: self.known.subscribe(),
-            masters,
-            role,
-            asked: Arc::default(),
-        };
+        let remote = Remote::new(driver.sender(), catalogue, self.known.subscribe(), masters, role);
         turn.answer(control::router(remote.clone()));
         for path in ["/v1/discovery", "/v1/endpoints"] {
             turn.open(path);
@@ -191,7 +187,14 @@ impl Program for ServicesProgram {
 
     async fn begun(&mut self, remote: &Remote) -> Result<(), Error> {
         for spec in mem::take(&mut self.specs) {
-            remote.put(spec).await?;
+            let service = spec.id.clone();
+            match remote.put(spec).await {
+                // A revoked role must not stop the services of the others.
+                Err(RequestError::Change(ChangeError::Forbidden(reason))) => {
+                    tracing::error!(service, reason, "a service of --service is refused");
+                }
+                result => _ = result?,
+            }
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::Rejection;
+use proffer_proto::{Rejection, roles};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -15,8 +15,10 @@ mod artifacts;
 mod backoff;
 mod checks;
 pub(crate) mod constraints;
+mod contents;
 mod document;
 pub(crate) mod env;
+mod expansion;
 mod fields;
 mod image;
 mod init;
@@ -69,6 +71,9 @@ pub const SCHEMA: &str = include_str!("../service.schema.json");
 pub struct ServiceSpec {
     /// Its name, a DNS label.
     pub id: String,
+    /// The role that owns it, and whose resources it uses. A stored service without one has the scheduler's role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
     /// The image that an instance runs from; the agent's files where absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
@@ -122,6 +127,9 @@ pub struct ServiceSpec {
     /// The user as whom it runs; the framework's where absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The user of the commands without an image, in place of `user`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_user: Option<String>,
     /// Ends an instance that does not do well.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
@@ -156,6 +164,7 @@ impl ServiceSpec {
     pub fn command(id: impl Into<String>, command: impl Into<String>) -> Self {
         Self {
             id: id.into(),
+            role: None,
             image: None,
             run: Run::Command(command.into()),
             init: Vec::new(),
@@ -175,6 +184,7 @@ impl ServiceSpec {
             volumes: Vec::new(),
             persistence: Persistence::default(),
             user: None,
+            host_user: None,
             health: None,
             readiness: None,
             constraints: Vec::new(),
@@ -251,6 +261,7 @@ impl ServiceSpec {
         let image = fields.optional("image", "the name of an image");
         let spec = Self {
             id: fields.required("id", "a name as text"),
+            role: fields.optional("role", "the name of a role"),
             run: match refused && !fields.has("command") && !fields.has("argv") {
                 true => defaults.run,
                 false => Run::read(&mut fields, image.as_ref()),
@@ -275,6 +286,7 @@ impl ServiceSpec {
             volumes: fields.list("volumes", VolumeSpec::read),
             persistence: fields.nested("persistence", Persistence::read).unwrap_or_default(),
             user: fields.optional("user", "the name of a user"),
+            host_user: fields.optional("host_user", "the name of a user"),
             health: fields.nested("health", HealthCheck::read),
             readiness: fields.nested("readiness", ReadinessCheck::read),
             constraints: fields.list("constraints", Constraint::read),
@@ -298,6 +310,7 @@ impl ServiceSpec {
     /// This is no part of [`validate`](Self::validate), so that services which were stored with it can be read.
     fn startable(self) -> Result<Self, Rejection> {
         let mut problems = artifacts::never_fetched(&self.artifacts);
+        problems.note(self.check_expansion());
         for (index, sidecar) in self.sidecars.iter().enumerate() {
             problems.note(
                 artifacts::never_fetched(&sidecar.artifacts)
@@ -319,6 +332,9 @@ impl ServiceSpec {
 
     fn problems(&self) -> Problems {
         let mut problems = Problems::from(values::label("id", &self.id));
+        if let Some(role) = &self.role {
+            problems.note(roles::check(role, "role"));
+        }
         problems.note(self.run.validate());
         problems.note(init::validate(&self.init));
         problems.note(self.validate_image());
@@ -333,8 +349,10 @@ impl ServiceSpec {
         }
         problems.note(within("drain_seconds", self.drain_seconds, 0.0, 86_400.0));
         problems.note(within("kill_grace_seconds", self.kill_grace_seconds, 0.0, 86_400.0));
-        if let Some(user) = &self.user {
-            problems.note(text("user", user, 1, 256));
+        for (field, user) in [("user", &self.user), ("host_user", &self.host_user)] {
+            if let Some(user) = user {
+                problems.note(text(field, user, 1, 256));
+            }
         }
         problems.note(ports::validate(&self.ports));
         problems.note(network::validate(
@@ -399,6 +417,23 @@ impl ServiceSpec {
             probe_template(&format!("{place}health."), health, &mut texts);
         }
         texts
+    }
+
+    /// Its role, given that of the scheduler.
+    pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
+        self.role.as_deref().unwrap_or(of_scheduler)
+    }
+
+    /// The images of an instance's tasks; `None` for a command on the host. Init steps run inside the main task.
+    pub(crate) fn images(&self) -> impl Iterator<Item = Option<&str>> {
+        let sidecars = self.sidecars.iter().map(|sidecar| sidecar.image.as_deref());
+        std::iter::once(self.image.as_deref()).chain(sidecars)
+    }
+
+    /// The user that a task with this image names.
+    pub(crate) fn user_of(&self, image: Option<&str>) -> Option<&str> {
+        let on_host = self.host_user.as_deref().filter(|_| image.is_none());
+        on_host.or(self.user.as_deref())
     }
 
     /// Whether a running instance of `other` does for this one: all but the number of instances, the back-off and the

@@ -22,6 +22,7 @@ use crate::versions::Versions;
 
 pub use directory::Directory;
 pub use namespace::Namespace;
+pub(crate) use replicated::FRAMEWORK_ID;
 pub use replicated::Replicated;
 
 /// Where it is kept.

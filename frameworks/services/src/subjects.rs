@@ -19,12 +19,16 @@ const KIND: &str = "service";
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tells the masters of services until nobody makes catalogues any more.
-pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher, role: String) {
+pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, publisher: Publisher) {
     loop {
         {
             let catalogue = catalogue.borrow_and_update();
-            let services = catalogue.services.iter();
-            publisher.publish_all(KIND, services.map(|(id, service)| subject(id, service, &role)));
+            // The masters refuse a whole call in which one subject has a role that is not granted.
+            let services = catalogue
+                .services
+                .iter()
+                .filter(|(_, service)| service.blocked.is_none());
+            publisher.publish_all(KIND, services.map(|(id, service)| subject(id, service)));
         }
         tokio::time::sleep(INTERVAL).await;
         if catalogue.changed().await.is_err() {
@@ -42,7 +46,7 @@ struct Told {
     reason: Option<String>,
 }
 
-fn subject(id: &str, service: &ServiceStatus, role: &str) -> Subject {
+fn subject(id: &str, service: &ServiceStatus) -> Subject {
     let wanted = if service.removed { 0 } else { service.spec.instances };
     let told = told(id, service, wanted);
     let figure = |name: &str, value: f64| Figure {
@@ -62,7 +66,7 @@ fn subject(id: &str, service: &ServiceStatus, role: &str) -> Subject {
     Subject {
         kind: KIND.to_owned(),
         name: id.to_owned(),
-        role: Some(role.to_owned()),
+        role: Some(service.role.clone()),
         condition: Some(told.condition.into()),
         state: Some(told.state.to_owned()),
         text: Some(told.text),
@@ -206,7 +210,8 @@ mod tests {
         service.ready = u32::try_from(ready.iter().filter(|ready| **ready).count()).unwrap();
         service.spec.instances = wanted;
         change(service);
-        subject("web", service, "shop")
+        service.role = "shop".to_owned();
+        subject("web", service)
     }
 
     fn said(subject: &Subject) -> (&str, &str, Option<&str>) {

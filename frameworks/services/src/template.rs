@@ -72,6 +72,14 @@ pub(crate) fn check(field: &str, template: &str, ports: &[&str]) -> Result<(), R
     Ok(())
 }
 
+/// Counts the placeholders of a template, and those of them that list peers.
+pub(crate) fn count(template: &str) -> (usize, usize) {
+    parts(template).fold((0, 0), |(all, peers), part| match part {
+        Ok(Part::Value(name)) => (all + 1, peers + usize::from(matches!(name, Name::Peers(_)))),
+        _ => (all, peers),
+    })
+}
+
 fn accepted(ports: &[&str]) -> String {
     let mut accepted = "{{service}}, {{version}}, {{task}}, {{instance}}, {{instances}}, {{host}}, {{agent}}, \
                         {{attribute.NAME}}"

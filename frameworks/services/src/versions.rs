@@ -147,6 +147,13 @@ impl Versions {
         })
     }
 
+    /// Names the scheduler's role in the versions that have none. A specification that begins to name this role then restarts nothing.
+    pub(crate) fn pin_role(&mut self, of_scheduler: &str) {
+        for version in self.history.iter_mut().chain([&mut self.current]) {
+            version.spec.role.get_or_insert_with(|| of_scheduler.to_owned());
+        }
+    }
+
     /// The same with the current version done: all its instances are ready.
     pub fn settled(&self) -> Self {
         let mut settled = self.clone();

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
-use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print};
+use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print, printable};
 use crate::times::show_span;
 
 /// So many instances are named that wait for the same.
@@ -29,10 +29,13 @@ struct Service {
     ready: Count,
     update: String,
     restarts: Count,
+    role: OptionalText,
 }
 
 impl Row for Service {
-    const TITLES: &'static [&'static str] = &["ID", "VERSION", "WANTED", "RUNNING", "READY", "UPDATE", "RESTARTS"];
+    const TITLES: &'static [&'static str] = &[
+        "ID", "VERSION", "WANTED", "RUNNING", "READY", "UPDATE", "RESTARTS", "ROLE",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -42,6 +45,7 @@ impl Row for Service {
             self.ready.to_string(),
             self.update.clone(),
             self.restarts.to_string(),
+            self.role.to_string(),
         ]
     }
 }
@@ -67,6 +71,7 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
             _ => text(&service["update"]["state"]),
         },
         restarts: service["restarts"].as_u64().into(),
+        role: optional(text(&service["role"])),
     });
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
@@ -88,6 +93,7 @@ struct Instance<'a> {
     /// In seconds.
     last_end_ago: Dual<Option<u64>>,
     waits_for: OptionalText,
+    check_output: OptionalText,
     /// The version and the update of the service; the same in every row.
     service_version: &'a Value,
     update: &'a Value,
@@ -146,6 +152,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             service_version: &service["version"],
             update: &service["update"],
             waits_for: optional(text(&instance["waits_for"])),
+            check_output: optional(text(&instance["check_output"])),
         }
     });
     if output.output == Format::Table {
@@ -156,10 +163,35 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
                 line.push_str(&format!(", {name} {why}"));
             }
         }
-        let notes = [waits(service), images(service), sidecars(service), volumes(service)].concat();
+        let notes = [
+            role(service),
+            waits(service),
+            check_outputs(service),
+            images(service),
+            sidecars(service),
+            volumes(service),
+        ]
+        .concat();
         lines([line].into_iter().chain(outage(service)).chain(notes))?;
     }
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
+}
+
+/// The role; older schedulers name none.
+fn role(service: &Value) -> Vec<String> {
+    let role = service["role"].as_str().map(|role| format!("role {role}"));
+    role.into_iter().collect()
+}
+
+/// What the last failed checks of the first instances printed.
+fn check_outputs(service: &Value) -> Vec<String> {
+    let instances = service["instances"].as_array().into_iter().flatten();
+    let lines = instances.filter_map(|instance| {
+        let (id, index) = (text(&service["spec"]["id"]), &instance["index"]);
+        let output = printable(instance["check_output"].as_str()?);
+        Some(format!("the last failed check of {id}.{index} printed: {output}"))
+    });
+    lines.take(NAMES_MAX).collect()
 }
 
 /// That most agents are silent.
@@ -258,7 +290,8 @@ fn images(service: &Value) -> Vec<String> {
             .into_iter()
             .map(|(image, indices)| format!("{image} (instance {})", indices.join(", ")));
         let images = images.collect::<Vec<_>>().join(", ");
-        format!("version {version} runs from different images: {images}; `proffer service restart` ends that")
+        let id = text(&service["spec"]["id"]);
+        format!("version {version} runs from different images: {images}; `proffer service restart {id}` ends that")
     });
     lines.collect()
 }
@@ -353,6 +386,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
         Some(version) => format!("{} has version {version}", spec.id),
         None => format!("{} is new", spec.id),
     }];
+    text.extend(role(plan));
     let differences = plan["differences"].as_array().into_iter().flatten();
     for difference in differences.filter(|difference| difference["field"] != "") {
         let (field, from, to) = (&difference["field"], &difference["from"], &difference["to"]);
@@ -407,7 +441,10 @@ fn touches(plan: &Value) -> Vec<String> {
     for recall in plan["recalls"].as_array().into_iter().flatten() {
         let tasks = recall["tasks"].as_array().into_iter().flatten().map(text);
         let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
-        said.push(format!("takes lent resources back on {host}, where these run: {tasks}"));
+        said.push(match tasks.is_empty() {
+            true => format!("takes lent resources back on {host}"),
+            false => format!("takes lent resources back on {host}, where these run: {tasks}"),
+        });
     }
     said
 }

@@ -14,6 +14,7 @@ mod update;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use proffer_services::ServiceSpec;
 use serde_json::{Value, json};
 
 use crate::commands::exec::{self, ProgramArgs};
@@ -35,6 +36,8 @@ pub(crate) enum ServiceCommand {
         /// Specification of the service, or a Marathon application; `-` reads standard input.
         file: PathBuf,
         #[command(flatten)]
+        role: RoleArgs,
+        #[command(flatten)]
         change: ChangeArgs,
     },
     /// Show what a file would change, without changing it.
@@ -45,6 +48,8 @@ pub(crate) enum ServiceCommand {
         output: OutputArgs,
         /// Specification of the service, or a Marathon application; `-` reads standard input.
         file: PathBuf,
+        #[command(flatten)]
+        role: RoleArgs,
     },
     /// List services.
     Ls {
@@ -182,7 +187,7 @@ pub(crate) enum ServiceCommand {
 pub(crate) struct ServicesArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Name of the framework.
+    /// Name or id of the scheduler's framework.
     #[arg(long, default_value = "services", value_name = "NAME")]
     pub(crate) framework: String,
     /// Address of the scheduler's control API; by default the masters are asked for it.
@@ -194,6 +199,22 @@ pub(crate) struct ServicesArgs {
     /// What the scheduler runs.
     #[arg(skip = "service")]
     pub(crate) what: &'static str,
+}
+
+/// The role of a service.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct RoleArgs {
+    /// Role of the service, in place of the one in the file. By default a service keeps its role, and a new one gets your only role,
+    /// else the scheduler's.
+    #[arg(long, value_name = "ROLE")]
+    role: Option<String>,
+}
+
+impl RoleArgs {
+    fn apply(&self, mut spec: ServiceSpec) -> ServiceSpec {
+        spec.role = self.role.clone().or(spec.role);
+        spec
+    }
 }
 
 /// How a change is made.
@@ -224,18 +245,28 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             member,
             part,
         } => logs::run(&services, &instance, &member, &part).await,
-        ServiceCommand::Run { services, file, change } => {
-            let spec = local::spec(&file)?;
+        ServiceCommand::Run {
+            services,
+            file,
+            role,
+            change,
+        } => {
+            let spec = role.apply(local::spec(&file)?);
             let client = Client::find(&services).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             run::change(&client, &spec.id, "PUT", "", Some(body), &change).await
         }
-        ServiceCommand::Plan { services, output, file } => {
-            let spec = local::spec(&file)?;
+        ServiceCommand::Plan {
+            services,
+            output,
+            file,
+            role,
+        } => {
+            let spec = role.apply(local::spec(&file)?);
             let client = Client::find(&services).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             let plan = client
-                .ask("POST", &format!("/v1/services/{}/plan", spec.id), Some(body))
+                .ask("POST", &format!("{}/plan", path(&spec.id)), Some(body))
                 .await?;
             listing::plan(&output, &spec, &plan)
         }
@@ -244,12 +275,12 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             listing::services(&output, &all)
         }
         ServiceCommand::Show { services, output, id } => {
-            let path = format!("/v1/services/{id}");
+            let path = path(&id);
             let service = Client::find(&services).await?.ask("GET", &path, None).await?;
             listing::instances(&output, &service)
         }
         ServiceCommand::Versions { services, output, id } => {
-            let path = format!("/v1/services/{id}/versions");
+            let path = format!("{}/versions", path(&id));
             let versions = Client::find(&services).await?.ask("GET", &path, None).await?;
             listing::versions(&output, &versions)
         }
@@ -279,7 +310,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         }
         ServiceCommand::Stop { services, id } => {
             let client = Client::find(&services).await?;
-            client.ask("DELETE", &format!("/v1/services/{id}"), None).await?;
+            client.ask("DELETE", &path(&id), None).await?;
             Ok(())
         }
         ServiceCommand::Render { services, args } => render::run(&services, &args).await,
@@ -289,6 +320,20 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
         ServiceCommand::Convert { format, file, into } => local::convert(&file, into.as_deref(), format.output),
     };
     done.map(|()| ExitCode::SUCCESS)
+}
+
+/// The path of a service in the scheduler's API.
+fn path(id: &str) -> String {
+    format!("/v1/services/{}", percent_encoded(id))
+}
+
+/// A name as one segment of a path, or as a value in a query.
+pub(crate) fn percent_encoded(name: &str) -> String {
+    let encoded = name.bytes().map(|byte| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    encoded.collect()
 }
 
 /// Shows what the instances of a service wait for.
@@ -301,7 +346,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         what: "service",
     };
     let client = Client::find_registered(&services).await?;
-    listing::why(output, &client.ask("GET", &format!("/v1/services/{id}"), None).await?)
+    listing::why(output, &client.ask("GET", &path(id), None).await?)
 }
 
 async fn exec_in(
@@ -329,4 +374,13 @@ async fn exec_in(
         token_file,
     };
     exec::run_in(&services.cluster, &target, program).await
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_stays_one_segment_of_the_path() {
+        assert_eq!(super::path("web-2"), "/v1/services/web-2");
+        assert_eq!(super::path("a/../b?c#é"), "/v1/services/a%2F%2E%2E%2Fb%3Fc%23%C3%A9");
+    }
 }

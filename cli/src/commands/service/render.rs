@@ -9,9 +9,9 @@ use proffer_services::render::{BUILT_IN, Installed, Output, OutputError, Templat
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::ServicesArgs;
 use super::client::Client;
 use super::local::print;
+use super::{ServicesArgs, percent_encoded};
 use crate::exit::{Failure, FailureKind};
 
 /// How long one request waits for a change.
@@ -251,7 +251,8 @@ async fn directory(client: &Client, args: &RenderArgs, index: Option<u64>, wait:
         path.push_str(&format!("&index={index}"));
     }
     if !args.services.is_empty() {
-        path.push_str(&format!("&service={}", args.services.join(",")));
+        let ids: Vec<String> = args.services.iter().map(|id| percent_encoded(id)).collect();
+        path.push_str(&format!("&service={}", ids.join(",")));
     }
     client.ask_within(wait + PAUSE * 10, "GET", &path, None).await
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::ChangeArgs;
 use super::client::Client;
 use super::listing::waits;
 use super::local::print;
+use super::{ChangeArgs, path};
 use crate::exit::{Failure, FailureKind};
 
 /// How often it is asked how far an update is.
@@ -24,7 +24,7 @@ pub(super) async fn change(
     args: &ChangeArgs,
 ) -> Result<(), Failure> {
     let query = args.if_version.map(|version| format!("?version={version}"));
-    let path = format!("/v1/services/{id}{what}{}", query.unwrap_or_default());
+    let path = format!("{}{what}{}", path(id), query.unwrap_or_default());
     let accepted = client.ask(method, &path, body).await?;
     let version = accepted["version"].as_u64().unwrap_or_default();
     let again = accepted["again"]
@@ -43,7 +43,7 @@ async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Res
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::new(FailureKind::Failed, format!("{id}: {text}")));
     loop {
-        let service = client.ask("GET", &format!("/v1/services/{id}"), None).await?;
+        let service = client.ask("GET", &path(id), None).await?;
         let (now, update) = (service["version"].as_u64().unwrap_or_default(), &service["update"]);
         min_ready = update["min_ready_ms"].as_u64().map_or(min_ready, Duration::from_millis);
         let timeout = timeout.saturating_add(min_ready);

@@ -6,7 +6,7 @@ use proffer_services::ServiceSpec;
 
 use super::client::Client;
 use super::run::change as make;
-use super::{ChangeArgs, local};
+use super::{ChangeArgs, RoleArgs, local, path};
 use crate::exit::{Failure, FailureKind};
 
 #[derive(Debug, clap::Args)]
@@ -14,12 +14,14 @@ pub(crate) struct UpdateArgs {
     /// Id of the service.
     id: String,
     /// New specification; by default the present one with the changes. `-` reads standard input.
-    #[arg(required_unless_present = "set")]
+    #[arg(required_unless_present_any = ["set", "role"])]
     file: Option<PathBuf>,
     /// Field to change, such as `instances=5`, `env.MODE=fast` or `ports[0].port=8080`. Lists and maps are JSON; `null` removes a
     /// field. Can be repeated.
     #[arg(long, value_name = "FIELD=VALUE")]
     set: Vec<String>,
+    #[command(flatten)]
+    role: RoleArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -27,7 +29,7 @@ pub(crate) struct UpdateArgs {
 /// Changes a service that is there. What is changed of what it is now is refused where somebody else changes it meanwhile.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<(), Failure> {
     let id = &args.id;
-    let known = client.ask("GET", &format!("/v1/services/{id}"), None).await?;
+    let known = client.ask("GET", &path(id), None).await?;
     let mut change = args.change.clone();
     let spec = match &args.file {
         Some(file) => local::spec(file)?,
@@ -41,7 +43,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<(), Failur
         let text = format!("the id is {:?}; accepted: that of the service, {id:?}", spec.id);
         return Err(Failure::new(FailureKind::Rejected, text));
     }
-    let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
+    let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;
     make(client, id, "PUT", "", Some(body), &change).await
 }
 

@@ -26,7 +26,9 @@ pub struct View {
     pub index: u64,
     /// By id.
     pub services: BTreeMap<String, Arc<Entry>>,
-    /// The number of the latest change by which a service went.
+    /// The roles of the services.
+    pub(crate) roles: BTreeSet<String>,
+    /// The number of the latest change by which a service went, or left its role.
     removed: u64,
 }
 
@@ -38,6 +40,9 @@ pub struct Entry {
     /// Tells how old it is beside others: greater than that of all older services.
     #[serde(default)]
     pub created: u64,
+    /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
+    #[serde(default)]
+    pub role: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// The names of its ports, in the order of its specification.
@@ -87,6 +92,7 @@ impl Directory {
             index,
             removed: index,
             services: BTreeMap::new(),
+            roles: BTreeSet::new(),
         };
         Self {
             ready: view.clone(),
@@ -110,6 +116,7 @@ impl Directory {
             View {
                 index,
                 services: entries.collect(),
+                roles: services.values().map(|entry| entry.role.clone()).collect(),
                 removed: index,
             }
         };
@@ -155,13 +162,31 @@ impl View {
                 continue;
             }
             changed = true;
+            if self.services.get(id).is_some_and(|entry| entry.role != status.role) {
+                self.removed = next;
+            }
             self.services
                 .insert(id.clone(), Arc::new(Entry::of(next, status, &found)));
         }
         if changed {
             self.index = next;
+            let roles: BTreeSet<&String> = self.services.values().map(|entry| &entry.role).collect();
+            self.roles = roles.into_iter().cloned().collect();
         }
         changed
+    }
+
+    /// The services of some roles. Its index does not follow the instances of other roles.
+    pub(crate) fn of_roles(&self, is_listed: impl Fn(&str) -> bool) -> Self {
+        let mut view = self.clone();
+        view.services.retain(|_, entry| is_listed(&entry.role));
+        view.roles.retain(|role| is_listed(role));
+        view.index = view
+            .services
+            .values()
+            .map(|entry| entry.index)
+            .fold(self.removed, u64::max);
+        view
     }
 
     /// The number of the latest change of some services, or of all.
@@ -192,6 +217,7 @@ impl Entry {
         let entry = Self {
             index,
             created: status.created,
+            role: status.role.clone(),
             addresses: Vec::new(),
             labels: status.spec.labels.clone(),
             ports: status.spec.ports.iter().map(|port| port.name.clone()).collect(),
@@ -221,6 +247,7 @@ impl Entry {
         let names = || status.spec.ports.iter().map(|port| &port.name);
         self.instances.len() == found.len()
             && self.created == status.created
+            && self.role == status.role
             && self.labels == status.spec.labels
             && self.ports.iter().eq(names())
             && self

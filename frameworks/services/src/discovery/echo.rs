@@ -8,12 +8,14 @@ use axum::http::StatusCode;
 use proffer_http::client::{ClientError, Request};
 use proffer_proto::v1::master::call;
 use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::state::{State, StateError};
 use proffer_sdk::{CallError, Masters};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Directory, Entry, Known};
+use crate::store::FRAMEWORK_ID;
 
 /// How long the active scheduler is to wait for a change, in seconds.
 const WAIT: u64 = 50;
@@ -48,16 +50,18 @@ enum EchoError {
     Status(u32),
     #[error("its answer cannot be read")]
     Answer(#[from] serde_json::Error),
-    #[error("the masters know no scheduler of this name")]
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error("the active scheduler has stored no framework id")]
     Nobody,
 }
 
 /// Repeats what the active scheduler of a framework tells at its address, for as long as it is polled.
-pub(crate) async fn echo(active: String, masters: Masters, framework: String, known: watch::Sender<Known>) {
+pub(crate) async fn echo(active: String, masters: Masters, state: State, known: watch::Sender<Known>) {
     let mut operator = OperatorClient::new(masters);
     let (mut index, mut failing_since) = (0, None);
     loop {
-        match ask(&active, (&mut operator, &framework), index).await {
+        match ask(&active, (&mut operator, &state), index).await {
             Ok(told) => {
                 (index, failing_since) = (told.index, None);
                 known.send_replace(Some(Arc::new(Directory::of(told.index, told.services))));
@@ -73,26 +77,22 @@ pub(crate) async fn echo(active: String, masters: Masters, framework: String, kn
     }
 }
 
-async fn ask(active: &str, (operator, framework): (&mut OperatorClient, &str), index: u64) -> Result<Told, EchoError> {
+async fn ask(active: &str, (operator, state): (&mut OperatorClient, &State), index: u64) -> Result<Told, EchoError> {
     let path = format!("/v1/discovery?all=true&index={index}&wait={WAIT}");
     let request = Request::get(active, &path).within(DEADLINE).up_to(ANSWER_BYTES_MAX);
     let answer = request.send().await?;
     match answer.status {
         StatusCode::OK => Ok(answer.json()?),
         // In a closed cluster a scheduler answers other hosts through the masters.
-        StatusCode::UNAUTHORIZED => through_masters(operator, framework, path).await,
+        StatusCode::UNAUTHORIZED => through_masters(operator, state, path).await,
         status => Err(EchoError::Status(status.as_u16().into())),
     }
 }
 
-async fn through_masters(operator: &mut OperatorClient, framework: &str, path: String) -> Result<Told, EchoError> {
-    let frameworks = operator.get_frameworks().await?.frameworks;
-    let mut named = frameworks
-        .into_iter()
-        .filter(|known| known.connected && known.framework_info.name == framework);
-    let framework_id = named
-        .find_map(|known| known.framework_info.id)
-        .ok_or(EchoError::Nobody)?;
+/// The framework is found by its stored id: any team can give a framework the same name.
+async fn through_masters(operator: &mut OperatorClient, state: &State, path: String) -> Result<Told, EchoError> {
+    let stored = state.get(FRAMEWORK_ID).await?.ok_or(EchoError::Nobody)?;
+    let framework_id = String::from_utf8_lossy(&stored.value).as_ref().into();
     let request = call::Ask {
         framework_id,
         method: "GET".to_owned(),

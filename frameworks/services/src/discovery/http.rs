@@ -3,6 +3,7 @@
 //! Who watches is told of what is there, not of every change in between: a slow reader costs the room of one answer, and
 //! is left when it takes nothing for [`STALL`].
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use axum::response::{IntoResponse, Response, Sse};
 use axum::{Json, Router, routing::get};
 use futures_util::stream::{self, Stream};
 use proffer_proto::Rejection;
+use proffer_proto::permissions::ALL;
+use proffer_sdk::Asker;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -41,14 +44,18 @@ pub(crate) const STALL: Duration = Duration::from_secs(30);
 struct Shared {
     known: watch::Receiver<Known>,
     watchers: Arc<Semaphore>,
+    /// For callers who may list only some roles, so that they cannot lock proxies out.
+    limited_watchers: Arc<Semaphore>,
 }
 
 /// The routes.
 pub(crate) fn router(known: watch::Receiver<Known>) -> Router {
-    let watchers = Arc::new(Semaphore::new(WATCHERS_MAX));
-    Router::new()
-        .route("/v1/discovery", get(discovery))
-        .with_state(Shared { known, watchers })
+    let permits = || Arc::new(Semaphore::new(WATCHERS_MAX));
+    Router::new().route("/v1/discovery", get(discovery)).with_state(Shared {
+        known,
+        watchers: permits(),
+        limited_watchers: permits(),
+    })
 }
 
 /// What is asked for.
@@ -62,6 +69,8 @@ struct Asked {
     index: Option<u64>,
     /// How long it waits for more.
     wait: Duration,
+    /// The caller, if it may list only some roles.
+    limited: Option<Asker>,
 }
 
 impl Asked {
@@ -93,8 +102,12 @@ impl Asked {
         Ok(asked)
     }
 
-    fn view<'a>(&self, directory: &'a Directory) -> &'a View {
-        if self.all { &directory.all } else { &directory.ready }
+    fn view<'a>(&self, directory: &'a Directory) -> Cow<'a, View> {
+        let view = if self.all { &directory.all } else { &directory.ready };
+        match &self.limited {
+            Some(asker) => Cow::Owned(view.of_roles(|role| asker.lists_in(role))),
+            None => Cow::Borrowed(view),
+        }
     }
 
     /// Whether there is something that the asker does not know. Numbers only grow, but for a clock that was set back.
@@ -113,13 +126,21 @@ impl Asked {
 async fn discovery(
     State(shared): State<Shared>,
     Query(query): Query<BTreeMap<String, String>>,
+    asker: Asker,
     headers: HeaderMap,
 ) -> Response {
     let asked = match Asked::read(&query) {
-        Ok(asked) => asked,
+        Ok(asked) => Asked {
+            limited: Some(asker).filter(|asker| !asker.lists_in(ALL)),
+            ..asked
+        },
         Err(rejection) => return rejected(&rejection),
     };
-    let Ok(permit) = shared.watchers.try_acquire_owned() else {
+    let watchers = match asked.limited {
+        Some(_) => shared.limited_watchers,
+        None => shared.watchers,
+    };
+    let Ok(permit) = watchers.try_acquire_owned() else {
         return unavailable(&format!("{WATCHERS_MAX} watchers wait already"));
     };
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());

@@ -125,7 +125,7 @@ async fn one_that_stands_by_repeats_what_the_active_one_tells() {
     let repeating = tokio::spawn(echo(
         active.clone(),
         active.parse().unwrap(),
-        "services".to_owned(),
+        proffer_sdk::state::State::of(active.parse().unwrap(), "services"),
         known,
     ));
     for ready in [&[true, false, true], &[true, true, true]] {

@@ -195,7 +195,7 @@ impl Response<'_> {
         for record in &order[..told] {
             let pushed = match record {
                 Record::Srv(service, found, _) => {
-                    let target = name_of(&self.zone.instance_name(service, found.index))?;
+                    let target = name_of(&self.zone.instance_name(view, service, found.index))?;
                     self.addresses(&mut additional, &target, &found.addresses, view)
                 }
                 Record::Ns => {
@@ -239,7 +239,7 @@ impl Response<'_> {
                 // Of a host that was not found by this server, others may know more.
                 let target = match found.addresses.is_empty() {
                     true => within(&found.host).unwrap_or_else(|_| Name::root_vec()),
-                    false => within(&self.zone.instance_name(service, found.index))?,
+                    false => within(&self.zone.instance_name(view, service, found.index))?,
                 };
                 section.push((name, ttl, Srv::new(1, 1, *port, target)))
             }

@@ -8,8 +8,9 @@
 //! | `N.SERVICE.GROUP.DOMAIN` | A, AAAA: the host of one instance |
 //! | `_PORT._tcp.SERVICE.GROUP.DOMAIN`, `_PORT._tcp.N.SERVICE.GROUP.DOMAIN` | SRV: port and host of the instances, or of one; the same with `_udp` |
 //!
-//! `GROUP` is the role of the framework, from the inside out (`eng/web` is `web.eng`), and `default` for `*`.
+//! `GROUP` is the role of the service, from the inside out (`eng/web` is `web.eng`), and `default` for `*`.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use proffer_proto::Rejection;
@@ -26,6 +27,8 @@ const TTL_MAX: u32 = i32::MAX as u32;
 #[derive(Clone, Debug)]
 pub struct Zone {
     domain: String,
+    /// The scheduler's role, and its group.
+    role: String,
     group: String,
     ttl_seconds: u32,
     servers: Vec<IpAddr>,
@@ -107,6 +110,7 @@ impl Zone {
         }
         Ok(Self {
             domain,
+            role: role.to_owned(),
             group,
             ttl_seconds,
             servers,
@@ -134,8 +138,37 @@ impl Zone {
     }
 
     /// The name of an instance.
-    pub fn instance_name(&self, service: &str, index: u32) -> String {
-        format!("{index}.{service}.{}.{}", self.group, self.domain)
+    pub fn instance_name(&self, view: &View, service: &str, index: u32) -> String {
+        let role = view.services.get(service).map_or("", |entry| entry.role.as_str());
+        format!("{index}.{service}.{}.{}", self.group_of(role), self.domain)
+    }
+
+    fn group_of(&self, role: &str) -> Cow<'_, str> {
+        match role.is_empty() || role == self.role {
+            true => Cow::Borrowed(&self.group),
+            false => Cow::Owned(group(role)),
+        }
+    }
+
+    /// The records of a name at or below a service.
+    ///
+    /// `0.web.eng` may be an instance of `web` in the role `eng`, or a service `0` in `eng/web`. The shorter group has the name.
+    fn below_service<'a>(&self, view: &'a View, inside: &[&str]) -> Option<Vec<Record<'a>>> {
+        (0..inside.len()).rev().find_map(|at| {
+            let (id, entry) = view.services.get_key_value(inside[at])?;
+            let rest = strip(&inside[at + 1..], &self.group_of(&entry.role));
+            rest.filter(|rest| rest.is_empty())?;
+            of_service(id, entry, &inside[..at])
+        })
+    }
+
+    /// Whether a name is a group, or lies above one. It exists then, without records.
+    fn is_group(&self, view: &View, inside: &[&str]) -> bool {
+        view.roles.iter().chain([&self.role]).any(|role| {
+            let group = self.group_of(role);
+            let mut labels = group.rsplit('.');
+            inside.iter().rev().all(|label| labels.next() == Some(*label))
+        })
     }
 
     /// Whether the labels of a name, in lower case and from the left, are those of a name in the zone.
@@ -156,11 +189,7 @@ impl Zone {
         let records = match inside {
             [] => Some(vec![Record::Soa, Record::Ns]),
             ["ns"] => Some(self.servers.iter().copied().map(Record::Address).collect()),
-            _ => match strip(inside, &self.group) {
-                Some(within) => of_service(view, within),
-                // A name is there when there are names below it.
-                None => strip(&self.group.split('.').collect::<Vec<_>>(), &inside.join(".")).map(|_| Vec::new()),
-            },
+            _ => { self.below_service(view, inside) }.or_else(|| self.is_group(view, inside).then(Vec::new)),
         };
         match records {
             Some(mut records) => {
@@ -172,13 +201,8 @@ impl Zone {
     }
 }
 
-/// The records of a name within the group; nothing where there is no such name.
-fn of_service<'a>(view: &'a View, within: &[&str]) -> Option<Vec<Record<'a>>> {
-    let (service, rest) = match within {
-        [] => return Some(Vec::new()),
-        [rest @ .., service] => (*service, rest),
-    };
-    let (id, entry) = view.services.get_key_value(service)?;
+/// The records of a name with these labels before the service's; nothing where there is no such name.
+fn of_service<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Record<'a>>> {
     let (instance, rest) = match rest {
         [rest @ .., index] if !index.starts_with('_') => (Some(instance(entry, index)?), rest),
         rest => (None, rest),

@@ -60,12 +60,14 @@ pub fn reside(
     let mut home = home.cloned().unwrap_or_else(|| Home {
         id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         instance: instance.clone(),
+        role: None,
         machine: Machine::default(),
         volumes: Vec::new(),
         made: false,
         doomed: false,
         doomed_at_ms: None,
     });
+    home.role = Some(role.to_owned());
     // The agent may have another name or other attributes by now.
     home.machine = Machine::of(offers[0]);
     let (mut taken, mut growing) = (Vec::new(), Vec::new());

@@ -61,6 +61,21 @@ pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> 
     requests.collect::<Result<_, _>>().unwrap_or_default()
 }
 
+/// The [`demand`] of several roles; empty where there are too many shapes.
+pub(crate) fn demand_by_role<'a>(
+    missing: impl IntoIterator<Item = (&'a str, Vec<(&'a ServiceSpec, u32)>)>,
+) -> Vec<Request> {
+    let mut all = Vec::new();
+    for (role, specs) in missing {
+        let own = demand(specs);
+        if own.is_empty() || all.len() + own.len() > SHAPES_MAX {
+            return Vec::new();
+        }
+        all.extend(own.into_iter().map(|request| wishes::demand_for(role, request)));
+    }
+    all
+}
+
 /// Processors, memory, disk, and how many ports.
 type Shape = (f64, f64, f64, usize);
 

@@ -34,6 +34,9 @@ pub struct Home {
     pub id: String,
     /// Whose it is.
     pub instance: InstanceId,
+    /// The role for which the volumes are reserved. Absent in older records: the scheduler's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
     /// The agent.
     pub machine: Machine,
     /// The volumes.
@@ -47,6 +50,13 @@ pub struct Home {
     /// Since when they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doomed_at_ms: Option<Millis>,
+}
+
+impl Home {
+    /// Its role, given that of the scheduler.
+    pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
+        self.role.as_deref().unwrap_or(of_scheduler)
+    }
 }
 
 /// One persistent volume.

@@ -6,7 +6,7 @@ use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
 
-use super::{Cluster, free, machine, touches};
+use super::{Cluster, Scope, free, machine, touches};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
 use crate::placement::{Machine, missing_network, residence};
 use crate::plan::Millis;
@@ -27,19 +27,21 @@ enum Obstacle {
 }
 
 /// What each instance of a service waits for that is not ready, in words. Pure: `cluster` is asked of the masters before.
-pub fn waits(
+pub fn waits<'a>(
     status: &ServiceStatus,
     catalogue: &Catalogue,
     cluster: &Cluster,
-    role: &str,
+    scope: impl Into<Scope<'a>>,
     now: Millis,
 ) -> BTreeMap<u32, String> {
+    let scope = scope.into();
     let mut anywhere = None;
     let mut said = BTreeMap::new();
     for instance in status.instances.iter().filter(|one| !one.ready || one.silent) {
         let text = match instance.state {
             State::Ending => continue,
             _ if instance.silent => silent(instance),
+            State::Missing if status.blocked.is_some() => status.blocked.clone().unwrap_or_default(),
             State::Missing if instance.due_ms.is_some_and(|due| due > now) => back_off(instance, now),
             State::Missing => match &instance.volumes {
                 Some(volumes) => {
@@ -52,11 +54,11 @@ pub fn waits(
                         agents: agents.collect(),
                         ..cluster.clone()
                     };
-                    let why = places(&status.spec, catalogue, &cluster, role, true);
+                    let why = places(&status.spec, catalogue, &cluster, scope, true);
                     format!("its volumes are on {}: {why}", volumes.host)
                 }
                 None => anywhere
-                    .get_or_insert_with(|| places(&status.spec, catalogue, cluster, role, false))
+                    .get_or_insert_with(|| places(&status.spec, catalogue, cluster, scope, false))
                     .clone(),
             },
             State::Starting => {
@@ -110,15 +112,23 @@ fn failed(instance: &Instance) -> String {
 }
 
 /// Why an instance finds no place, or that there is one.
-pub(super) fn places(
+pub(super) fn places<'a>(
     spec: &ServiceSpec,
     catalogue: &Catalogue,
     cluster: &Cluster,
-    role: &str,
+    scope: impl Into<Scope<'a>>,
     has_volumes: bool,
 ) -> String {
+    let scope = scope.into();
+    let role = scope.role;
     let quotas = touches::quota(&cluster.quota, role, &shape(spec), 1);
     if let Some(quota) = quotas.iter().find(|quota| quota.beyond_limit) {
+        if scope.hides(&quota.role) {
+            return format!(
+                "the quota of the role {} has too little {} left",
+                quota.role, quota.resource
+            );
+        }
         let (resource, limit) = (&quota.resource, quota.limit.unwrap_or_default());
         return format!(
             "the quota of the role {} has {limit} {resource}, of which {} are in use, and it needs {}",
@@ -415,6 +425,23 @@ mod tests {
             places(&spec(), &Catalogue::default(), &Cluster::default(), "*", false),
             "there is no agent"
         );
+    }
+
+    #[test]
+    fn the_quota_of_a_role_above_has_figures_only_for_callers_who_list_it() {
+        let mut cluster = cluster();
+        cluster.quota.configs.push(proffer_proto::v1::quota::QuotaConfig {
+            role: "eng".to_owned(),
+            limits: [("mem".to_owned(), value::Scalar { value: 7.0 })].into(),
+            ..Default::default()
+        });
+        for (listed, quotas, expected) in [("eng", 1, "has 7 mem"), ("eng/web", 0, "has too little mem left")] {
+            let (spec, catalogue) = (ServiceSpec::command("web", "x"), Catalogue::default());
+            let scope = Scope::new("eng/web", |role| role == listed);
+            assert!(places(&spec, &catalogue, &cluster, scope, false).contains(expected));
+            let preview = crate::preview::preview(None, &spec, &catalogue, &cluster, scope);
+            assert_eq!(preview.quota.len(), quotas);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::{Start, free};
 /// One amount of a quota of which more would be used.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct QuotaUse {
-    /// The framework's role, or one above it.
+    /// The service's role, or one above it.
     pub role: String,
     /// The resource.
     pub resource: String,
@@ -40,7 +40,7 @@ pub struct Recall {
     pub agent_id: String,
     /// Its host.
     pub host: String,
-    /// The revocable tasks there, of which some would have to end.
+    /// The revocable tasks there, of which some would have to end. Empty for a caller who may not list every role.
     pub tasks: Vec<String>,
 }
 

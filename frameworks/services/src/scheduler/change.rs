@@ -1,15 +1,15 @@
 //! Changes of what is wanted, by users and by what became of an update: kept first, told to the plan then.
 
 use proffer_proto::Rejection;
-use proffer_sdk::Context;
+use proffer_sdk::{Asker, Context};
 
 use super::launching::Answer;
 use super::{Accepted, ChangeError, Message, Request, Services};
 use crate::plan::homes::Home;
 use crate::plan::{Input, Launch, Put};
-use crate::spec::{INSTANCES_MAX, OnFailure, ServiceSpec, marathon};
+use crate::spec::{INSTANCES_MAX, OnFailure};
 use crate::store::StoreError;
-use crate::versions::{Change, Versions};
+use crate::versions::{Change, Version, Versions};
 
 /// What became of an update, and is to be kept.
 #[derive(Debug)]
@@ -164,13 +164,16 @@ impl Services {
             change: Change::Revert(reason),
             expected: None,
             author: None,
+            asker: Asker::unrestricted(),
         };
         match self.change(context, request).await {
             Ok(accepted) => {
                 tracing::info!(service = id, version = accepted.version, "update reverted");
                 context.report("reverted", &id, &format!("by version {}", accepted.version));
             }
-            Err(ChangeError::Rejected(_)) => tracing::info!(service = id, "there is no version to go back to"),
+            Err(ChangeError::Rejected(reason)) => {
+                tracing::info!(service = id, %reason, "there is no version to go back to")
+            }
             Err(error) => tracing::error!(
                 service = id,
                 error = &error as &dyn std::error::Error,
@@ -184,6 +187,13 @@ impl Services {
         let (Some(versions), Some(service)) = (self.versions.get(id), self.plan.services().get(id)) else {
             return false;
         };
+        // Only a failed move is undone. A later update must not put the service into a role that its author may lack.
+        let role =
+            |version: Option<&Version>| version.map(|version| version.spec.role_or(&self.roles.default).to_owned());
+        let role_of_target = role(versions.revert_target());
+        if role_of_target != role(Some(&versions.current)) && role_of_target != role(versions.history.last()) {
+            return false;
+        }
         let target = versions.revert_target().map(|target| target.instance_version);
         let mut ready = service.slots.values().filter(|slot| slot.is_ready());
         versions.stable.is_some() || ready.any(|slot| slot.task.as_ref().map(|task| task.version) == target)
@@ -199,14 +209,13 @@ impl Services {
             change,
             expected,
             author,
+            asker,
         } = request;
-        let known = self.versions.get(&id);
+        let (change, known) = self.admit(context, &asker, &id, change).await?;
+        let known = known.as_ref();
         let found = known.map_or(0, |versions| versions.current.version);
         if let Some(expected) = expected.filter(|expected| *expected != found) {
             return Err(ChangeError::Conflict { id, expected, found });
-        }
-        if let (Some(known), Change::Spec(spec)) = (known, &change) {
-            marathon::same_application(&known.current.spec, spec)?;
         }
         let (version, now) = (self.numbers.get(&id).map_or(1, |last| last + 1), self.clock.now());
         // What was accepted once is not refused by the stricter rules of a later version, unless they are about what changes.
@@ -236,7 +245,6 @@ impl Services {
         if is_checked {
             versions.current.spec.validate()?;
         }
-        validate_role(&versions.current.spec, &self.role)?;
         if let Err(error) = self.store.keep_service(&versions).await {
             self.is_overtaken(context, &error);
             return Err(match error {
@@ -256,43 +264,45 @@ impl Services {
         };
         tracing::info!(
             service = id,
+            role = versions.current.spec.role_or(&self.roles.default),
             instances = versions.current.spec.instances,
             version,
             instance_version = accepted.instance_version,
             "service wanted"
         );
         let put = put_of(&versions);
+        let role = versions.current.spec.role_or(&self.roles.default);
+        let has_moved = self.owner(&id).is_some_and(|owner| owner != role);
+        if has_moved {
+            self.check_outputs.remove(&id);
+        }
         self.versions.insert(id, versions);
+        self.roles.constrains = true;
         self.step(context, Input::Put(Box::new(put)));
+        self.update_roles(context).await;
+        if has_moved {
+            // Instances that were missing already need offers for the new role.
+            self.ask(context);
+        }
         Ok(accepted)
     }
 
-    pub(super) async fn remove(&mut self, context: &mut Context<Message>, id: String) -> Result<bool, StoreError> {
-        if self.plan.services().get(&id).is_none_or(|service| service.removed) {
-            return Ok(false);
-        }
+    pub(super) async fn remove(
+        &mut self,
+        context: &mut Context<Message>,
+        asker: &Asker,
+        id: String,
+    ) -> Result<(), ChangeError> {
+        self.require_run(asker, &id)?;
         if let Err(error) = self.store.drop_service(&id).await {
             self.is_overtaken(context, &error);
-            return Err(error);
+            return Err(error.into());
         }
         self.versions.remove(&id);
         tracing::info!(service = id, "service not wanted any more");
         context.report("removed", &id, "");
         self.step(context, Input::Remove(id));
-        Ok(true)
-    }
-}
-
-/// Whether the role of the framework does for a specification: nothing can be reserved for the default role.
-pub(crate) fn validate_role(spec: &ServiceSpec, role: &str) -> Result<(), Rejection> {
-    let persistent = spec.volumes.iter().position(|volume| volume.persistent_mib().is_some());
-    match persistent {
-        Some(index) if role == "*" => Err(Rejection::new(
-            format!("volumes[{index}].persistent"),
-            "needs a role for which disk can be reserved",
-            "a scheduler that was started with --role and a name",
-        )),
-        _ => Ok(()),
+        Ok(())
     }
 }
 

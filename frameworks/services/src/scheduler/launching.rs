@@ -1,4 +1,4 @@
-//! Places missing instances on what is offered, and asks for offers.
+//! Placement of missing instances on offers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -9,7 +9,7 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers, operations};
 
 use super::{Message, Services, task};
-use crate::placement::{self, Decision, Machine, Round, residence};
+use crate::placement::{Decision, Machine, Round, residence};
 use crate::plan::homes::Home;
 use crate::plan::{Beside, Gates, Input, InstanceId, Launch, News, Observed, PortAssignment, Service};
 use crate::spec::ServiceSpec;
@@ -59,40 +59,53 @@ impl Answer {
 }
 
 impl Services {
-    /// Finds places for missing instances.
+    /// Finds places for missing instances, each on the offers to its service's role.
     pub(super) fn place(&self, offers: &Offers) -> Answer {
-        self.find_places(offers).fit()
+        let mut by_role: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
+        for offer in offers.iter() {
+            let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
+            by_role
+                .entry(role.unwrap_or(&self.roles.default))
+                .or_default()
+                .push(offer);
+        }
+        let mut answer = Answer::default();
+        let is_one_role = by_role.len() == 1;
+        for (role, own) in by_role {
+            match is_one_role {
+                true => self.find_places(role, offers, &mut answer),
+                false => self.find_places(role, &own.into_iter().cloned().collect::<Vec<_>>(), &mut answer),
+            }
+        }
+        answer.fit()
     }
 
-    fn find_places(&self, offers: &Offers) -> Answer {
-        let mut answer = Answer::default();
-        let stateful = self.missing().any(|(service, _)| service.spec.is_stateful());
+    fn find_places(&self, role: &str, offers: &[Offer], answer: &mut Answer) {
+        let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
         let leaving = offers.iter().any(|offer| !self.stays(offer));
         if !stateful && !leaving && self.plan.homes().doomed().next().is_none() {
-            self.place_plain(offers, &mut answer, false);
-            return answer;
+            return self.place_plain(role, offers, answer, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
-        for offer in offers.iter() {
+        for offer in offers {
             agents.entry(&offer.agent_id.value).or_default().push(offer);
         }
-        self.destroy(&mut agents, &mut answer);
-        self.place_stateful(&mut agents, &mut answer);
+        self.destroy(role, &mut agents, answer);
+        self.place_stateful(role, &mut agents, answer);
         let left = agents.into_values().flatten().cloned();
         let (staying, leaving): (Vec<Offer>, Vec<Offer>) = left.partition(|offer| self.stays(offer));
-        self.place_plain(&staying, &mut answer, false);
-        self.place_plain(&leaving, &mut answer, true);
-        answer
+        self.place_plain(role, &staying, answer, false);
+        self.place_plain(role, &leaving, answer, true);
     }
 
     /// Places instances by rules, wishes and room. In need only those without which there are fewer than wanted, and that found
     /// no place before: what is offered then is going to be taken away, or was silent a moment ago.
-    fn place_plain(&self, offers: &[Offer], answer: &mut Answer, in_need: bool) {
+    fn place_plain(&self, role: &str, offers: &[Offer], answer: &mut Answer, in_need: bool) {
         if offers.is_empty() {
             return;
         }
         let mut round = Round::new(&self.without_failed_ports(offers));
-        for (service, mut indices) in self.missing().filter(|(service, _)| !service.spec.is_stateful()) {
+        for (service, mut indices) in self.missing_in(role).filter(|(service, _)| !service.spec.is_stateful()) {
             if in_need {
                 let placed = answer.placed.iter().map(|placed| &placed.launch.instance);
                 let placed: HashSet<u32> = placed
@@ -104,7 +117,7 @@ impl Services {
                 indices.truncate((service.wanted() as usize).saturating_sub(there));
             }
             let shape = task::shape(&service.spec);
-            let decisions = round.decide(&service.spec, &shape, indices, machines(service), self.neighbours());
+            let decisions = round.decide(&service.spec, &shape, indices, machines(service), self.neighbours(role));
             answer.placed.extend(launches(service, decisions));
         }
     }
@@ -139,16 +152,17 @@ impl Services {
         Cow::Owned(offers.collect())
     }
 
-    /// Whether instances of a service are on an agent.
-    fn neighbours(&self) -> impl Fn(&str, &Machine) -> bool {
-        |id, machine| {
-            let other = self.plan.services().get(id);
+    /// Whether instances of a service of this role are on an agent.
+    fn neighbours(&self, role: &str) -> impl Fn(&str, &Machine) -> bool {
+        move |id, machine| {
+            let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
             other.is_some_and(|other| machines(other).any(|known| known.agent_id == machine.agent_id))
         }
     }
 
-    fn destroy(&self, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
-        for home in self.plan.homes().doomed() {
+    fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
+        let doomed = self.plan.homes().doomed();
+        for home in doomed.filter(|home| home.role_or(&self.roles.default) == role) {
             let Some(offers) = agents.get(home.machine.agent_id.as_str()) else {
                 continue;
             };
@@ -162,8 +176,8 @@ impl Services {
     }
 
     /// Instances with persistent volumes: where their volumes are, or else where rules, wishes and room are best.
-    fn place_stateful(&self, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
-        for (service, indices) in self.missing().filter(|(service, _)| service.spec.is_stateful()) {
+    fn place_stateful(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
+        for (service, indices) in self.missing_in(role).filter(|(service, _)| service.spec.is_stateful()) {
             let spec = &service.spec;
             let shape = task::shape(spec);
             let mut fresh = Vec::new();
@@ -177,8 +191,8 @@ impl Services {
                     continue;
                 };
                 let offers = agents.get(home.machine.agent_id.as_str());
-                let resides = offers
-                    .and_then(|offers| residence::reside(offers, spec, &shape, &instance, Some(home), &self.role));
+                let resides =
+                    offers.and_then(|offers| residence::reside(offers, spec, &shape, &instance, Some(home), role));
                 match resides {
                     Some(residence) => {
                         agents.remove(home.machine.agent_id.as_str());
@@ -200,7 +214,7 @@ impl Services {
         agents: &mut BTreeMap<&str, Vec<&Offer>>,
         answer: &mut Answer,
     ) {
-        let spec = &service.spec;
+        let (spec, role) = (&service.spec, self.role_of(service));
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
         let whole = residence::shape_with(&shape, volumes_mib);
@@ -210,7 +224,7 @@ impl Services {
             let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) = all.into_iter().partition(|offer| self.stays(offer));
             let decision = [staying, leaving].into_iter().find_map(|offers| {
                 let offers = residence::without_reserved_disk(&offers);
-                let decided = Round::new(&offers).decide(spec, &whole, [instance.index], &here, self.neighbours());
+                let decided = Round::new(&offers).decide(spec, &whole, [instance.index], &here, self.neighbours(role));
                 decided.into_iter().next()
             });
             let Some(decision) = decision else {
@@ -219,7 +233,7 @@ impl Services {
             let agent = decision.machine.agent_id.as_str();
             let resides = agents
                 .get(agent)
-                .and_then(|offers| residence::reside(offers, spec, &shape, &instance, None, &self.role));
+                .and_then(|offers| residence::reside(offers, spec, &shape, &instance, None, role));
             agents.remove(agent);
             if let Some(residence) = resides {
                 answer.placed.extend(resident(service, instance.index, residence));
@@ -287,28 +301,16 @@ impl Services {
         missing.filter(|(_, indices)| !indices.is_empty())
     }
 
-    /// Asks for offers, and says what for.
-    pub(super) fn ask(&mut self, context: &mut Context<Message>) {
-        let missing = self.missing();
-        let count = |indices: Vec<u32>| u32::try_from(indices.len()).unwrap_or(u32::MAX);
-        let specs: Vec<_> = missing
-            .map(|(service, indices)| (&service.spec, count(indices)))
-            .collect();
-        // Volumes are on agents of their own, which need not be what new instances want.
-        let volumes = specs.iter().any(|(spec, _)| spec.is_stateful()) || self.plan.homes().doomed().next().is_some();
-        let (constraints, demand) = match volumes {
-            true => (None, Vec::new()),
-            false => (
-                placement::constraints(&self.role, specs.iter().map(|(spec, _)| *spec)),
-                placement::demand(specs),
-            ),
-        };
-        if self.constraints != constraints {
-            self.constraints.clone_from(&constraints);
-            context.constrain(constraints);
-        }
-        context.request(demand);
-        context.revive();
+    /// The same for one role.
+    fn missing_in(&self, role: &str) -> impl Iterator<Item = (&Service, Vec<u32>)> {
+        let services = self.plan.services().values();
+        let own = services.filter(move |service| self.role_of(service) == role);
+        let missing = own.map(|service| (service, service.missing(self.stepped_at).collect::<Vec<_>>()));
+        missing.filter(|(_, indices)| !indices.is_empty())
+    }
+
+    pub(super) fn role_of<'a>(&'a self, service: &'a Service) -> &'a str {
+        service.spec.role_or(&self.roles.default)
     }
 }
 
@@ -378,9 +380,15 @@ fn launches(service: &Service, decisions: Vec<Decision>) -> Vec<Placed> {
         .into_iter()
         .map(|(index, peer)| (index, peer.machine.hostname.as_str(), peer.ports.as_slice()))
         .collect();
+    // Tasks past one call for an agent would be dropped, and could take gigabytes. One of them is built, to show that there are more.
+    let mut built: HashMap<&str, (usize, usize)> = HashMap::new();
     let tasks: Vec<_> = launches
         .iter()
         .map(|(_, launch)| {
+            let (count, total) = built.entry(&launch.machine.agent_id).or_default();
+            if *count > 1 && *total > LAUNCH_BYTES_MAX {
+                return None;
+            }
             let facts = Facts {
                 service: &spec.id,
                 version: service.version,
@@ -391,17 +399,22 @@ fn launches(service: &Service, decisions: Vec<Decision>) -> Vec<Placed> {
                 ports: &launch.ports,
                 peers: &peers,
             };
-            task::build(spec, &facts)
+            let (task, bytes) = task::build(spec, &facts);
+            (*count, *total) = (*count + 1, *total + bytes);
+            Some((task, bytes))
         })
         .collect();
     let joined = launches.into_iter().zip(tasks);
     joined
-        .map(|((placement, launch), (task, bytes))| Placed {
-            placement,
-            task,
-            bytes,
-            launch,
-            residence: None,
+        .filter_map(|((placement, launch), built)| {
+            let (task, bytes) = built?;
+            Some(Placed {
+                placement,
+                task,
+                bytes,
+                launch,
+                residence: None,
+            })
         })
         .collect()
 }

@@ -1,10 +1,12 @@
 //! What is asked of the scheduler from elsewhere in the process, and what it answers.
 
 use proffer_proto::Rejection;
+use proffer_sdk::{Asker, Forbidden};
 use tokio::sync::oneshot;
 
 use crate::machine::Machines;
 use crate::plan::silence::Heard;
+use crate::spec::ServiceSpec;
 use crate::store::StoreError;
 use crate::versions::{Change, Versions};
 
@@ -13,10 +15,12 @@ use crate::versions::{Change, Versions};
 pub enum Message {
     /// A service is wanted, or is to change.
     Change(Request, oneshot::Sender<Result<Accepted, ChangeError>>),
+    /// Authorizes a specification without applying it. The answer has its defaults filled in.
+    Admit(Asker, Box<ServiceSpec>, oneshot::Sender<Result<Admitted, ChangeError>>),
     /// What is remembered of a service.
     Versions(String, oneshot::Sender<Option<Versions>>),
-    /// A service is wanted no more. Answers whether it was there.
-    Remove(String, oneshot::Sender<Result<bool, StoreError>>),
+    /// A service is wanted no more.
+    Remove(Asker, String, oneshot::Sender<Result<(), ChangeError>>),
     /// An instance has been left by those who found it.
     Drained {
         /// Its task.
@@ -52,7 +56,12 @@ pub struct Request {
     pub expected: Option<u64>,
     /// Who wants it, where that was said.
     pub author: Option<String>,
+    /// The caller whose permissions count.
+    pub asker: Asker,
 }
+
+/// An authorized change, and the versions to which it applies.
+pub(crate) type Admitted = (Change, Option<Versions>);
 
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +69,15 @@ pub enum ChangeError {
     /// There is no such service.
     #[error("no service `{0}`")]
     Unknown(String),
+    /// The name belongs to a role that the caller may not list.
+    #[error("the name `{0}` is taken; choose another `id`")]
+    Taken(String),
+    /// The caller or the scheduler lacks a permission.
+    #[error("{0}")]
+    Forbidden(String),
+    /// The masters did not name the framework's user, so the change cannot be authorized.
+    #[error("cannot check the Unix user, because the masters do not answer; try again")]
+    NoMaster,
     /// Somebody else changed it.
     #[error("`{id}` has the version {found}, not {expected}: somebody else changed it")]
     Conflict {
@@ -76,6 +94,12 @@ pub enum ChangeError {
     /// It could not be kept.
     #[error("cannot save the change")]
     Store(#[from] StoreError),
+}
+
+impl From<Forbidden> for ChangeError {
+    fn from(forbidden: Forbidden) -> Self {
+        Self::Forbidden(forbidden.to_string())
+    }
 }
 
 /// What became of a change of a service.

@@ -42,13 +42,18 @@ impl Services {
     pub(super) fn publish(&mut self, context: &mut Context<Message>) {
         self.counts.launch_us = self.latencies.iter().copied().collect();
         let framework_id = context.framework_id().map(|id| id.value.clone());
-        let catalogue = Catalogue::of(
+        let mut catalogue = Catalogue::of(
             &self.plan,
             &self.versions,
+            &self.roles.default,
             framework_id,
             context.is_connected(),
             &self.counts,
         );
+        for service in catalogue.services.values_mut() {
+            service.blocked = self.roles.role_refusal(&service.role);
+            self.check_outputs.show(service);
+        }
         self.catalogue.send_if_modified(|current| {
             let changed = *current != catalogue;
             *current = catalogue;

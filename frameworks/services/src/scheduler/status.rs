@@ -2,14 +2,16 @@
 
 use std::net::IpAddr;
 
+use proffer_proto::redact;
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 
 use crate::plan::{News, Observed, Verdicts};
 use crate::spec::DEFAULT_NETWORK;
 
-/// What a status update means to the plan.
-pub(super) fn news(status: TaskStatus) -> News {
+/// What a status update means to the plan. Its message reaches events, logs and callers with `list`, so it is redacted.
+pub(super) fn news(mut status: TaskStatus) -> News {
+    redact::status(&mut status);
     News {
         state: match is_draining(&status) {
             // It is no fault of its own.

@@ -130,7 +130,7 @@ fn sidecar_task(spec: &ServiceSpec, sidecar: &Sidecar, task_id: String, facts: &
     let common = CommandInfo {
         environment: Some(environment(&sidecar.env, facts, &instance)),
         uris: uris(&sidecar.artifacts),
-        user: spec.user.clone(),
+        user: spec.user_of(sidecar.image.as_deref()).map(str::to_owned),
         ..CommandInfo::default()
     };
     TaskInfo {
@@ -176,7 +176,7 @@ fn command(spec: &ServiceSpec, facts: &Facts<'_>, instance: &InstanceId) -> Comm
     let common = CommandInfo {
         environment: Some(environment(&spec.env, facts, instance)),
         uris: uris(&spec.artifacts),
-        user: spec.user.clone(),
+        user: spec.user_of(spec.image.as_deref()).map(str::to_owned),
         ..CommandInfo::default()
     };
     if spec.init.is_empty() {

@@ -35,7 +35,8 @@ use self::later::Later;
 use super::namespace::{Memory, Namespace};
 use super::{Recovered, StoreError};
 
-const FRAMEWORK_ID: &str = "framework-id";
+/// The key of the framework's id.
+pub(crate) const FRAMEWORK_ID: &str = "framework-id";
 const SERVICE: &str = "service/";
 const PAST: &str = "past/";
 const TASK: &str = "task/";

@@ -25,6 +25,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         due_ms: None,
         last_end: None,
         last_end_ms: None,
+        check_output: None,
         progress: None,
         image: None,
         addresses: Vec::new(),
@@ -38,6 +39,8 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
     spec.labels = [("team".to_owned(), "red".to_owned())].into();
     let status = ServiceStatus {
         spec,
+        role: "*".to_owned(),
+        blocked: None,
         version: 1,
         instance_version: 1,
         created: 1,

@@ -68,13 +68,16 @@ fn names_have_what_the_directory_says() {
 
 #[test]
 fn the_group_is_the_role_from_the_inside_out() {
-    let view = view(&[true]);
-    let zone = zone("eng/Web_front");
+    let mut catalogue = web(&[true]);
+    catalogue.services.get_mut("web").unwrap().role = "eng/Web_front".to_owned();
+    let mut directory = Directory::new(6);
+    directory.update(&catalogue, &addresses());
+    let (zone, view) = (zone("*"), directory.ready);
     assert_eq!(said(&zone, &view, "web.web-front.eng.proffer", Kind::A), "10.0.0.1");
     assert_eq!(said(&zone, &view, "eng.proffer", Kind::A), "");
     assert_eq!(said(&zone, &view, "web.eng.proffer", Kind::A), "no name");
     assert_eq!(said(&zone, &view, "web.default.proffer", Kind::A), "no name");
-    assert_eq!(zone.instance_name("web", 3), "3.web.web-front.eng.proffer");
+    assert_eq!(zone.instance_name(&view, "web", 3), "3.web.web-front.eng.proffer");
 }
 
 #[test]

@@ -66,6 +66,7 @@ impl Bench {
             let home = Home {
                 id: id.to_owned(),
                 instance: instance.clone(),
+                role: None,
                 machine: machine.clone(),
                 volumes: Vec::new(),
                 made: false,
@@ -238,6 +239,7 @@ fn a_place_that_was_only_chosen_may_be_left_for_another() {
     let home = |id: &str| Home {
         id: id.to_owned(),
         instance: instance(0),
+        role: None,
         machine: Machine::default(),
         volumes: Vec::new(),
         made: false,

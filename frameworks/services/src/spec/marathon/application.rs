@@ -328,8 +328,11 @@ fn constraint(value: Value) -> Result<Constraint, Rejection> {
     }
 }
 
-/// What may be there with many values that ask for nothing.
+/// The role, and fields that have many values which ask for nothing.
 fn roles_and_residency(fields: &mut Fields, draft: &mut Draft) {
+    // Marathon fills in `*` where an application names no role.
+    let role: Option<String> = fields.nullable("role", "the name of a role");
+    draft.spec.role = role.filter(|role| role != "*");
     let roles: Option<Vec<String>> = fields.nullable("acceptedResourceRoles", "a list of roles");
     let roles = roles.unwrap_or_default();
     if !roles.is_empty() && !roles.iter().any(|role| role == "*") {
@@ -348,7 +351,7 @@ fn roles_and_residency(fields: &mut Fields, draft: &mut Draft) {
 fn neutral(fields: &mut Fields, draft: &mut Draft) {
     let nothing = || vec![json!([]), json!({})];
     roles_and_residency(fields, draft);
-    let neutral: [(&'static str, Vec<Value>); 14] = [
+    let neutral: [(&'static str, Vec<Value>); 13] = [
         ("dependencies", nothing()),
         ("storeUrls", nothing()),
         ("secrets", nothing()),
@@ -358,7 +361,6 @@ fn neutral(fields: &mut Fields, draft: &mut Draft) {
         // The command executor, as which Proffer runs every command.
         ("executor", vec![json!(""), json!("//cmd")]),
         ("tty", vec![json!(false)]),
-        ("role", vec![json!("*")]),
         // Highest indices are ended first, which are the youngest as a rule.
         ("killSelection", vec![json!("YOUNGEST_FIRST")]),
         ("ipAddress", Vec::new()),

@@ -558,3 +558,11 @@ fn variables_follow_the_amounts_when_a_field_is_changed() {
     assert_eq!(changed.env["MARATHON_APP_RESOURCE_MEM"], "96.5");
     assert_eq!(changed.env["MARATHON_APP_RESOURCE_DISK"], "mine");
 }
+
+#[test]
+fn the_role_of_an_application_is_that_of_its_service() {
+    for (role, expected) in [("web", Some("web")), ("*", None)] {
+        let spec = ServiceSpec::from_yaml(&format!(r#"{{"id": "/a", "cmd": "x", "role": "{role}"}}"#));
+        assert_eq!(spec.unwrap().role.as_deref(), expected);
+    }
+}

@@ -64,7 +64,7 @@ fn compiled() -> Value {
 /// One that runs the commands of images.
 fn of_image() -> Value {
     json!({
-        "id": "web", "image": "nginx:1", "arguments": ["x"], "sidecars": [{"name": "b", "image": "app", "arguments": ["x"]}],
+        "id": "web", "role": "eng/web", "host_user": "daemon", "image": "nginx:1", "arguments": ["x"], "sidecars": [{"name": "b", "image": "app", "arguments": ["x"]}],
     })
 }
 

@@ -1,0 +1,326 @@
+//! Several teams at one scheduler, against a scripted master.
+
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::v1::master::response::{GetFrameworks, get_frameworks};
+use proffer_proto::v1::scheduler::call;
+use proffer_proto::v1::{FrameworkInfo, Offer, TaskInfo, TaskState, TaskStatus, master};
+use proffer_sdk::testing::{self, FakeMaster};
+use tempfile::TempDir;
+use tower::ServiceExt as _;
+
+use super::*;
+use crate::{Config, Handle};
+
+/// A scheduler with the role `base`, whose framework's user is root.
+struct Bench {
+    master: FakeMaster,
+    services: Handle,
+    _directory: TempDir,
+}
+
+impl Bench {
+    async fn start() -> Self {
+        let (mut master, directory) = (FakeMaster::start().await, tempfile::tempdir().unwrap());
+        let framework = get_frameworks::Framework {
+            framework_info: FrameworkInfo {
+                id: Some("framework-1".into()),
+                user: "root".to_owned(),
+                ..FrameworkInfo::default()
+            },
+            ..Default::default()
+        };
+        let answer = master::Response {
+            get_frameworks: Some(GetFrameworks {
+                frameworks: vec![framework],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        master.answer_operator(master::call::Type::GetFrameworks, answer);
+        let config = Config {
+            role: "base".to_owned(),
+            ..Config::new(master.masters(), directory.path())
+        };
+        let services = crate::run(config).await.unwrap();
+        assert_eq!(master.subscribe().await.framework_info.roles, ["base"]);
+        let bench = Self {
+            master,
+            services,
+            _directory: directory,
+        };
+        bench.until(|catalogue| catalogue.connected).await;
+        bench
+    }
+
+    async fn until(&self, wanted: impl FnMut(&Catalogue) -> bool) {
+        let found = tokio::time::timeout(Duration::from_secs(60), self.services.remote().wait_for(wanted)).await;
+        found.unwrap().unwrap();
+    }
+
+    /// Makes a request such as `GET /v1/services`.
+    async fn ask(&self, asker: &Asker, line: &str, body: &str) -> (u16, Value) {
+        let (method, path) = line.split_once(' ').unwrap();
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, "localhost");
+        let request = request
+            .extension(asker.clone())
+            .body(Body::from(body.to_owned()))
+            .unwrap();
+        let answer = router(self.services.remote().clone()).oneshot(request).await.unwrap();
+        let status = answer.status().as_u16();
+        let body = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+        let text = || String::from_utf8_lossy(&body).into();
+        (status, serde_json::from_slice(&body).unwrap_or_else(|_| text()))
+    }
+
+    async fn put(&self, asker: &Asker, id: &str, fields: &str) -> (u16, Value) {
+        let body = format!("{{id: {id}, {fields}}}");
+        self.ask(asker, &format!("PUT /v1/services/{id}"), &body).await
+    }
+
+    fn status(&self, id: &str) -> crate::ServiceStatus {
+        self.services.remote().catalogue().services[id].clone()
+    }
+
+    async fn launch_on(&mut self, role: &str) -> Vec<TaskInfo> {
+        self.master.offers(vec![offer(role)]);
+        let operations = self.master.accept().await.operations.into_iter();
+        let launches = operations.filter_map(|operation| operation.launch);
+        launches.flat_map(|launch| launch.task_infos).collect()
+    }
+
+    async fn subscribes_to(&mut self, roles: &[&str]) {
+        loop {
+            let update = self.master.call(call::Type::UpdateFramework).await.update_framework;
+            if update.unwrap().framework_info.roles == roles {
+                return;
+            }
+        }
+    }
+}
+
+fn offer(role: &str) -> Offer {
+    let mut offer = testing::offer(role, "a1", 8.0, 8192.0, 31_000..=31_009);
+    let infos = offer.resources.iter_mut().map(|resource| &mut resource.allocation_info);
+    for info in infos.chain([&mut offer.allocation_info]) {
+        info.get_or_insert_default().role = Some(role.to_owned());
+    }
+    offer
+}
+
+fn caller(right: Right, roles: &[&str], user: &str) -> Asker {
+    let grant = Grant {
+        right: right.into(),
+        roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+    };
+    let grants = Grants {
+        rights: vec![grant],
+        users: vec![user.to_owned()],
+        ..Grants::default()
+    };
+    Asker::new("caller", grants)
+}
+
+fn anna() -> Asker {
+    caller(Right::Run, &["a"], "daemon")
+}
+
+fn bert() -> Asker {
+    caller(Right::Run, &["b"], "www-data")
+}
+
+#[tokio::test]
+async fn another_teams_service_is_like_none_and_list_shows_no_contents() {
+    let mut bench = Bench::start().await;
+    let fields = "command: MARKER, env: {A: MARKER}, ports: [{name: http}]";
+    assert_eq!(bench.put(&anna(), "shop", fields).await.0, 201);
+    let task = bench.launch_on("a").await.remove(0);
+    bench.master.update(TaskStatus {
+        data: Some(b"MARKER of a check".to_vec()),
+        ..testing::status(&task.task_id, "a1", TaskState::TaskRunning)
+    });
+    bench.until(|catalogue| catalogue.services["shop"].ready == 1).await;
+    let mut directory = bench.services.remote().directory();
+    let is_known = |known: &discovery::Known| known.as_ref().is_some_and(|known| !known.all.services.is_empty());
+    directory.wait_for(is_known).await.unwrap();
+    let lister = caller(Right::List, &["all"], "nobody");
+    let lists = [
+        "/v1/services",
+        "/v1/catalogue",
+        "/v1/endpoints",
+        "/v1/discovery",
+        "/metrics",
+        "/v1/services/none",
+    ];
+    for path in lists
+        .into_iter()
+        .chain(["/v1/services/shop", "/v1/services/shop/versions"])
+    {
+        let line = format!("GET {path}");
+        let shown = bench.ask(&lister, &line, "").await.1.to_string();
+        assert!(shown.contains("shop") && !shown.contains("MARKER"), "{path}: {shown}");
+        let (status, shown) = bench.ask(&bert(), &line, "").await;
+        assert!(
+            !shown.to_string().replace("`shop`", "").contains("shop"),
+            "{path}: {shown}"
+        );
+        assert_eq!(status == 404, path.starts_with("/v1/services/"), "{path}");
+    }
+    let (_, own) = bench.ask(&anna(), "GET /v1/services/shop", "").await;
+    assert_eq!(own["spec"]["env"]["A"], "MARKER");
+    assert_eq!(own["instances"][0]["check_output"], "MARKER of a check");
+    for (line, body, of_other_team) in [
+        ("PUT /v1/services/shop?version=9", "{id: shop, command: x}", 409),
+        ("POST /v1/services/shop/plan", "{id: shop, command: x}", 409),
+        ("PUT /v1/services/shop", "{id: shop, command: x, role: a}", 403),
+        ("POST /v1/services/shop/scale?version=9", r#"{"instances": 0}"#, 404),
+        ("POST /v1/services/shop/restart", "", 404),
+        ("POST /v1/services/shop/rollback", "", 404),
+        ("DELETE /v1/services/shop", "", 404),
+    ] {
+        let (status, answer) = bench.ask(&bert(), line, body).await;
+        assert_eq!(
+            (status, answer.get("version")),
+            (of_other_team, None),
+            "{line}: {answer}"
+        );
+        assert_eq!(bench.ask(&lister, line, body).await.0, 403, "{line}");
+    }
+    assert_eq!(bench.status("shop").version, 1);
+    assert_eq!(bench.ask(&anna(), "DELETE /v1/services/shop", "").await.0, 202);
+    assert_eq!(
+        bench.put(&bert(), "shop", "command: x").await.0,
+        409,
+        "its instance still runs"
+    );
+}
+
+#[tokio::test]
+async fn the_unix_user_is_checked_after_the_defaults_in_every_change() {
+    let bench = Bench::start().await;
+    let sidecar = "sidecars: [{name: s, command: x}]";
+    for (fields, expected) in [
+        ("command: x".to_owned(), Some((Some("daemon"), None))),
+        ("image: app, user: root".to_owned(), Some((Some("root"), None))),
+        ("image: app".to_owned(), Some((None, None))),
+        (format!("image: app, {sidecar}"), Some((None, Some("daemon")))),
+        (format!("image: app, user: root, {sidecar}"), None),
+        ("command: x, user: www-data".to_owned(), None),
+        ("command: x, user: daemon, host_user: '0'".to_owned(), None),
+    ] {
+        let (status, answer) = bench.put(&anna(), "web", &fields).await;
+        let spec = bench.status("web").spec;
+        let users = (status != 403).then_some((spec.user.as_deref(), spec.host_user.as_deref()));
+        assert_eq!(users, expected, "{fields}: {answer}");
+    }
+    assert_eq!(bench.put(&Asker::unrestricted(), "web", "command: y").await.0, 200);
+    let as_root = bench.status("web");
+    assert_eq!((as_root.role.as_str(), as_root.spec.user), ("a", None));
+    for (what, body) in [("scale", r#"{"instances": 2}"#), ("restart", "")] {
+        let (status, answer) = bench.ask(&anna(), &format!("POST /v1/services/web/{what}"), body).await;
+        assert!(status == 403 && answer.to_string().contains("--user root"), "{answer}");
+    }
+    assert_eq!(bench.put(&anna(), "web", "command: x").await.0, 200);
+    let back = json!({"version": as_root.version}).to_string();
+    assert_eq!(bench.ask(&anna(), "POST /v1/services/web/rollback", &back).await.0, 403);
+}
+
+#[tokio::test]
+async fn a_move_needs_both_roles_and_leaves_no_volumes_behind() {
+    let mut bench = Bench::start().await;
+    let (admin, both) = (Asker::unrestricted(), caller(Right::Run, &["a", "b"], "www-data"));
+    assert_eq!(
+        bench.put(&both, "web", "command: x").await.0,
+        403,
+        "the default is the scheduler's role"
+    );
+    bench.put(&admin, "web", "command: x").await;
+    assert_eq!(bench.status("web").spec.role, None);
+    bench.put(&admin, "web", "command: x, role: base").await;
+    assert_eq!(
+        bench.status("web").instance_version,
+        1,
+        "naming its role restarts nothing"
+    );
+    bench.put(&admin, "web", "command: MARKER, role: a").await;
+    assert_eq!(bench.put(&anna(), "web", "command: x, role: b").await.0, 403);
+    assert_eq!(bench.put(&both, "web", "command: x, role: b").await.0, 200);
+    let (_, versions) = bench.ask(&bert(), "GET /v1/services/web/versions", "").await;
+    assert_eq!(
+        (&versions["spec"]["role"], &versions["history"]),
+        (&json!("b"), &json!([]))
+    );
+    let back = bench
+        .ask(&bert(), "POST /v1/services/web/rollback", r#"{"version": 3}"#)
+        .await;
+    assert_eq!(back.0, 403);
+    let (status, answer) = bench
+        .put(&both, "near", "command: x, role: a, affinity: [{service: web}]")
+        .await;
+    assert_eq!((status, &answer["field"]), (400, &json!("affinity[0].service")));
+
+    let db = "command: x, volumes: [{path: data, persistent: {size: 8}}]";
+    bench.put(&anna(), "db", db).await;
+    let task = bench.launch_on("a").await.remove(0);
+    let mut reservations = task.resources.iter().flat_map(|resource| &resource.reservations);
+    assert_eq!(reservations.next().unwrap().role(), "a");
+    bench.ask(&anna(), "DELETE /v1/services/db", "").await;
+    bench
+        .master
+        .update(testing::status(&task.task_id, "a1", TaskState::TaskKilled));
+    bench.until(|catalogue| !catalogue.services.contains_key("db")).await;
+    assert_eq!(bench.put(&bert(), "db", db).await.0, 409, "the volumes keep the name");
+    let (status, answer) = bench.put(&both, "db", &format!("{db}, role: b")).await;
+    assert!(
+        status == 400 && answer.to_string().contains("are reserved for"),
+        "{answer}"
+    );
+    assert_eq!(bench.put(&both, "db", db).await.0, 201);
+    assert_eq!(bench.status("db").role, "a");
+}
+
+#[tokio::test]
+async fn the_framework_follows_the_roles_in_use_and_each_gets_its_own_offers() {
+    let mut bench = Bench::start().await;
+    bench.put(&anna(), "one", "command: x").await;
+    bench.put(&bert(), "two", "command: x").await;
+    bench.subscribes_to(&["a", "b", "base"]).await;
+    let tasks = bench.launch_on("b").await;
+    assert_eq!(tasks.iter().map(|task| task.name.as_str()).collect::<Vec<_>>(), ["two"]);
+    while bench.master.call(call::Type::Suppress).await.suppress.unwrap().roles != ["b"] {}
+    bench.master.break_stream();
+    assert!(bench.master.subscribe().await.framework_info.roles.is_empty());
+    bench.subscribes_to(&["a", "b", "base"]).await;
+    bench.ask(&anna(), "DELETE /v1/services/one", "").await;
+    bench.subscribes_to(&["b", "base"]).await;
+}
+
+#[tokio::test]
+async fn one_team_cannot_fill_the_scheduler() {
+    let bench = Bench::start().await;
+    for number in 0..=100 {
+        let fields = format!("command: x, instances: 0, role: a/{number}");
+        let (status, _) = bench.put(&anna(), &format!("s{number}"), &fields).await;
+        assert_eq!(status, if number < 100 { 201 } else { 400 });
+    }
+    assert_eq!(
+        bench
+            .put(
+                &bert(),
+                "peers",
+                "command: '{{peers.p}} {{peers.p}}', ports: [{name: p}]"
+            )
+            .await
+            .0,
+        201
+    );
+    let (status, answer) = bench
+        .ask(&bert(), "POST /v1/services/peers/scale", r#"{"instances": 50001}"#)
+        .await;
+    assert_eq!((status, &answer["field"]), (400, &json!("command")));
+}

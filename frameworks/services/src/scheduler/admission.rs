@@ -1,0 +1,287 @@
+//! Authorization of changes. It runs in the event loop, so a service cannot change between the check and the write.
+//!
+//! The masters see only the scheduler's credential, so the scheduler checks the caller's role and Unix user, after it has filled in
+//! the defaults.
+
+use proffer_proto::Rejection;
+use proffer_proto::access::Right;
+use proffer_proto::permissions::ROOT;
+use proffer_sdk::{Asker, Context};
+
+use super::{ChangeError, Message, Services};
+use crate::spec::{AffinityTo, ServiceSpec, marathon};
+use crate::versions::{Change, Versions};
+
+/// The most instances of one top-level role with the roles below it, and of all roles. Each takes memory, even if it never starts.
+const INSTANCES_MAX: Limit = Limit {
+    of_team: 200_000,
+    of_all: 500_000,
+};
+
+/// The most roles in use.
+const ROLES_MAX: Limit = Limit {
+    of_team: 100,
+    of_all: 1_000,
+};
+
+struct Limit {
+    of_team: u64,
+    of_all: u64,
+}
+
+impl Limit {
+    /// Checks the sums of amounts by role.
+    fn check<'a>(
+        &self,
+        field: &str,
+        role: &str,
+        amounts: impl Iterator<Item = (&'a str, u64)>,
+    ) -> Result<(), Rejection> {
+        let team = top_level(role);
+        let (mut of_team, mut of_all) = (0, 0);
+        for (role, amount) in amounts {
+            of_team += if top_level(role) == team { amount } else { 0 };
+            of_all += amount;
+        }
+        let accepted = match (of_team > self.of_team, of_all > self.of_all) {
+            (true, _) => format!("up to {} in the role {team} and below it", self.of_team),
+            (_, true) => format!("up to {} in one scheduler", self.of_all),
+            _ => return Ok(()),
+        };
+        Err(Rejection::new(field, "exceeds a limit", accepted))
+    }
+}
+
+fn top_level(role: &str) -> &str {
+    role.split('/').next().unwrap_or(role)
+}
+
+impl Services {
+    /// The role that owns a name: that of the service, also while it stops, or that of the volumes which it has left.
+    pub(super) fn owner(&self, id: &str) -> Option<&str> {
+        let default = self.roles.default.as_str();
+        let service = self
+            .plan
+            .services()
+            .get(id)
+            .map(|service| service.spec.role_or(default));
+        service.or_else(|| {
+            self.plan
+                .homes()
+                .of_service(id)
+                .next()
+                .map(|home| home.role_or(default))
+        })
+    }
+
+    /// Checks that the caller may change or remove an existing service. One that it may not list is unknown.
+    pub(super) fn require_run(&self, asker: &Asker, id: &str) -> Result<(), ChangeError> {
+        let role = self
+            .owner(id)
+            .filter(|role| self.versions.contains_key(id) && asker.lists_in(role));
+        let role = role.ok_or_else(|| ChangeError::Unknown(id.to_owned()))?;
+        Ok(asker.require(Right::Run, role)?)
+    }
+
+    /// Authorizes a change. Returns it with the defaults filled in, and the versions to apply it to.
+    pub(super) async fn admit(
+        &mut self,
+        context: &mut Context<Message>,
+        asker: &Asker,
+        id: &str,
+        mut change: Change,
+    ) -> Result<(Change, Option<Versions>), ChangeError> {
+        let mut known = self.versions.get(id).cloned();
+        if let Change::Spec(spec) = &mut change {
+            self.fill_in_role(asker, spec)?;
+            self.check_role(asker, spec)?;
+            self.fill_in_user(context, asker, spec).await?;
+            self.check_affinities(asker, spec)?;
+            spec.check_expansion()?;
+            if let Some(known) = &mut known {
+                marathon::same_application(&known.current.spec, spec)?;
+                if spec.role.is_some() {
+                    known.pin_role(&self.roles.default);
+                }
+            }
+            self.check_totals(spec)?;
+            self.check_credential(spec).await?;
+            return Ok((change, known));
+        }
+        self.require_run(asker, id)?;
+        // A change without a target fails later, with the versions that exist.
+        if let Some(current) = &known
+            && let Some(after) = current.after(change.clone(), u64::MAX, 0)
+        {
+            let spec = &after.current.spec;
+            self.check_role(asker, spec)?;
+            if let Some(user) = self.host_user(context, asker, spec).await? {
+                asker.run_as(spec.role_or(&self.roles.default), Some(&user), Some(&user))?;
+            }
+            self.check_totals(spec)?;
+            if spec.instances > current.current.spec.instances {
+                spec.check_expansion()?;
+            }
+            // Scaling down launches nothing.
+            if !matches!(change, Change::Scale(instances) if instances <= current.current.spec.instances) {
+                self.check_credential(spec).await?;
+            }
+        }
+        Ok((change, known))
+    }
+
+    /// The scheduler's own role is stored only if it was named, so that older schedulers can read the service.
+    fn fill_in_role(&self, asker: &Asker, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
+        let default = self.roles.default.as_str();
+        let owner = self.owner(&spec.id);
+        let visible = owner.filter(|role| asker.lists_in(role));
+        let role = spec
+            .role
+            .as_deref()
+            .or(visible)
+            .unwrap_or_else(|| asker.default_role(default));
+        asker.require(Right::Run, role)?;
+        if owner != visible {
+            return Err(ChangeError::Taken(spec.id.clone()));
+        }
+        let current = self.versions.get(&spec.id).map(|known| &known.current.spec);
+        if role != default || current.is_some_and(|current| current.role.is_some()) {
+            spec.role = Some(role.to_owned());
+        }
+        Ok(())
+    }
+
+    /// A move needs `run` for both roles, and cannot take volumes along.
+    fn check_role(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), ChangeError> {
+        let default = self.roles.default.as_str();
+        let role = spec.role_or(default);
+        asker.require(Right::Run, role)?;
+        if let Some(owner) = self.owner(&spec.id).filter(|owner| *owner != role) {
+            asker.require(Right::Run, owner)?;
+            let mut homes = self.plan.homes().of_service(&spec.id);
+            if let Some(home) = homes.find(|home| home.role_or(default) != role) {
+                let reserved = home.role_or(default);
+                let problem = format!(
+                    "is {role:?}, but the persistent volumes of `{}` are reserved for {reserved:?}",
+                    spec.id
+                );
+                let accepted = format!("{reserved:?}, or another `id`");
+                return Err(Rejection::new("role", problem, accepted).into());
+            }
+        }
+        let persistent = spec.volumes.iter().position(|volume| volume.persistent_mib().is_some());
+        if let Some(index) = persistent.filter(|_| role == "*") {
+            let field = format!("volumes[{index}].persistent");
+            let accepted = "a service with a `role`, or a scheduler that was started with --role and a name";
+            return Err(Rejection::new(field, "needs a role for which disk can be reserved", accepted).into());
+        }
+        Ok(())
+    }
+
+    /// Checks the user of the commands without an image. If they name none and the caller may not use the framework's, they get the
+    /// caller's default. Images keep their own users.
+    async fn fill_in_user(
+        &mut self,
+        context: &mut Context<Message>,
+        asker: &Asker,
+        spec: &mut ServiceSpec,
+    ) -> Result<(), ChangeError> {
+        let Some(user) = self.host_user(context, asker, spec).await? else {
+            return Ok(());
+        };
+        let named = spec.user_of(None);
+        let granted = asker.run_as(spec.role_or(&self.roles.default), named, Some(&user))?;
+        if named.is_none() {
+            let has_image = spec.images().any(|image| image.is_some());
+            let field = if has_image { &mut spec.host_user } else { &mut spec.user };
+            *field = granted.user;
+        }
+        Ok(())
+    }
+
+    /// The user as whom the commands without an image would run; `None` if there is nothing to check.
+    async fn host_user(
+        &mut self,
+        context: &mut Context<Message>,
+        asker: &Asker,
+        spec: &ServiceSpec,
+    ) -> Result<Option<String>, ChangeError> {
+        if spec.images().all(|image| image.is_some()) {
+            return Ok(None);
+        }
+        match spec.user_of(None) {
+            Some(user) => Ok(Some(user.to_owned())),
+            // The administrator and the callers of an open cluster may use every user, so the masters need not be asked.
+            None if asker.name().is_none() => Ok(Some(ROOT.to_owned())),
+            None => self.roles.user(context).await.map(Some).ok_or(ChangeError::NoMaster),
+        }
+    }
+
+    /// An affinity counts only instances of the same role, because it would reveal where others run.
+    fn check_affinities(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let role = spec.role_or(&self.roles.default);
+        for (index, affinity) in spec.affinity.iter().enumerate() {
+            if let AffinityTo::Service { service } = &affinity.to
+                && *service != spec.id
+                && let Some(other) = self
+                    .owner(service)
+                    .filter(|other| *other != role && asker.lists_in(other))
+            {
+                let problem = format!("is {service:?}, which has the role {other}");
+                let accepted = format!("a service of the role {role}");
+                return Err(Rejection::new(format!("affinity[{index}].service"), problem, accepted));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the limits of the whole scheduler, if the change adds to what they count.
+    fn check_totals(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
+        let default = self.roles.default.as_str();
+        let role = spec.role_or(default);
+        let mut roles = self.roles_in_use();
+        if roles.insert(role) {
+            ROLES_MAX.check("role", role, roles.into_iter().map(|role| (role, 1)))?;
+        }
+        let current = self.versions.get(&spec.id).map(|known| &known.current.spec);
+        if current.is_some_and(|current| current.role_or(default) == role && current.instances >= spec.instances) {
+            return Ok(());
+        }
+        let others = self.versions.values().map(|known| &known.current.spec);
+        let all = others.filter(|other| other.id != spec.id).chain([spec]);
+        INSTANCES_MAX.check(
+            "instances",
+            role,
+            all.map(|one| (one.role_or(default), one.instances.into())),
+        )
+    }
+
+    /// Refuses a role or a user that the scheduler's own credential lacks.
+    async fn check_credential(&mut self, spec: &ServiceSpec) -> Result<(), ChangeError> {
+        let role = spec.role_or(&self.roles.default).to_owned();
+        let has_command = spec.images().any(|image| image.is_none());
+        let user = spec.user_of(None).filter(|_| has_command);
+        if user.is_none() && self.roles.subscribed.contains(&role) {
+            return Ok(());
+        }
+        self.roles.refresh().await;
+        let refusal = self
+            .roles
+            .role_refusal(&role)
+            .or_else(|| self.roles.user_refusal(user?));
+        refusal.map_or(Ok(()), |refusal| Err(ChangeError::Forbidden(refusal)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_counts_a_role_with_those_below_it_and_all_roles_together() {
+        let check = |amounts: &[(&str, u64)]| INSTANCES_MAX.check("instances", "a/x", amounts.iter().copied()).is_ok();
+        assert!(check(&[("a", 100_000), ("a/x", 100_000), ("ab", 300_000)]));
+        assert!(!check(&[("a/y", 100_001), ("a/x", 100_000)]));
+        assert!(!check(&[("b", 500_000), ("a/x", 1)]));
+    }
+}

@@ -1,0 +1,46 @@
+//! The output of failed checks. It needs the permission `read`, so it stays out of the plan, whose texts reach events and logs.
+
+use std::collections::HashMap;
+
+use proffer_proto::v1::TaskStatus;
+
+use crate::catalogue::ServiceStatus;
+use crate::plan::{InstanceId, Plan};
+
+/// The most that is kept for one instance.
+const BYTES_MAX: usize = 1024;
+
+/// The latest output by service and index. It outlives the task, because it often explains why that was killed.
+#[derive(Debug, Default)]
+pub(super) struct CheckOutputs(HashMap<String, HashMap<u32, String>>);
+
+impl CheckOutputs {
+    /// Keeps the output in an update of an instance's current task, or of one of its sidecars.
+    pub(super) fn note(&mut self, plan: &Plan, status: &TaskStatus) {
+        let Some(data) = status.data.as_ref().filter(|data| !data.is_empty()) else {
+            return;
+        };
+        let Some((instance, main)) = InstanceId::of_member(&status.task_id.value) else {
+            return;
+        };
+        let service = plan.services().get(&instance.service);
+        let task = service.and_then(|service| service.slots.get(&instance.index)?.task.as_ref());
+        if task.is_some_and(|task| task.task_id == main) {
+            let text = String::from_utf8_lossy(&data[..data.len().min(BYTES_MAX)]).into_owned();
+            self.0.entry(instance.service).or_default().insert(instance.index, text);
+        }
+    }
+
+    pub(super) fn remove(&mut self, service: &str) {
+        self.0.remove(service);
+    }
+
+    /// Adds the outputs to the instances of a service.
+    pub(super) fn show(&self, service: &mut ServiceStatus) {
+        if let Some(outputs) = self.0.get(&service.spec.id) {
+            for instance in &mut service.instances {
+                instance.check_output = outputs.get(&instance.index).cloned();
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Requests for offers, by role: demand, offer constraints and suppression.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_proto::v1::scheduler::OfferConstraints;
+use proffer_sdk::Context;
+
+use super::{Message, Services};
+use crate::placement;
+
+impl Services {
+    /// Revives the roles that need offers, declares what for, and suppresses the others.
+    pub(super) fn ask(&mut self, context: &mut Context<Message>) {
+        let active = self.roles_in_need();
+        if active.is_empty() {
+            return self.suppress(context);
+        }
+        let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        // Volumes are on agents of their own, which need not be what new instances want.
+        let doomed = self.plan.homes().doomed();
+        let mut with_volumes: BTreeSet<&str> = doomed.map(|home| home.role_or(&self.roles.default)).collect();
+        for (service, indices) in self.missing() {
+            let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
+            missing.entry(role).or_default().push((&service.spec, count));
+            with_volumes.extend(service.spec.is_stateful().then_some(role));
+        }
+        missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
+        let mut constraints: Option<OfferConstraints> = None;
+        for (role, specs) in missing.iter().filter(|_| self.roles.constrains) {
+            if let Some(own) = placement::constraints(role, specs.iter().map(|(spec, _)| *spec)) {
+                let all = constraints.get_or_insert_default();
+                all.role_constraints.extend(own.role_constraints);
+            }
+        }
+        // Declared demand holds for the whole framework: a role without any would get no offers.
+        let demand = match missing.len() == active.len() {
+            true => placement::demand_by_role(missing),
+            false => Vec::new(),
+        };
+        if self.constraints != constraints {
+            self.constraints.clone_from(&constraints);
+            context.constrain(constraints);
+        }
+        context.request(demand);
+        context.revive_roles(active.iter().cloned().collect());
+        let idle: Vec<String> = self.roles.subscribed.difference(&active).cloned().collect();
+        if !idle.is_empty() {
+            context.suppress_roles(idle);
+        }
+        self.roles.active = active;
+    }
+
+    pub(super) fn suppress(&mut self, context: &mut Context<Message>) {
+        self.roles.active.clear();
+        context.suppress();
+    }
+
+    /// Suppresses the roles that have what they need, while others still wait.
+    pub(super) fn suppress_idle_roles(&mut self, context: &mut Context<Message>) {
+        if self.roles.active.is_empty() || self.roles_in_use().len() == 1 {
+            return;
+        }
+        let in_need = self.roles_in_need();
+        let idle: Vec<String> = self.roles.active.difference(&in_need).cloned().collect();
+        if !idle.is_empty() {
+            self.roles.active.retain(|role| in_need.contains(role));
+            context.suppress_roles(idle);
+        }
+    }
+
+    /// The subscribed roles with missing instances, or with volumes to destroy.
+    fn roles_in_need(&self) -> BTreeSet<String> {
+        let services = self.plan.services().values();
+        let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
+        let doomed = self.plan.homes().doomed().map(|home| home.role_or(&self.roles.default));
+        let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(doomed).collect();
+        let subscribed = roles.into_iter().filter(|role| self.roles.subscribed.contains(*role));
+        subscribed.map(str::to_owned).collect()
+    }
+}

@@ -1,0 +1,72 @@
+//! The parts of a specification that need the permission `read`: environments, files, command lines and credentials in URIs.
+
+use std::collections::BTreeMap;
+
+use proffer_proto::redact;
+
+use super::{Artifact, Probe, Run, ServiceSpec};
+
+/// What replaces a hidden text.
+const HIDDEN: &str = "hidden";
+
+impl ServiceSpec {
+    /// Reduces it to what `list` shows.
+    pub(crate) fn hide_contents(&mut self) {
+        task(&mut self.run, &mut self.env, &mut self.artifacts);
+        self.init.iter_mut().for_each(|step| run(&mut step.run));
+        self.files.iter_mut().for_each(|file| hide(&mut file.content));
+        self.health.iter_mut().for_each(|check| probe(&mut check.probe));
+        self.readiness.iter_mut().for_each(|check| probe(&mut check.probe));
+        for sidecar in &mut self.sidecars {
+            task(&mut sidecar.run, &mut sidecar.env, &mut sidecar.artifacts);
+            sidecar.health.iter_mut().for_each(|check| probe(&mut check.probe));
+        }
+    }
+}
+
+fn task(command: &mut Run, env: &mut BTreeMap<String, String>, artifacts: &mut [Artifact]) {
+    run(command);
+    env.values_mut().for_each(hide);
+    for artifact in artifacts {
+        artifact.uri = redact::uri(&artifact.uri);
+    }
+}
+
+fn run(run: &mut Run) {
+    match run {
+        Run::Command(line) => hide(line),
+        Run::Argv(words) | Run::Arguments(words) => words.iter_mut().for_each(hide),
+    }
+}
+
+fn probe(probe: &mut Probe) {
+    match probe {
+        Probe::Command(line) => hide(line),
+        Probe::Http { path, .. } => *path = redact::uri(path),
+        Probe::Tcp { .. } | Probe::Grpc { .. } => {}
+    }
+}
+
+fn hide(text: &mut String) {
+    HIDDEN.clone_into(text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_content_is_left() {
+        let task = "env: {A: MARKER}, artifacts: [{uri: 'http://h/f?sig=MARKER'}], health: {command: MARKER}";
+        let text = format!(
+            "{{id: web, command: MARKER, {task}, ports: [{{name: http}}], init: [{{name: a, argv: [x, MARKER]}}],
+              files: [{{path: a, content: MARKER}}], readiness: {{http: {{port: http, path: '/up?key=MARKER'}}}},
+              sidecars: [{{name: b, image: app, arguments: [MARKER], {task}}}]}}"
+        );
+        let mut spec = ServiceSpec::from_yaml(&text).unwrap();
+        spec.hide_contents();
+        let shown = serde_json::to_string(&spec).unwrap();
+        assert!(!shown.contains("MARKER"), "{shown}");
+        assert!(shown.contains("http://h/f") && shown.contains("/up"), "{shown}");
+    }
+}

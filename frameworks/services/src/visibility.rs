@@ -1,0 +1,53 @@
+//! What a caller sees of services: those of the roles that it may list, and their contents only where it may read.
+
+use std::collections::BTreeMap;
+
+use proffer_sdk::Asker;
+
+use crate::catalogue::{Catalogue, Counts, ServiceStatus};
+use crate::versions::Versions;
+
+impl Catalogue {
+    /// The part that the caller may see.
+    pub(crate) fn seen_by(&self, asker: &Asker) -> Self {
+        let services = self.services.iter();
+        let services = services.filter_map(|(id, service)| Some((id.clone(), service.seen_by(asker)?)));
+        let services: BTreeMap<_, _> = services.collect();
+        Self {
+            framework_id: self.framework_id.clone(),
+            connected: self.connected,
+            unheard: self.unheard,
+            outage: self.outage.clone(),
+            counts: Counts {
+                restarts: services.values().map(|service| service.restarts).sum(),
+                ..self.counts.clone()
+            },
+            services,
+        }
+    }
+}
+
+impl ServiceStatus {
+    fn seen_by(&self, asker: &Asker) -> Option<Self> {
+        let mut seen = asker.lists_in(&self.role).then(|| self.clone())?;
+        if !asker.reads_in(&self.role) {
+            seen.spec.hide_contents();
+            seen.instances.iter_mut().for_each(|one| one.check_output = None);
+        }
+        Some(seen)
+    }
+}
+
+impl Versions {
+    /// The versions that the caller may see. Each counts by its own role, because a service can move.
+    pub(crate) fn seen_by(mut self, asker: &Asker, default_role: &str) -> Option<Self> {
+        self.history
+            .retain(|past| asker.lists_in(past.spec.role_or(default_role)));
+        for version in self.history.iter_mut().chain([&mut self.current]) {
+            if !asker.reads_in(version.spec.role_or(default_role)) {
+                version.spec.hide_contents();
+            }
+        }
+        asker.lists_in(self.current.spec.role_or(default_role)).then_some(self)
+    }
+}
