@@ -9,6 +9,7 @@ use crate::plan::homes::Home;
 use crate::plan::min_ready::MinReady;
 use crate::plan::silence::Outage;
 use crate::plan::{InstanceId, Launch, Millis, Observed, Phase, Plan, PortAssignment, RolloutState, Service, Slot};
+use crate::proxy_labels::Claimed;
 use crate::spec::ServiceSpec;
 use crate::versions::Versions;
 
@@ -56,8 +57,11 @@ pub struct ServiceStatus {
     pub version: u64,
     /// The version that instances are to have.
     pub instance_version: u64,
-    /// Grows from one service to the next that is made: of two that want the same of a proxy the older one gets it.
+    /// Grows from one service to the next that is made.
     pub created: u64,
+    /// When it claimed the host names and listeners that it did not have at its creation. The earlier claim wins at a proxy.
+    #[serde(skip_serializing_if = "Claimed::is_empty")]
+    pub claimed: Claimed,
     /// Where the update to that version stands.
     pub update: Update,
     /// Whether it is to end.
@@ -279,6 +283,10 @@ impl Catalogue {
                 instance_version: service.instance_version,
                 // One that is to end has nothing to say any more.
                 created: versions.get(id).map_or(u64::MAX, |versions| versions.created),
+                claimed: versions
+                    .get(id)
+                    .map(|versions| versions.claimed.clone())
+                    .unwrap_or_default(),
                 update: update(service),
                 ready: service.serving(),
                 removed: service.removed,

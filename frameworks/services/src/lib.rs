@@ -9,6 +9,7 @@
 //! | [`machine`] | pure: where an instance runs |
 //! | [`spec`] | pure: what users write, a file for each part, and its JSON schema |
 //! | [`template`] | pure: what an instance is told about itself and the others |
+//! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and which claim came first |
 //! | [`versions`] | pure: what was wanted when, and where one can go back to |
 //! | [`plan`] | pure: which instances are missing, which tasks have to end, when to look again |
 //! | [`placement`] | pure: which agent an instance goes to, and what the master is told so that it offers that |
@@ -39,6 +40,7 @@ pub mod placement;
 pub mod plan;
 pub mod preview;
 mod program;
+pub mod proxy_labels;
 mod refusal;
 mod remote;
 pub mod render;

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::proxy_labels::Claimed;
 use crate::spec::ServiceSpec;
 
 /// So many versions are remembered.
@@ -47,6 +48,9 @@ pub struct Versions {
     /// Grows from one service to the next that is made; 0 where it was kept by a scheduler that did not write that down.
     #[serde(default)]
     pub created: u64,
+    /// When it claimed the host names and listeners that it did not have at its creation.
+    #[serde(default, skip_serializing_if = "Claimed::is_empty")]
+    pub claimed: Claimed,
     /// The first index of the instances that serve: see [`SIDE`](crate::plan::SIDE).
     #[serde(default)]
     pub base: u32,
@@ -84,6 +88,7 @@ impl Versions {
                 spec,
             },
             created,
+            claimed: Claimed::new(),
             stable: None,
             base: 0,
             history: Vec::new(),
@@ -141,6 +146,7 @@ impl Versions {
                 spec,
             },
             created: self.created,
+            claimed: self.claimed.clone(),
             stable,
             base: self.base,
             history,

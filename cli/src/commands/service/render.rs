@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use proffer_proto::causes::with_causes;
-use proffer_services::render::{BUILT_IN, Installed, Output, OutputError, Template, TemplateError, Workers};
+use proffer_services::render::{BUILT_IN, Installed, Output, RenderError, Renderer, Template, TemplateError, Workers};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -20,8 +20,6 @@ const WAIT: Duration = Duration::from_secs(50);
 const RETRY: Duration = Duration::from_secs(5);
 /// Between requests that were not answered.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a proxy may take to start new workers.
-const RELOAD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RenderArgs {
@@ -86,7 +84,7 @@ pub(super) async fn run(services: &ServicesArgs, args: &RenderArgs) -> Result<()
     let params: BTreeMap<_, _> = args.params.iter().cloned().collect();
     let template = Template::open(&args.template, params).map_err(|error| refused(&error))?;
     if !args.watch {
-        return once(services, args, &template).await;
+        return once(services, args, template).await;
     }
     if args.out == Path::new("-") {
         return Err(Failure::new(FailureKind::Rejected, "--watch needs a file for --out"));
@@ -95,32 +93,33 @@ pub(super) async fn run(services: &ServicesArgs, args: &RenderArgs) -> Result<()
     tokio::select! {
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
-        () = watch(services, args, &template) => Ok(()),
+        () = watch(services, args, template) => Ok(()),
     }
 }
 
-async fn once(services: &ServicesArgs, args: &RenderArgs, template: &Template) -> Result<(), Failure> {
+async fn once(services: &ServicesArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // Something is known from the first answer on; a scheduler that was just started takes a moment.
     let directory = directory(&Client::find(services).await?, args, Some(0), Duration::from_secs(20)).await?;
-    let made = template.make(&directory).map_err(|error| refused(&error))?;
-    LeftOut::default().say(made.left_out);
     if args.out == Path::new("-") {
+        let made = template.make(&directory).map_err(|error| refused(&error))?;
+        LeftOut::default().say(made.left_out);
         return print(&made.text);
     }
-    let output = output(args);
-    if output.install(&made.text).await.map_err(|error| failed(&error))? == Installed::Changed {
-        reload(args, &output).await?;
+    let mut renderer = renderer(args, template);
+    let updated = renderer.update(&directory).await;
+    LeftOut::default().say(renderer.left_out());
+    if updated.map_err(failed)? == Installed::Changed {
         print(&format!("{} changed\n", args.out.display()))?;
     }
     Ok(())
 }
 
 /// Follows the services until it is told to end. What fails is said, and tried again.
-async fn watch(services: &ServicesArgs, args: &RenderArgs, template: &Template) {
-    let output = output(args);
+async fn watch(services: &ServicesArgs, args: &RenderArgs, template: Template) {
+    let mut renderer = renderer(args, template);
     let (mut client, mut index) = (None, None);
     // What was changed by one that died before it could say so is said now.
-    let mut owes_reload = true;
+    renderer.require_reload();
     let mut settled = false;
     let mut complaints = Complaints::default();
     let mut left_out = LeftOut::default();
@@ -140,8 +139,9 @@ async fn watch(services: &ServicesArgs, args: &RenderArgs, template: &Template) 
             continue;
         }
         index = found;
-        let made = make(args, template, &output, &directory, (&mut owes_reload, &mut left_out)).await;
-        settled = made.is_ok();
+        let made = renderer.update(&directory).await.map_err(failed);
+        left_out.say(renderer.left_out());
+        settled = made.is_ok() && !renderer.wants_retry();
         match made {
             Ok(Installed::Same) => complaints.end(),
             Ok(Installed::Changed) => {
@@ -167,41 +167,6 @@ async fn ask(
     match client {
         Some(client) => directory(client, args, index.or(Some(0)), wait).await,
         None => unreachable!("it was found"),
-    }
-}
-
-async fn make(
-    args: &RenderArgs,
-    template: &Template,
-    output: &Output,
-    directory: &Value,
-    (owes_reload, left_out): (&mut bool, &mut LeftOut),
-) -> Result<Installed, Failure> {
-    let made = template.make(directory).map_err(|error| refused(&error))?;
-    left_out.say(made.left_out);
-    let installed = output.install(&made.text).await.map_err(|error| failed(&error))?;
-    *owes_reload |= installed == Installed::Changed;
-    if *owes_reload {
-        reload(args, output).await?;
-        *owes_reload = false;
-    }
-    Ok(installed)
-}
-
-/// Tells the proxy, and looks whether it goes on with the new file.
-async fn reload(args: &RenderArgs, output: &Output) -> Result<(), Failure> {
-    let workers = workers(args);
-    let before = workers.as_ref().and_then(Workers::now);
-    output.reload().await.map_err(|error| failed(&error))?;
-    match (workers, before) {
-        (Some(workers), Some(before)) if !workers.renewed(&before, RELOAD).await => {
-            let text = format!(
-                "the process of {} has started no new workers since the reload; its log says why",
-                workers.pid_file().display()
-            );
-            Err(Failure::new(FailureKind::Failed, text))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -257,18 +222,22 @@ async fn directory(client: &Client, args: &RenderArgs, index: Option<u64>, wait:
     client.ask_within(wait + PAUSE * 10, "GET", &path, None).await
 }
 
-fn output(args: &RenderArgs) -> Output {
-    Output {
+fn renderer(args: &RenderArgs, template: Template) -> Renderer {
+    let output = Output {
         path: args.out.clone(),
         check: args.check.clone(),
         reload: args.reload.clone(),
-    }
+    };
+    Renderer::new(template, output, workers(args))
 }
 
 fn refused(error: &TemplateError) -> Failure {
     Failure::new(FailureKind::Rejected, with_causes(error))
 }
 
-fn failed(error: &OutputError) -> Failure {
-    Failure::new(FailureKind::Failed, with_causes(error))
+fn failed(error: RenderError) -> Failure {
+    match error {
+        RenderError::Template(error) => refused(&error),
+        error => Failure::new(FailureKind::Failed, with_causes(&error)),
+    }
 }

@@ -301,6 +301,17 @@ async fn the_framework_follows_the_roles_in_use_and_each_gets_its_own_offers() {
 }
 
 #[tokio::test]
+async fn a_later_claim_of_a_host_is_numbered_after_every_earlier_one() {
+    let bench = Bench::start().await;
+    let claim = "command: x, ports: [{name: http}], labels: {proxy.http.host: shop.test}";
+    bench.put(&bert(), "old", "command: x").await;
+    bench.put(&anna(), "shop", claim).await;
+    bench.put(&bert(), "old", claim).await;
+    assert!(bench.status("old").claimed["host shop.test"] > bench.status("shop").created);
+    assert!(bench.status("shop").claimed.is_empty());
+}
+
+#[tokio::test]
 async fn one_team_cannot_fill_the_scheduler() {
     let bench = Bench::start().await;
     for number in 0..=100 {

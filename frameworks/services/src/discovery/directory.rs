@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
+use crate::proxy_labels::Claimed;
 
 /// All services at one moment.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +41,9 @@ pub struct Entry {
     /// Tells how old it is beside others: greater than that of all older services.
     #[serde(default)]
     pub created: u64,
+    /// When it claimed the host names and listeners that it did not have at its creation.
+    #[serde(default, skip_serializing_if = "Claimed::is_empty")]
+    pub claimed: Claimed,
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
     #[serde(default)]
     pub role: String,
@@ -217,6 +221,7 @@ impl Entry {
         let entry = Self {
             index,
             created: status.created,
+            claimed: status.claimed.clone(),
             role: status.role.clone(),
             addresses: Vec::new(),
             labels: status.spec.labels.clone(),
@@ -247,6 +252,7 @@ impl Entry {
         let names = || status.spec.ports.iter().map(|port| &port.name);
         self.instances.len() == found.len()
             && self.created == status.created
+            && self.claimed == status.claimed
             && self.role == status.role
             && self.labels == status.spec.labels
             && self.ports.iter().eq(names())

@@ -1,150 +1,169 @@
-//! What the labels of services want of a proxy, each port and each host given to one service.
+//! Assignment of host names and listeners to services, from their [labels](crate::proxy_labels).
 //!
-//! | label | |
-//! |---|---|
-//! | `proxy.NAME.listen` | a port, or an address with one, for port NAME of the service alone |
-//! | `proxy.NAME.host` | names of hosts at the listener that all services share |
-//! | `proxy.NAME.mode` | `tcp`, or requests |
-//!
-//! Where two services want the same, the older one has it, so that nobody takes another's requests by a label. What cannot be given is
-//! left out with a warning: a proxy refuses a configuration as a whole.
+//! The earlier claim wins, so that no service takes another's requests by a label. A claim that cannot be granted is left out with a
+//! warning, because a proxy refuses a configuration as a whole.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 
-use super::template::{is_hostname, is_listen};
+use super::listener;
+use crate::proxy_labels::{self, Claim, Kind};
 
-/// Adds `proxy` to each service: by port what it gets, `{"listen": …, "hosts": […], "mode": …}`. Names of hosts are at most so long, and
-/// `shared` is the listener of all, where no service may have its port. Returns what was left out, and why.
-pub(super) fn settle(services: &mut [Value], host_bytes_max: usize, shared: Option<&str>) -> Vec<String> {
-    let mut claims = Claims {
-        listeners: shared
-            .and_then(Listener::read)
-            .map(|taken| (taken, None))
-            .into_iter()
-            .collect(),
-        hosts: HashMap::new(),
-        host_bytes_max,
-        warnings: Vec::new(),
-    };
-    // Those from before it was known when a service was made are the oldest.
-    let age = |service: &Value| {
-        (
-            service["created"].as_u64().unwrap_or_default(),
-            service["id"].to_string(),
-        )
-    };
-    let mut order: Vec<usize> = (0..services.len()).collect();
-    order.sort_by_key(|index| age(&services[*index]));
-    for index in order {
-        let proxy = claims.of_service(&services[index]);
-        services[index]["proxy"] = proxy.into();
-    }
-    claims.warnings
+/// The most host names of one service.
+const HOSTS_MAX: usize = 1_000;
+
+/// What a proxy can grant.
+pub(super) struct Rules<'a> {
+    pub(super) host_bytes_max: usize,
+    /// The addresses of the listener that all services share.
+    pub(super) shared: Vec<SocketAddr>,
+    /// Whether one service may listen at exactly a shared address. In nginx it then gets only requests for unknown hosts.
+    pub(super) has_catch_all: bool,
+    /// The ports at which services may listen.
+    pub(super) ports: RangeInclusive<u16>,
+    /// Checks that the proxy can bind an address.
+    pub(super) probe: &'a mut dyn FnMut(SocketAddr) -> Result<(), String>,
 }
 
-struct Claims {
-    /// Each with the service and port that have it; none for the one that all share.
-    listeners: Vec<(Listener, Option<String>)>,
-    hosts: HashMap<String, String>,
-    host_bytes_max: usize,
-    warnings: Vec<String>,
-}
-
-impl Claims {
-    fn of_service(&mut self, service: &Value) -> Map<String, Value> {
+/// Adds `proxy` to each service: by port what it gets, `{"listen": …, "hosts": […], "mode": …}`. Returns what was left out, and why.
+pub(super) fn settle(services: &mut [Value], rules: Rules<'_>) -> Vec<String> {
+    let mut proxies: Vec<Map<String, Value>> = vec![Map::new(); services.len()];
+    let mut claims = Vec::new();
+    for (index, service) in services.iter().enumerate() {
+        let label = |name: &str| service["labels"][name].as_str();
         let id = service["id"].as_str().unwrap_or_default();
-        let ports = service["ports"].as_array().into_iter().flatten();
-        let of_port = ports.filter_map(Value::as_str).map(|port| {
-            let label = |what: &str| {
-                service["labels"][format!("proxy.{port}.{what}")]
-                    .as_str()
-                    .unwrap_or_default()
+        for port in service["ports"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+        {
+            let mode = if proxy_labels::is_tcp(port, label) {
+                "tcp"
+            } else {
+                "http"
             };
-            let owner = format!("{id}.{port}");
-            let is_tcp = label("mode") == "tcp";
-            let hosts = label("host").split_whitespace().filter(|_| !is_tcp);
-            let hosts: Vec<&str> = hosts.filter(|host| self.takes_host(&owner, host)).collect();
-            let given = json!({
-                "listen": self.takes_listener(&owner, label("listen")),
-                "hosts": hosts,
-                "mode": if is_tcp { "tcp" } else { "http" },
-            });
-            (port.to_owned(), given)
-        });
-        of_port.collect()
-    }
-
-    fn takes_listener(&mut self, owner: &str, wanted: &str) -> Option<String> {
-        if wanted.is_empty() {
-            return None;
+            proxies[index].insert(port.to_owned(), json!({"listen": null, "hosts": [], "mode": mode}));
+            for claim in proxy_labels::claims(port, label) {
+                // Services from before their creation was numbered are the oldest.
+                let sequence = service["claimed"][claim.key()].as_u64().or(service["created"].as_u64());
+                claims.push((sequence.unwrap_or_default(), id, index, claim));
+            }
         }
-        let Some(listener) = Listener::read(wanted) else {
-            self.warn(owner, "listen", wanted, "it is neither a port nor an address with one");
-            return None;
+    }
+    claims.sort_by_key(|(sequence, id, ..)| (*sequence, *id));
+    let mut granted = Granted {
+        rules,
+        listeners: Vec::new(),
+        hosts: HashMap::new(),
+        host_counts: HashMap::new(),
+    };
+    let mut warnings = Vec::new();
+    for (_, id, index, Claim { kind, port, value }) in claims {
+        let (owner, proxy) = (format!("{id}.{port}"), &mut proxies[index][port]);
+        let result = match kind {
+            Kind::Host => granted.host(id, owner, value),
+            Kind::Listen => granted.listener(owner, value),
         };
-        if let Some((_, other)) = self.listeners.iter().find(|(other, _)| other.collides(&listener)) {
-            let whose = other.as_deref().map(|other| format!("{other} has it"));
-            let whose = whose.unwrap_or_else(|| "all services share it".to_owned());
-            self.warn(owner, "listen", wanted, &whose);
-            return None;
+        match (result, kind) {
+            (Ok(()), Kind::Listen) => proxy["listen"] = value.into(),
+            (Ok(()), Kind::Host) => proxy["hosts"]
+                .as_array_mut()
+                .into_iter()
+                .for_each(|hosts| hosts.push(value.into())),
+            (Err(why), _) => warnings.push(format!(
+                "{id}: the label `proxy.{port}.{}` asks for {value:?}, which is left out: {why}",
+                kind.name()
+            )),
         }
-        self.listeners.push((listener, Some(owner.to_owned())));
-        Some(wanted.to_owned())
+    }
+    for (service, proxy) in services.iter_mut().zip(proxies) {
+        service["proxy"] = proxy.into();
+    }
+    warnings
+}
+
+/// Whether a text is a host name. No part begins with `-`, which HAProxy would read as a flag.
+pub(super) fn is_hostname(text: &str) -> bool {
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && !label.starts_with('-') && label.chars().all(plain);
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
+/// The granted claims, each with its service and port.
+struct Granted<'a> {
+    rules: Rules<'a>,
+    listeners: Vec<(SocketAddr, String)>,
+    hosts: HashMap<String, String>,
+    /// By service.
+    host_counts: HashMap<String, usize>,
+}
+
+impl Granted<'_> {
+    fn listener(&mut self, owner: String, wanted: &str) -> Result<(), String> {
+        let address = listener::parse(wanted).ok_or("it is neither a port nor an address with one")?;
+        let rules = &mut self.rules;
+        let is_catch_all = rules.has_catch_all && rules.shared.contains(&address);
+        if !is_catch_all && rules.shared.iter().any(|shared| listener::overlap(*shared, address)) {
+            return Err("all services share it".to_owned());
+        }
+        if !rules.ports.contains(&address.port()) {
+            return Err(format!(
+                "`listen_ports` allows {}-{}",
+                rules.ports.start(),
+                rules.ports.end()
+            ));
+        }
+        if let Some((_, other)) = self
+            .listeners
+            .iter()
+            .find(|(other, _)| listener::overlap(*other, address))
+        {
+            return Err(format!("{other} has it"));
+        }
+        // A claim that cannot be bound now still holds its place, or a later one could take the port for good.
+        self.listeners.push((address, owner));
+        if is_catch_all { Ok(()) } else { (rules.probe)(address) }
     }
 
-    fn takes_host(&mut self, owner: &str, host: &str) -> bool {
+    fn host(&mut self, service: &str, owner: String, host: &str) -> Result<(), String> {
         let name = host.to_ascii_lowercase();
+        let count = self.host_counts.entry(service.to_owned()).or_default();
         if !is_hostname(host) {
-            self.warn(owner, "host", host, "it is no name of a host");
-        } else if host.len() > self.host_bytes_max {
-            let why = format!("the proxy takes up to {} bytes", self.host_bytes_max);
-            self.warn(owner, "host", host, &why);
-        } else if let Some(other) = self.hosts.get(&name) {
-            let whose = format!("{other} has it");
-            self.warn(owner, "host", host, &whose);
-        } else {
-            self.hosts.insert(name, owner.to_owned());
-            return true;
+            return Err("it is no name of a host".to_owned());
         }
-        false
-    }
-
-    fn warn(&mut self, owner: &str, what: &str, wanted: &str, why: &str) {
-        let (service, port) = owner.split_once('.').unwrap_or((owner, ""));
-        self.warnings.push(format!(
-            "{service}: the label `proxy.{port}.{what}` asks for {wanted:?}, which is left out: {why}"
-        ));
-    }
-}
-
-/// A port at one address, or at all.
-struct Listener {
-    address: Option<IpAddr>,
-    port: u16,
-}
-
-impl Listener {
-    fn read(text: &str) -> Option<Self> {
-        let (address, port) = text.rsplit_once(':').unwrap_or(("*", text));
-        let address = address.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-        Some(Self {
-            address: address.filter(|address| !address.is_unspecified()),
-            port: port.parse().ok().filter(|_| is_listen(text))?,
-        })
-    }
-
-    fn collides(&self, other: &Self) -> bool {
-        let apart = self.address.is_some() && other.address.is_some() && self.address != other.address;
-        self.port == other.port && !apart
+        if host.len() > self.rules.host_bytes_max {
+            return Err(format!("the proxy takes up to {} bytes", self.rules.host_bytes_max));
+        }
+        if let Some(other) = self.hosts.get(&name) {
+            return Err(format!("{other} has it"));
+        }
+        if *count == HOSTS_MAX {
+            return Err(format!("a service has up to {HOSTS_MAX} host names"));
+        }
+        *count += 1;
+        self.hosts.insert(name, owner);
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn settle(services: &mut [Value], host_bytes_max: usize, shared: Option<&str>) -> Vec<String> {
+        let rules = Rules {
+            host_bytes_max,
+            shared: listener::shared(shared.unwrap_or_default()),
+            has_catch_all: false,
+            ports: 1..=u16::MAX,
+            probe: &mut |_| Ok(()),
+        };
+        super::settle(services, rules)
+    }
 
     fn service(id: &str, created: u64, labels: &[(&str, &str)]) -> Value {
         let labels: Map<String, Value> = labels
@@ -193,6 +212,18 @@ mod tests {
                 "a-thief: the label `proxy.http.listen` asks for \"127.0.0.1:8080\", which is left out: shop.http has it",
             ]
         );
+    }
+
+    #[test]
+    fn an_older_service_cannot_take_a_host_by_claiming_it_later() {
+        let mut services = [
+            service("old", 1, &[("proxy.http.host", "old.org SHOP.org")]),
+            service("shop", 2, &[("proxy.http.host", "shop.org")]),
+        ];
+        services[0]["claimed"] = json!({"host shop.org": 3});
+        settle(&mut services, 46, None);
+        let hosts = services.map(|service| service["proxy"]["http"]["hosts"].clone());
+        assert_eq!(hosts, [json!(["old.org"]), json!(["shop.org"])]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A file that is made again and again, with a check before it counts and a command that tells its reader.
 
 use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -81,6 +82,15 @@ pub enum OutputError {
 impl Output {
     /// Puts a text in its place, as a whole, once it was checked.
     pub async fn install(&self, text: &str) -> Result<Installed, OutputError> {
+        self.stage(text, true).await
+    }
+
+    /// Checks a text, and leaves the file as it was.
+    pub(super) async fn test(&self, text: &str) -> Result<(), OutputError> {
+        self.stage(text, false).await.map(drop)
+    }
+
+    async fn stage(&self, text: &str, keeps: bool) -> Result<Installed, OutputError> {
         let written = |source| OutputError::Write {
             path: self.path.clone(),
             source,
@@ -90,18 +100,22 @@ impl Output {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             Err(error) => return Err(written(error)),
         };
-        if before.as_deref() == Some(text.as_bytes()) {
+        if keeps && before.as_deref() == Some(text.as_bytes()) {
             return Ok(Installed::Same);
         }
         let new = self.beside("new");
         self.write(&new, text.as_bytes()).map_err(written)?;
         let apart = self.check.as_ref().is_some_and(|check| check.contains("FILE"));
-        if apart && let Err(error) = self.check(&new).await {
-            let _ = std::fs::remove_file(&new);
-            return Err(error);
+        if apart {
+            let checked = self.check(&new).await;
+            if checked.is_err() || !keeps {
+                let _ = std::fs::remove_file(&new);
+                return checked.map(|()| Installed::Same);
+            }
         }
         std::fs::rename(&new, &self.path).map_err(written)?;
-        if !apart && let Err(error) = self.check(&self.path).await {
+        let checked = if apart { Ok(()) } else { self.check(&self.path).await };
+        if checked.is_err() || !keeps {
             match before {
                 Some(before) => {
                     let old = self.beside("old");
@@ -111,7 +125,7 @@ impl Output {
                 }
                 None => std::fs::remove_file(&self.path).map_err(written)?,
             }
-            return Err(error);
+            return checked.map(|()| Installed::Same);
         }
         Ok(Installed::Changed)
     }
@@ -148,13 +162,13 @@ impl Output {
         self.path.with_file_name(format!(".{name}.{what}"))
     }
 
-    /// Writes a file that is on the disk, with the mode of the one whose place it is to take.
+    /// Writes a file that is on the disk, with the mode of the one whose place it is to take, else 0644.
     fn write(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-        let mut file = std::fs::File::create(path)?;
+        let mut options = std::fs::File::options();
+        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
         file.write_all(bytes)?;
-        if let Ok(known) = std::fs::metadata(&self.path) {
-            file.set_permissions(known.permissions())?;
-        }
+        let known = std::fs::metadata(&self.path).map(|known| known.permissions());
+        file.set_permissions(known.unwrap_or_else(|_| std::fs::Permissions::from_mode(0o644)))?;
         file.sync_all()
     }
 }

@@ -15,15 +15,16 @@
 //! lines into the configuration of a proxy.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::Path;
-
-use std::net::IpAddr;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value, context};
 
-use super::claims;
+use super::claims::{self, Rules, is_hostname};
+use super::listener;
 
 /// The templates that come with Proffer, by name.
 pub const BUILT_IN: [(&str, &str); 2] = [
@@ -46,6 +47,8 @@ pub struct Made {
     pub text: String,
     /// What is not in it although somebody asked for it, and why.
     pub left_out: Vec<String>,
+    /// The listeners of services, each with the id of its service.
+    pub(super) listeners: Vec<(String, SocketAddr)>,
 }
 
 /// Why there is no text.
@@ -59,6 +62,9 @@ pub enum TemplateError {
         /// Why not.
         source: std::io::Error,
     },
+    /// The parameter `listen_ports` is invalid.
+    #[error("`listen_ports` is {0:?}; accepted: FIRST-LAST, such as 8000-8999")]
+    Ports(String),
     /// It is not understood, or what it wants is not there.
     #[error("{name}, line {line}: {text}")]
     Render {
@@ -96,11 +102,32 @@ impl Template {
 
     /// The same, and says what had to be left out.
     pub fn make(&self, directory: &serde_json::Value) -> Result<Made, TemplateError> {
+        self.make_with(directory, &mut |_| Ok(()))
+    }
+
+    /// Whether listeners are to be probed on this host: the parameter `probe`, which is on for the built-in templates.
+    pub(super) fn probes(&self) -> bool {
+        self.params
+            .get("probe")
+            .map_or(self.is_built_in(), |value| value != "off")
+    }
+
+    fn is_built_in(&self) -> bool {
+        BUILT_IN.iter().any(|(known, _)| *known == self.name)
+    }
+
+    /// The same without the listeners that `probe` refuses.
+    pub(super) fn make_with(
+        &self,
+        directory: &serde_json::Value,
+        probe: &mut dyn FnMut(SocketAddr) -> Result<(), String>,
+    ) -> Result<Made, TemplateError> {
         let empty = serde_json::Map::new();
         let services = directory["services"].as_object().unwrap_or(&empty);
         let services = services.iter().map(|(id, service)| {
             let mut service = service.clone();
             service["id"] = id.as_str().into();
+            service["created"] = service["created"].as_u64().unwrap_or_default().into();
             service
         });
         let mut services: Vec<_> = services.collect();
@@ -109,19 +136,32 @@ impl Template {
             // What one name takes of a bucket beside its own bytes, which are rounded up to eight.
             "nginx" => {
                 let bucket = param("server_names_hash_bucket_size").and_then(|size| size.parse::<usize>().ok());
-                (bucket.unwrap_or(64).saturating_sub(18), None)
+                (bucket.unwrap_or(64).saturating_sub(18), "80")
             }
-            "haproxy" => (usize::MAX, Some(param("http").unwrap_or("*:80"))),
-            _ => (usize::MAX, None),
+            "haproxy" => (usize::MAX, "*:80"),
+            _ => (usize::MAX, "off"),
         };
-        let mut left_out = claims::settle(&mut services, host_bytes_max, shared);
+        let ports = param("listen_ports").unwrap_or("1-65535");
+        let rules = Rules {
+            host_bytes_max,
+            shared: listener::shared(param("http").unwrap_or(shared)),
+            has_catch_all: self.name != "haproxy",
+            ports: port_range(ports).ok_or_else(|| TemplateError::Ports(ports.to_owned()))?,
+            probe,
+        };
+        let mut left_out = claims::settle(&mut services, rules);
         left_out.extend(services.iter().flat_map(without_address));
         // Other templates have rules of their own.
-        if !BUILT_IN.iter().any(|(known, _)| *known == self.name) {
+        if !self.is_built_in() {
             left_out.clear();
         }
+        let listeners = services.iter().flat_map(listeners).collect();
         self.fill(&services, directory["index"].as_u64())
-            .map(|text| Made { text, left_out })
+            .map(|text| Made {
+                text,
+                left_out,
+                listeners,
+            })
             .map_err(|error| TemplateError::Render {
                 name: self.name.clone(),
                 line: error.line().unwrap_or_default(),
@@ -146,6 +186,20 @@ impl Template {
         let services = Value::from(Serde(services));
         template.render(context! { services, index, params => &self.params })
     }
+}
+
+/// The listeners that a service was granted.
+fn listeners(service: &serde_json::Value) -> impl Iterator<Item = (String, SocketAddr)> {
+    let proxies = service["proxy"]
+        .as_object()
+        .into_iter()
+        .flat_map(|ports| ports.values());
+    proxies.filter_map(|proxy| {
+        Some((
+            service["id"].as_str()?.to_owned(),
+            listener::parse(proxy["listen"].as_str()?)?,
+        ))
+    })
 }
 
 /// The instances of a service whose hosts have no address.
@@ -174,22 +228,14 @@ fn endpoint(instance: Value, port: String) -> Result<String, Error> {
     })
 }
 
-/// A port, or an address of IPv4 or, in brackets, of IPv6 with one; `*` for all addresses.
-pub(super) fn is_listen(text: &str) -> bool {
-    let (address, port) = text.rsplit_once(':').unwrap_or(("*", text));
-    let is_port = !port.starts_with(['0', '+']) && port.parse::<u16>().is_ok();
-    let inner = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-    let is_address = match inner {
-        Some(inner) => inner.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => address == "*" || address.parse::<std::net::Ipv4Addr>().is_ok(),
-    };
-    is_port && is_address
+fn is_listen(text: &str) -> bool {
+    listener::parse(text).is_some()
 }
 
-pub(super) fn is_hostname(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.chars().all(plain);
-    text.len() <= 253 && text.split('.').all(is_label)
+/// Parses `FIRST-LAST`.
+fn port_range(text: &str) -> Option<RangeInclusive<u16>> {
+    let (first, last) = text.split_once('-')?;
+    Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
 #[cfg(test)]

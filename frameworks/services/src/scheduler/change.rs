@@ -7,6 +7,7 @@ use super::launching::Answer;
 use super::{Accepted, ChangeError, Message, Request, Services};
 use crate::plan::homes::Home;
 use crate::plan::{Input, Launch, Put};
+use crate::proxy_labels;
 use crate::spec::{INSTANCES_MAX, OnFailure};
 use crate::store::StoreError;
 use crate::versions::{Change, Version, Versions};
@@ -226,11 +227,11 @@ impl Services {
             Change::Restart | Change::Rollback(_) | Change::Revert(_) => false,
         };
         let again = known.and_then(|known| known.target(&change));
+        let all = self.versions.values();
+        let sequences = all.flat_map(|versions| versions.claimed.values().chain([&versions.created]));
+        let sequence = sequences.max().map_or(1, |last| last + 1);
         let mut versions = match (known, change) {
-            (None, Change::Spec(spec)) => {
-                let oldest_first = self.versions.values().map(|versions| versions.created);
-                Versions::first(*spec, version, oldest_first.max().unwrap_or(0) + 1, now)
-            }
+            (None, Change::Spec(spec)) => Versions::first(*spec, version, sequence, now),
             (None, _) => return Err(ChangeError::Unknown(id)),
             (Some(known), change) => {
                 let after = known.after(change, version, now);
@@ -242,6 +243,10 @@ impl Services {
             }
         };
         versions.current.by = author;
+        if let Some(known) = known {
+            versions.claimed =
+                proxy_labels::renumber(&known.claimed, &known.current.spec, &versions.current.spec, sequence);
+        }
         if is_checked {
             versions.current.spec.validate()?;
         }

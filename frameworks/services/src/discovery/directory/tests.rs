@@ -44,6 +44,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
         version: 1,
         instance_version: 1,
         created: 1,
+        claimed: Claimed::new(),
         update: Update {
             state: UpdateState::Done,
             outdated: 0,

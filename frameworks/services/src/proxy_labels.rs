@@ -1,0 +1,111 @@
+//! The host names and listeners that a service's labels claim at a proxy.
+//!
+//! | label | |
+//! |---|---|
+//! | `proxy.NAME.listen` | a port, or an address with one, for port NAME of the service alone |
+//! | `proxy.NAME.host` | host names at the listener that all services share |
+//! | `proxy.NAME.mode` | `tcp`, or HTTP |
+//!
+//! The earlier claim wins. The scheduler numbers claims that a service adds after its creation, so that an old service cannot take a
+//! host name from a newer one by changing a label.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::spec::ServiceSpec;
+
+/// The sequence numbers of a service's later claims, by [`Claim::key`]. They share a counter with the creation of services.
+pub type Claimed = BTreeMap<String, u64>;
+
+/// What a claim is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Host,
+    Listen,
+}
+
+/// One host name or listener, as the label has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Claim<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) port: &'a str,
+    pub(crate) value: &'a str,
+}
+
+impl Kind {
+    /// The last part of the label.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Host => "host",
+            Self::Listen => "listen",
+        }
+    }
+}
+
+impl Claim<'_> {
+    /// Identifies it across versions, also if it moves to another port of the service.
+    pub(crate) fn key(&self) -> String {
+        format!("{} {}", self.kind.name(), self.value.to_ascii_lowercase())
+    }
+}
+
+/// Whether a port is proxied by connections instead of HTTP requests.
+pub(crate) fn is_tcp<'a>(port: &str, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+    label(&format!("proxy.{port}.mode")) == Some("tcp")
+}
+
+/// The claims of one port, given a lookup of the service's labels.
+pub(crate) fn claims<'a>(port: &'a str, label: impl Fn(&str) -> Option<&'a str>) -> Vec<Claim<'a>> {
+    let values = |kind: Kind| label(&format!("proxy.{port}.{}", kind.name())).filter(|value| !value.is_empty());
+    let hosts = values(Kind::Host).filter(|_| !is_tcp(port, &label));
+    let hosts = hosts
+        .into_iter()
+        .flat_map(str::split_whitespace)
+        .map(|value| (Kind::Host, value));
+    let all = hosts.chain(values(Kind::Listen).map(|value| (Kind::Listen, value)));
+    all.map(|(kind, value)| Claim { kind, port, value }).collect()
+}
+
+/// The numbers after a change. A claim keeps its number while the service keeps the claim; new ones get `next`.
+pub(crate) fn renumber(claimed: &Claimed, before: &ServiceSpec, after: &ServiceSpec, next: u64) -> Claimed {
+    let keys = |spec: &ServiceSpec| -> BTreeSet<String> {
+        let label = |name: &str| spec.labels.get(name).map(String::as_str);
+        let all = spec.ports.iter().flat_map(|port| claims(&port.name, label));
+        all.map(|claim| claim.key()).collect()
+    };
+    let known = keys(before);
+    let number = |key: &String| match known.contains(key) {
+        true => claimed.get(key).copied(),
+        false => Some(next),
+    };
+    let numbered = keys(after).into_iter().filter_map(|key| Some((number(&key)?, key)));
+    numbered.map(|(number, key)| (key, number)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_counts_from_when_it_takes_effect_until_it_is_dropped() {
+        let spec = |hosts: &str, mode: &str| {
+            let labels = format!("{{proxy.http.host: {hosts}, proxy.http.mode: {mode}}}");
+            ServiceSpec::from_yaml(&format!(
+                "{{id: a, command: x, ports: [{{name: http}}], labels: {labels}}}"
+            ))
+            .unwrap()
+        };
+        let (mut before, mut claimed) = (spec("a.org", "http"), Claimed::new());
+        for (next, hosts, mode, expected) in [
+            (2, "A.org b.org", "http", vec![("host b.org", 2)]),
+            (3, "B.org a.org", "http", vec![("host b.org", 2)]),
+            (4, "a.org", "tcp", vec![]),
+            (5, "a.org", "http", vec![("host a.org", 5)]),
+        ] {
+            let after = spec(hosts, mode);
+            claimed = renumber(&claimed, &before, &after, next);
+            let found: Vec<_> = claimed.iter().map(|(key, number)| (key.as_str(), *number)).collect();
+            assert_eq!(found, expected);
+            before = after;
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Addresses at which a proxy listens: their syntax, their overlaps, and whether this host can bind them.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+
+/// Parses a port, or an IPv4 address or a bracketed IPv6 address with one. `*` and no address are 0.0.0.0.
+pub(super) fn parse(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.rsplit_once(':').unwrap_or(("*", text));
+    let port = port.parse().ok().filter(|_| !port.starts_with(['0', '+']))?;
+    let address = match address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(inner) => IpAddr::V6(inner.parse().ok()?),
+        None if address == "*" => Ipv4Addr::UNSPECIFIED.into(),
+        None => IpAddr::V4(address.parse().ok()?),
+    };
+    // `[::ffff:127.0.0.1]` would be a second name of 127.0.0.1.
+    let is_plain = address.to_canonical() == address && !address.is_multicast() && address != Ipv4Addr::BROADCAST;
+    is_plain.then(|| SocketAddr::new(address, port))
+}
+
+/// The addresses in the operator's value for the shared listener, such as `443 ssl` or `:80,localhost:81`.
+///
+/// An address that is not a literal counts as every address.
+pub(super) fn shared(value: &str) -> Vec<SocketAddr> {
+    let addresses = value.split_whitespace().next().unwrap_or_default().split(',');
+    let at_any = |port: &str| {
+        Some(SocketAddr::new(
+            std::net::Ipv6Addr::UNSPECIFIED.into(),
+            port.parse().ok()?,
+        ))
+    };
+    // nginx takes an address without a port for its port 80.
+    let read = |text: &str| {
+        parse(text)
+            .or_else(|| at_any(text.rsplit(':').next()?))
+            .or_else(|| parse(&format!("{text}:80")))
+    };
+    addresses.filter_map(read).collect()
+}
+
+/// Whether two listeners could get the same connection. A wildcard of one family counts for both, as HAProxy binds it.
+pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port() && (is_wildcard || one.ip() == other.ip())
+}
+
+/// Whether a configuration of nginx or HAProxy has this listener.
+pub(super) fn is_in(configuration: &str, address: SocketAddr) -> bool {
+    configuration.lines().any(|line| {
+        let mut words = line.split([' ', '\t', ';']).filter(|word| !word.is_empty());
+        let is_listener = matches!(words.next(), Some("listen" | "bind"));
+        is_listener && words.next().and_then(|word| parse(word.trim_start_matches(':'))) == Some(address)
+    })
+}
+
+/// Binds the address for a moment. A port below 1024 passes without the privilege, because the proxy may have it.
+pub(super) fn probe(address: SocketAddr) -> io::Result<()> {
+    match TcpListener::bind(address) {
+        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shared_listener_is_found_in_the_syntax_of_both_proxies() {
+        for (value, taken, free) in [
+            ("80", "127.0.0.1:80", "81"),
+            ("443 ssl http2", "[::1]:443", "80"),
+            (":80,localhost:81 ssl", "10.0.0.1:81", "82"),
+            ("10.0.0.1:80", "0.0.0.0:80", "10.0.0.2:80"),
+            ("10.0.0.1", "[::]:80", "81"),
+        ] {
+            let overlaps = |text| shared(value).into_iter().any(|one| overlap(one, parse(text).unwrap()));
+            assert!(overlaps(taken) && !overlaps(free), "{value}");
+        }
+        assert!(shared("off").is_empty() && shared("unix:/run/a.sock").is_empty());
+    }
+}

@@ -1,0 +1,284 @@
+//! Updates of a proxy's configuration that one service's labels cannot stop.
+//!
+//! A proxy accepts or refuses a file as a whole. When it refuses, the services at fault are quarantined: they keep the labels that it
+//! accepted last, and still get their current instances. After a failed check they are found by bisection. A reload that fails after a
+//! good check is blamed on new listeners, because checks do not bind.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{Installed, Made, Output, OutputError, Template, TemplateError, Workers, listener};
+
+/// How long a proxy may take to start new workers.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first and the longest wait before quarantined labels are retried.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// Keeps one file in line with the directory.
+#[derive(Debug)]
+pub struct Renderer {
+    template: Template,
+    output: Output,
+    workers: Option<Workers>,
+    /// The text that the proxy runs with, as far as that is known.
+    loaded: String,
+    has_reloaded: bool,
+    owes_reload: bool,
+    /// The labels in `loaded`, by service.
+    accepted: BTreeMap<String, Labels>,
+    quarantined: BTreeMap<String, Quarantine>,
+    left_out: Vec<String>,
+    /// Whether a listener was left out that may become available.
+    awaits_listener: bool,
+}
+
+/// Why the proxy does not have the current configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum RenderError {
+    /// The template fails.
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+    /// The file cannot be written, or a command fails.
+    #[error(transparent)]
+    Output(#[from] OutputError),
+    /// The reload command succeeded without an effect.
+    #[error("the process of {} has started no new workers since the reload; its log says why", .0.display())]
+    NoNewWorkers(PathBuf),
+}
+
+/// The fields `labels` and `claimed` of a service.
+#[derive(Clone, Debug, PartialEq)]
+struct Labels(Value, Value);
+
+impl Labels {
+    fn of(service: &Value) -> Self {
+        Self(service["labels"].clone(), service["claimed"].clone())
+    }
+
+    fn none() -> Self {
+        Self(json!({}), Value::Null)
+    }
+}
+
+#[derive(Debug)]
+struct Quarantine {
+    labels: Labels,
+    reason: String,
+    backoff: Duration,
+    retry_at: Instant,
+}
+
+impl Renderer {
+    /// With `workers` a reload counts only if the proxy starts new ones.
+    pub fn new(template: Template, output: Output, workers: Option<Workers>) -> Self {
+        Self {
+            loaded: std::fs::read_to_string(&output.path).unwrap_or_default(),
+            template,
+            output,
+            workers,
+            has_reloaded: false,
+            owes_reload: false,
+            accepted: BTreeMap::new(),
+            quarantined: BTreeMap::new(),
+            left_out: Vec::new(),
+            awaits_listener: false,
+        }
+    }
+
+    /// Makes the next update reload the proxy even if the file does not change.
+    pub fn require_reload(&mut self) {
+        self.owes_reload = true;
+    }
+
+    /// What the last update left out, and why.
+    pub fn left_out(&self) -> Vec<String> {
+        let quarantined = self.quarantined.iter();
+        let quarantined = quarantined.map(|(id, one)| format!("{id}: its new labels are left out: {}", one.reason));
+        self.left_out.iter().cloned().chain(quarantined).collect()
+    }
+
+    /// Whether another update may get further although the directory is the same.
+    pub fn wants_retry(&self) -> bool {
+        self.awaits_listener || !self.quarantined.is_empty()
+    }
+
+    /// Renders an answer to `GET /v1/discovery`, checks and installs the file, and reloads the proxy.
+    ///
+    /// # Errors
+    /// It fails also without the new labels of services.
+    pub async fn update(&mut self, directory: &Value) -> Result<Installed, RenderError> {
+        let current = |id: &str| Labels::of(&directory["services"][id]);
+        self.quarantined.retain(|id, one| one.labels == current(id));
+        // One at a time, so that a failure shows whose it is.
+        let due = self
+            .quarantined
+            .iter()
+            .filter(|(_, one)| one.retry_at <= Instant::now());
+        let retried = due.min_by_key(|(_, one)| one.retry_at).map(|(id, _)| id);
+        let mut held: Vec<String> = self
+            .quarantined
+            .keys()
+            .filter(|id| Some(*id) != retried)
+            .cloned()
+            .collect();
+        let (made, installed) = match self.install(directory, &held).await {
+            Err(RenderError::Output(error @ OutputError::Check { .. })) => {
+                if !self.bisect(directory, &mut held).await? {
+                    return Err(error.into());
+                }
+                self.install(directory, &held).await?
+            }
+            result => result?,
+        };
+        let is_running = self.has_reloaded || self.workers.as_ref().and_then(Workers::now).is_some();
+        if let Err(error) = self.reload(&made).await {
+            let new = made
+                .listeners
+                .iter()
+                .filter(|(_, address)| !listener::is_in(&self.loaded, *address));
+            let suspects: Vec<String> = new.map(|(id, _)| id.clone()).filter(|id| !held.contains(id)).collect();
+            if suspects.is_empty() || !is_running {
+                return Err(error);
+            }
+            let (without, _) = self.install(directory, &[held.as_slice(), &suspects].concat()).await?;
+            if self.reload(&without).await.is_err() {
+                self.install(directory, &held).await?;
+                return Err(error);
+            }
+            for id in suspects {
+                self.quarantine(directory, &mut held, id, &error.to_string());
+            }
+        }
+        self.quarantined.retain(|id, _| held.contains(id));
+        let services = directory["services"].as_object().into_iter().flatten();
+        let accepted = services.map(|(id, service)| match held.contains(id) {
+            true => (id.clone(), self.accepted_of(id)),
+            false => (id.clone(), Labels::of(service)),
+        });
+        self.accepted = accepted.collect();
+        Ok(installed)
+    }
+
+    fn accepted_of(&self, id: &str) -> Labels {
+        self.accepted.get(id).cloned().unwrap_or_else(Labels::none)
+    }
+
+    /// Renders the directory, with the last accepted labels for the services in `held`.
+    fn make(&mut self, directory: &Value, held: &[String]) -> Result<Made, TemplateError> {
+        let mut directory = directory.clone();
+        for id in held {
+            let service = &mut directory["services"][id];
+            Labels(service["labels"], service["claimed"]) = self.accepted_of(id);
+        }
+        let installed = std::fs::read_to_string(&self.output.path).unwrap_or_default();
+        let is_own = |address| listener::is_in(&installed, address) || listener::is_in(&self.loaded, address);
+        let (probes, mut awaits_listener) = (self.template.probes(), false);
+        let mut probe = |address| match probes.then(|| listener::probe(address)) {
+            Some(Err(error)) if error.kind() != ErrorKind::AddrInUse || !is_own(address) => {
+                awaits_listener = true;
+                Err(format!("this host cannot bind it: {error}"))
+            }
+            _ => Ok(()),
+        };
+        let made = self.template.make_with(&directory, &mut probe)?;
+        self.awaits_listener = awaits_listener;
+        self.left_out.clone_from(&made.left_out);
+        Ok(made)
+    }
+
+    async fn install(&mut self, directory: &Value, held: &[String]) -> Result<(Made, Installed), RenderError> {
+        let made = self.make(directory, held)?;
+        let installed = self.output.install(&made.text).await?;
+        self.owes_reload |= installed == Installed::Changed;
+        Ok((made, installed))
+    }
+
+    /// Adds the services whose new labels fail the check to `held`. Returns false if it fails without them, too.
+    async fn bisect(&mut self, directory: &Value, held: &mut Vec<String>) -> Result<bool, RenderError> {
+        let services = directory["services"].as_object().into_iter().flatten();
+        let changed =
+            services.filter(|(id, service)| !held.contains(id) && Labels::of(service) != self.accepted_of(id));
+        let mut changed: Vec<_> = changed.collect();
+        changed.sort_by_key(|(_, service)| service["created"].as_u64());
+        let mut untested: Vec<String> = changed.into_iter().map(|(id, _)| id.clone()).collect();
+        if untested.is_empty()
+            || self
+                .refusal(directory, &[held.as_slice(), &untested].concat())
+                .await?
+                .is_some()
+        {
+            return Ok(false);
+        }
+        let mut batch = untested.len();
+        while !untested.is_empty() {
+            batch = batch.min(untested.len());
+            match self
+                .refusal(directory, &[held.as_slice(), &untested[batch..]].concat())
+                .await?
+            {
+                None => drop(untested.drain(..batch)),
+                Some(_) if batch > 1 => batch /= 2,
+                Some(reason) => {
+                    self.quarantine(directory, held, untested.remove(0), &reason);
+                    batch = untested.len();
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// What the check prints, if it refuses the text.
+    async fn refusal(&mut self, directory: &Value, held: &[String]) -> Result<Option<String>, RenderError> {
+        let text = match self.make(directory, held) {
+            Ok(made) => made.text,
+            // A template may require labels.
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        match self.output.test(&text).await {
+            Ok(()) => Ok(None),
+            Err(OutputError::Check { said, .. }) => Ok(Some(format!("the check refuses them: {said:?}"))),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn quarantine(&mut self, directory: &Value, held: &mut Vec<String>, id: String, reason: &str) {
+        let backoff = self
+            .quarantined
+            .get(&id)
+            .map_or(BACKOFF.0, |known| BACKOFF.1.min(known.backoff * 2));
+        let quarantine = Quarantine {
+            labels: Labels::of(&directory["services"][&id]),
+            reason: reason.to_owned(),
+            backoff,
+            retry_at: Instant::now() + backoff,
+        };
+        held.push(id.clone());
+        self.quarantined.insert(id, quarantine);
+    }
+
+    /// Reloads the proxy if that is owed, and checks that it starts new workers.
+    async fn reload(&mut self, made: &Made) -> Result<(), RenderError> {
+        if !self.owes_reload {
+            return Ok(());
+        }
+        let before = self.workers.as_ref().and_then(Workers::now);
+        self.output.reload().await?;
+        if let (Some(workers), Some(before)) = (&self.workers, before)
+            && !workers.renewed(&before, RELOAD_TIMEOUT).await
+        {
+            return Err(RenderError::NoNewWorkers(workers.pid_file().to_owned()));
+        }
+        (self.owes_reload, self.has_reloaded) = (false, true);
+        self.loaded.clone_from(&made.text);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

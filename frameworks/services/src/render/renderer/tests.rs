@@ -1,0 +1,223 @@
+//! Labels of one service against the real nginx and HAProxy.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command};
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::render::BUILT_IN;
+
+struct Bench {
+    renderer: Renderer,
+    directory: TempDir,
+    /// The shell line that runs the proxy.
+    run: String,
+}
+
+impl Bench {
+    /// `None` if the proxy is not installed.
+    fn new(name: &str, params: &[(&str, &str)], reload: Option<&str>) -> Option<Self> {
+        if Command::new(name).arg("-v").output().is_err() {
+            proffer_skip::skip!("no {name} here");
+            return None;
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let at = directory.path().display();
+        let (mut run, mut check) = (format!("haproxy -db -f {at}/out"), "haproxy -c -q -f $FILE".to_owned());
+        if name == "nginx" {
+            let http = format!("access_log off; client_body_temp_path {at}/body; include {at}/out;");
+            let whole = format!("daemon off; master_process off; pid {at}/pid; events {{}} http {{ {http} }}");
+            std::fs::write(directory.path().join("conf"), whole).unwrap();
+            run = format!("nginx -p {at} -e stderr -c {at}/conf");
+            check = format!("{run} -t -q");
+        }
+        let output = Output {
+            path: directory.path().join("out"),
+            check: Some(check),
+            reload: reload.map(str::to_owned),
+        };
+        let params = params.iter().map(|(name, value)| ((*name).into(), (*value).into()));
+        let renderer = Renderer::new(Template::open(name, params.collect()).unwrap(), output, None);
+        Some(Self {
+            renderer,
+            directory,
+            run,
+        })
+    }
+
+    async fn update(&mut self, services: &Value) -> String {
+        self.renderer.update(&json!({ "services": services })).await.unwrap();
+        std::fs::read_to_string(self.directory.path().join("out")).unwrap()
+    }
+
+    /// The services of which something is left out.
+    fn left_out(&self) -> Vec<String> {
+        let warnings = self.renderer.left_out();
+        let mut ids: Vec<_> = warnings
+            .iter()
+            .map(|text| text.split(':').next().unwrap().to_owned())
+            .collect();
+        ids.sort();
+        ids
+    }
+}
+
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn service(created: u64, label: &str, value: &str, port: u16) -> Value {
+    let instance = json!({"index": 0, "address": "127.0.0.1", "ports": {"http": port}});
+    json!({"created": created, "ports": ["http"], "labels": {format!("proxy.http.{label}"): value}, "instances": [instance]})
+}
+
+fn bound() -> (TcpListener, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    (listener, port)
+}
+
+/// Starts an instance that answers with its name.
+fn instance(name: &'static str) -> u16 {
+    let (listener, port) = bound();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let _ = stream.read(&mut [0; 4096]);
+            let _ =
+                stream.write_all(format!("HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len()).as_bytes());
+        }
+    });
+    port
+}
+
+async fn get(port: u16, host: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut stream = loop {
+        match TcpStream::connect(("127.0.0.1", port)) {
+            Ok(stream) => break stream,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    write!(stream, "GET / HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[tokio::test]
+async fn labels_take_no_traffic_and_the_proxy_starts() {
+    let (shop, other) = (instance("shop"), instance("other"));
+    for (name, _) in BUILT_IN {
+        let ((_taken, taken), shared, own) = (bound(), bound().1, bound().1);
+        let Some(mut bench) = Bench::new(name, &[("http", &format!("127.0.0.1:{shared}"))], None) else {
+            continue;
+        };
+        let listen = |value: String| service(9, "listen", &value, other);
+        let services = json!({
+            "shop": service(1, "host", "shop.test", shop),
+            "own": service(2, "listen", &format!("127.0.0.1:{own}"), shop),
+            "case": service(9, "host", "SHOP.Test", other),
+            "flag": service(9, "host", "-f", other),
+            "in-use": listen(format!("127.0.0.1:{taken}")),
+            "mapped": listen(format!("[::ffff:127.0.0.1]:{own}")),
+            "missing": listen("192.0.2.1:8080".to_owned()),
+            "overlap": listen(format!("0.0.0.0:{own}")),
+            "wildcard": listen(format!("[::]:{shared}")),
+        });
+        let text = bench.update(&services).await;
+        let expected = ["case", "flag", "in-use", "mapped", "missing", "overlap", "wildcard"];
+        assert_eq!(bench.left_out(), expected, "{name}");
+        let run = format!("exec {}", bench.run);
+        let _proxy = Running(Command::new("sh").args(["-c", &run]).spawn().unwrap());
+        assert!(get(shared, "Shop.test").await.ends_with("shop"), "{name}");
+        assert!(get(own, "any.test").await.ends_with("shop"), "{name}");
+        assert_eq!(
+            bench.update(&services).await,
+            text,
+            "a port that the proxy has is not in use"
+        );
+    }
+}
+
+#[test]
+fn a_specific_address_is_no_way_around_the_shared_listener() {
+    for (name, _) in BUILT_IN {
+        let params = [("listen_ports".to_owned(), "80-90".to_owned())];
+        let template = Template::open(name, params.into()).unwrap();
+        for (listen, is_granted) in [
+            ("127.0.0.1:80", false),
+            ("80", name == "nginx"),
+            ("90", true),
+            ("91", false),
+        ] {
+            let made = template.make(&json!({"services": {"a": service(1, "listen", listen, 1)}}));
+            assert_eq!(
+                made.unwrap().listeners.len(),
+                usize::from(is_granted),
+                "{name}: {listen}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_service_whose_labels_fail_the_check_keeps_its_old_ones_and_the_others_go_on() {
+    // The template takes names that are too long for this nginx.
+    let shared = format!("127.0.0.1:{}", bound().1);
+    let params = [("http", shared.as_str()), ("server_names_hash_bucket_size", "512")];
+    let Some(mut bench) = Bench::new("nginx", &params, None) else {
+        return;
+    };
+    let long = vec!["x".repeat(60); 4].join(".");
+    let mut services = json!({"a": service(1, "host", "a.test", 1), "b": service(2, "host", "b.test", 2)});
+    bench.update(&services).await;
+    services["a"] = service(1, "host", &long, 1001);
+    services["c"] = service(3, "host", "c.test", 3);
+    services["d"] = service(4, "host", &long[1..], 4);
+    services["e"] = service(5, "host", "e.test", 5);
+    let text = bench.update(&services).await;
+    assert_eq!(bench.left_out(), ["a", "d"]);
+    for part in ["a.test", ":1001;", "b.test", "c.test", "e.test"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    services["a"] = service(1, "host", "new.test", 1);
+    assert!(bench.update(&services).await.contains("new.test"));
+    assert_eq!(bench.left_out(), ["d"]);
+
+    bench.renderer.output.check = Some("false".to_owned());
+    services["b"] = service(2, "host", "other.test", 2);
+    assert!(bench.renderer.update(&json!({ "services": services })).await.is_err());
+    assert_eq!(
+        bench.left_out(),
+        ["d"],
+        "a check that always fails is no service's fault"
+    );
+}
+
+#[tokio::test]
+async fn a_listener_that_fails_the_reload_is_left_out() {
+    // HAProxy binds only when it starts, and with `-D` the command ends once it has. This one is stopped again at once.
+    let reload = "haproxy -D -p $FILE.pid -f $FILE && kill -9 $(cat $FILE.pid)";
+    let Some(mut bench) = Bench::new("haproxy", &[("http", "off"), ("probe", "off")], Some(reload)) else {
+        return;
+    };
+    let ((_taken, taken), own) = (bound(), bound().1);
+    let mut services = json!({"a": service(1, "listen", &format!("127.0.0.1:{own}"), 1)});
+    bench.update(&services).await;
+    services["a"]["instances"][0]["ports"]["http"] = 1001.into();
+    services["b"] = service(2, "listen", &format!("127.0.0.1:{taken}"), 2);
+    let text = bench.update(&services).await;
+    assert!(
+        text.contains(":1001\n") && !text.contains(&format!(":{taken}\n")),
+        "{text}"
+    );
+    assert!(bench.left_out() == ["b"] && bench.renderer.wants_retry());
+}
