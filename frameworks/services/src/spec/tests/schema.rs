@@ -147,7 +147,8 @@ fn the_schema_names_every_field_and_says_something_of_it() {
     let schema = schema();
     let named: BTreeSet<_> = schema["properties"].as_object().unwrap().keys().cloned().collect();
     let mut known: BTreeSet<_> = full().as_object().unwrap().keys().cloned().collect();
-    known.extend(["argv", "arguments"].map(str::to_owned));
+    known.extend(of_image().as_object().unwrap().keys().cloned());
+    known.insert("argv".to_owned());
     assert_eq!(named, known);
     for (name, field) in schema["properties"].as_object().unwrap() {
         assert!(field["description"].is_string(), "{name}");
