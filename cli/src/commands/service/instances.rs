@@ -7,7 +7,7 @@ use proffer_proto::v1::Task;
 use proffer_services::plan::InstanceId;
 
 use super::ServicesArgs;
-use crate::commands::{all_tasks, is_active};
+use crate::commands::{all_tasks, is_active, scheduler_choice};
 use crate::exit::{Failure, FailureKind};
 
 /// A service, or one instance of it: `web`, `web.2`.
@@ -55,18 +55,18 @@ pub(crate) async fn tasks(
 ) -> Result<BTreeMap<u32, Task>, Failure> {
     let cluster = &services.cluster;
     let mut operator = cluster.operator();
-    let frameworks = operator
-        .get_frameworks()
-        .await
-        .map_err(|error| cluster.failure(error))?
-        .frameworks;
-    let ids: Vec<_> = frameworks
-        .into_iter()
-        .filter(|framework| framework.framework_info.name == services.framework)
-        .filter_map(|framework| framework.framework_info.id)
-        .collect();
+    let frameworks = operator.get_frameworks().await;
+    let mut frameworks = frameworks.map_err(|error| cluster.failure(error))?.frameworks;
+    frameworks.retain(|framework| scheduler_choice::is_named(framework, &services.framework));
+    let me = match scheduler_choice::depends_on_caller(&frameworks) {
+        true => Some(cluster.whoami().await?),
+        false => None,
+    };
+    // Any team can give a framework this name, and its tasks the ids of instances.
+    let choice = scheduler_choice::choose(&frameworks, &services.framework, me.as_ref())?;
+    let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let known = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
-    let known = known.into_iter().filter(|task| ids.contains(&task.framework_id));
+    let known = known.into_iter().filter(|task| id == Some(&task.framework_id));
     let found = latest(named, member, known);
     if found.is_empty() {
         let what = match named.index {
