@@ -143,9 +143,9 @@ impl Site {
         let user = admin.add(credential::PRINCIPAL, &["--role", ROLE]).await?;
         credential::set_default(&directory, user.token().context("a principal has a token")?)?;
         let data = directory.join("data");
-        for shared in [&data, &data.join("store")] {
+        for (shared, mode) in [(&data, 0o1777), (&data.join("store"), 0o1733)] {
             fs::create_dir(shared)?;
-            fs::set_permissions(shared, Permissions::from_mode(0o1777))?;
+            fs::set_permissions(shared, Permissions::from_mode(mode))?;
         }
         Ok(Self {
             processes,
@@ -184,7 +184,7 @@ impl Site {
             if self.layout.all(letter).next().is_none() {
                 continue;
             }
-            let principal = self.admin.add(kind, &["--role=all", "--user=nobody,all"]).await?;
+            let principal = self.admin.add(kind, &["--scheduler"]).await?;
             let token = principal.token().context("a principal has a token")?;
             for name in self.layout.all(letter) {
                 let control = self.address(name, port);

@@ -17,6 +17,8 @@ use crate::{Cluster, DEADLINE};
 pub struct Teams {
     /// The schedulers. They are declared first, so that they are dropped before the cluster.
     pub schedulers: Vec<LocalProcess>,
+    /// More flags for the schedulers that start from now on.
+    pub scheduler_flags: Vec<String>,
     /// The cluster.
     pub cluster: Cluster,
     /// The administrator.
@@ -46,10 +48,8 @@ impl Teams {
         let mut cluster = builder.as_administrator().start().await?;
         let admin = cluster.administrator()?;
         admin.access().close(true).await?;
-        let member = async |name: &str, role: &str, user: &str| {
-            let (read, exec) = (format!("--grant=read={role}"), format!("--grant=exec={role}"));
-            admin.add(name, &["--role", role, "--user", user, &read, &exec]).await
-        };
+        let member =
+            async |name: &str, role: &str, user: &str| admin.add(name, &["--role", role, "--user", user]).await;
         let a = member("anna", "a", "daemon").await?;
         let b = member("bert", "b", "www-data").await?;
         let revoked = member("rita", "a", "daemon").await?;
@@ -59,6 +59,7 @@ impl Teams {
         fs::set_permissions(&data, Permissions::from_mode(0o1777))?;
         Ok(Self {
             schedulers: Vec::new(),
+            scheduler_flags: Vec::new(),
             lister: admin.add("lena", &["--grant=list=all"]).await?,
             anonymous: Caller::new("anonymous", &cluster.addresses(), None)?,
             master: cluster.local().master_address().to_owned(),
@@ -86,13 +87,13 @@ impl Teams {
     pub async fn start_streaming(&mut self) -> anyhow::Result<String> {
         let store = self.data.join("store");
         fs::create_dir(&store)?;
-        fs::set_permissions(&store, Permissions::from_mode(0o1777))?;
+        fs::set_permissions(&store, Permissions::from_mode(0o1733))?;
         let store = format!("--store={}", store.display());
         self.start_shared("streaming", "stream", &[&store]).await
     }
 
     async fn start_shared(&mut self, kind: &str, command: &str, flags: &[&str]) -> anyhow::Result<String> {
-        let principal = self.admin.add(kind, &["--role=all", "--user=nobody,all"]).await?;
+        let principal = self.admin.add(kind, &["--scheduler"]).await?;
         let args = [&[kind, "--user=nobody"], flags].concat();
         let control = self.start_scheduler(&principal, &args).await?;
         self.admin.retry(&[command, "ls"]).await?;
@@ -112,7 +113,11 @@ impl Teams {
         let token = principal.token().context("a scheduler needs a token")?;
         let mut process = LocalProcess::start(ProcessSpec {
             program: self.cluster.program(),
-            args: args.into_iter().map(str::to_owned).collect(),
+            args: args
+                .into_iter()
+                .map(str::to_owned)
+                .chain(self.scheduler_flags.clone())
+                .collect(),
             environment: vec![(CREDENTIAL_VARIABLE.to_owned(), token.to_owned())],
             directory: self.cluster.local().directory().join(&name),
             name,
