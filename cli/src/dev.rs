@@ -5,12 +5,13 @@ mod schedulers;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_master::access::administrator;
+use proffer_proto::modes;
 use proffer_proto::permissions::shell_word;
+use proffer_stream_engine::state::SHARED_STORE_MODE;
 
 use crate::commands::DEFAULT_MASTER;
 use crate::credentials::{Contexts, LOCAL};
@@ -60,7 +61,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         return Err(Failure::new(FailureKind::Unsupported, text));
     }
     let started = Instant::now();
-    std::fs::create_dir_all(&args.dir).map_err(|error| {
+    modes::create_directory(&args.dir, modes::PUBLIC_DIRECTORY).map_err(|error| {
         Failure::new(
             FailureKind::Failed,
             format!("cannot create {}: {error}", args.dir.display()),
@@ -68,8 +69,8 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     })?;
     let streams = Path::new(proffer_streaming::scheduler::STORE);
     // Workers of streaming jobs write there as whatever user they run.
-    std::fs::create_dir_all(streams)
-        .and_then(|()| std::fs::set_permissions(streams, PermissionsExt::from_mode(0o1777)))
+    modes::create_directory(streams, SHARED_STORE_MODE)
+        .and_then(|()| modes::set(streams, SHARED_STORE_MODE))
         .map_err(|error| {
             let text = format!("cannot make {} writable for all: {error}", streams.display());
             Failure::new(FailureKind::Failed, text)

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use proffer_identity::{Authority, JoinToken, Kind, random};
 use proffer_master::access::keys;
 use proffer_master::access::welcome::AGENTS_JOIN_WITHIN;
+use proffer_proto::modes;
 use proffer_proto::whole_file::write_secretly;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
@@ -308,8 +309,8 @@ fn share_key(options: &ClusterOptions) -> Result<(), LocalError> {
     let key = Authority::generate().to_pem();
     for index in 0..options.masters {
         let path = key_file(options, index);
-        let written =
-            std::fs::create_dir_all(path.parent().unwrap_or(&path)).and_then(|()| write_secretly(&path, &key));
+        let written = modes::create_directory(path.parent().unwrap_or(&path), modes::PRIVATE_DIRECTORY)
+            .and_then(|()| write_secretly(&path, &key));
         written.map_err(LocalError::file("write", &path))?;
     }
     Ok(())

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use proffer_images::checksum::{self, Hasher};
+use proffer_proto::modes;
+use proffer_proto::whole_file::write_whole;
 use serde_json::{Value, json};
 
 /// Makes an image whose command is that program, and returns its size in bytes. An agent finds it if `layout` lies in its `--image-dir`.
@@ -18,7 +20,7 @@ use serde_json::{Value, json};
 /// A file cannot be read or written.
 pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     let blobs = layout.join("blobs/sha256");
-    fs::create_dir_all(&blobs)?;
+    modes::create_directory(&blobs, modes::PUBLIC_DIRECTORY)?;
     let libraries = libraries(program)?;
     let directories: BTreeSet<_> = libraries.iter().filter_map(|library| library.parent()).collect();
     let path = std::env::join_paths(directories).map_err(io::Error::other)?;
@@ -34,6 +36,7 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
         layer.append_path_with_name(file, file.strip_prefix("/").unwrap_or(file))?;
     }
     let (digest, size) = layer.into_inner()?.finish()?;
+    modes::set(&unnamed, modes::PUBLIC_FILE)?;
     fs::rename(unnamed, blobs.join(digest.digits()))?;
 
     let config = json!({
@@ -50,8 +53,8 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     });
     let manifest = write(&blobs, "application/vnd.oci.image.manifest.v1+json", &manifest)?;
     let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
-    fs::write(layout.join("oci-layout"), r#"{"imageLayoutVersion": "1.0.0"}"#)?;
-    fs::write(layout.join("index.json"), index.to_string())?;
+    write_whole(&layout.join("oci-layout"), r#"{"imageLayoutVersion": "1.0.0"}"#)?;
+    write_whole(&layout.join("index.json"), index.to_string())?;
     Ok(size)
 }
 
@@ -72,7 +75,7 @@ fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
 fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
     let text = document.to_string();
     let digest = checksum::of(text.as_bytes());
-    fs::write(blobs.join(digest.digits()), &text)?;
+    write_whole(&blobs.join(digest.digits()), &text)?;
     Ok(json!({ "mediaType": kind, "digest": digest, "size": text.len() }))
 }
 

@@ -1,11 +1,13 @@
 //! One process of a local cluster: started, awaited until it serves, signalled, restarted, ended.
 
 use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use proffer_proto::modes;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// What can go wrong with a process of a local cluster.
@@ -139,7 +141,9 @@ impl LocalProcess {
     }
 
     fn start_in(spec: ProcessSpec, is_apart: bool) -> Result<Self, LocalError> {
-        std::fs::create_dir_all(&spec.directory).map_err(LocalError::file("create", &spec.directory))?;
+        // Tasks pass through it to their sandboxes.
+        modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
+            .map_err(LocalError::file("create", &spec.directory))?;
         let mut process = LocalProcess {
             spec,
             is_apart,
@@ -291,7 +295,9 @@ impl LocalProcess {
         OpenOptions::new()
             .create(true)
             .append(true)
+            .mode(modes::PRIVATE_FILE)
             .open(&path)
+            .and_then(|log| modes::set(&path, modes::PRIVATE_FILE).map(|()| log))
             .map_err(LocalError::file("open", &path))
     }
 

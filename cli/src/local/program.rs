@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use proffer_proto::modes;
+
 /// Where this program is, if every user gets to it; else where a copy of it is, below `directory`.
 ///
 /// # Errors
@@ -31,12 +33,13 @@ pub fn is_open_to_all(program: &Path) -> bool {
 /// It cannot be copied.
 pub fn copy_for_all(program: &Path, copy: &Path) -> io::Result<()> {
     let directory = copy.parent().unwrap_or(Path::new("/"));
-    std::fs::create_dir_all(directory)?;
+    modes::create_directory(directory, modes::PUBLIC_DIRECTORY)?;
     // A former copy may still run, and cannot be written to then.
     let new = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
     let new = new.into_temp_path();
     std::fs::copy(program, &new)?;
-    for path in [&new, directory, directory.parent().unwrap_or(directory)] {
+    modes::set(&new, 0o755)?;
+    for path in [directory, directory.parent().unwrap_or(directory)] {
         let mode = std::fs::metadata(path)?.permissions().mode();
         std::fs::set_permissions(path, Permissions::from_mode(mode | 0o755))?;
     }

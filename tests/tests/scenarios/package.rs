@@ -20,7 +20,7 @@ const AS_RELEASED: &str =
     "sed -i '/^Requires=/d; /^Delegate=/a Delegate=blkio' /lib/systemd/system/proffer-agent.service
 systemctl daemon-reload";
 /// Cleans `/var/tmp` as systemd's own configuration does, but without waiting 30 days.
-const CLEAN_UP: &str = "mkdir /var/tmp/{proffer-streams,other}; touch /var/tmp/{proffer-streams,other}/file
+const CLEAN_UP: &str = "mkdir -p /var/tmp/{proffer-streams,other}; touch /var/tmp/{proffer-streams,other}/file
 echo 'q /var/tmp 1777 root root 0' > /etc/tmpfiles.d/tmp.conf
 systemd-tmpfiles --clean --prefix /var/tmp
 test -e /var/tmp/proffer-streams/file -a ! -e /var/tmp/other/file";
