@@ -9,6 +9,7 @@ use proffer_pages::reader::Reader;
 use proffer_pages::sample::{NOW, extras, healthy, troubled};
 use proffer_pages::site::{self, Asked, Reply, Theme};
 use proffer_pages::{Extras, Model, assets, links};
+use proffer_proto::access::{Grant, Grants, Right};
 
 pub(crate) fn ask(model: &Model, address: &str, theme: Theme, extras: &Extras) -> Reply {
     let (path, query) = address.split_once('?').unwrap_or((address, ""));
@@ -286,4 +287,42 @@ fn changes_of_services_are_requests_of_their_schedulers() {
         remove.call(&model, &form("name=checkout")).unwrap().ask.unwrap().method,
         "DELETE"
     );
+}
+
+#[test]
+fn a_change_needs_its_permission_for_the_role_of_its_object() {
+    let model = healthy(6, 40);
+    let (service, task) = (&model.subjects[0], &model.tasks[0]);
+    let kill = Deed::Kill {
+        framework: task.framework_id.clone(),
+        task: task.id.clone(),
+    };
+    let changes = [
+        (Deed::act(Act::Scale, service), Right::Run, service.role.as_str()),
+        (kill, Right::Manage, task.role.as_str()),
+        (Deed::Quota("ads".to_owned()), Right::Manage, "ads"),
+    ];
+    let reader = |right: Right, role: &str| Reader {
+        name: "anna".to_owned(),
+        only_reads: false,
+        grants: Some(Grants {
+            rights: vec![Grant {
+                right: right.into(),
+                roles: vec![role.to_owned()],
+            }],
+            ..Grants::default()
+        }),
+    };
+    for (deed, right, role) in &changes {
+        assert_eq!(reader(*right, role).may_change(&model, deed), Ok(()), "{deed:?}");
+        for other in [reader(*right, "other"), reader(Right::Read, "all")] {
+            let why = other.may_change(&model, deed).unwrap_err();
+            assert!(why.contains(&format!("grant anna {} {role}", right.name())), "{why}");
+        }
+    }
+    let drain = Deed::Drain(model.agents[0].id.clone());
+    assert!(reader(Right::Operate, "").may_change(&model, &drain).is_ok());
+    assert!(reader(Right::Run, "all").may_change(&model, &drain).is_err());
+    assert!(reader(Right::Read, &task.role).may_read(&model, task).is_ok());
+    assert!(reader(Right::List, "all").may_read(&model, task).is_err());
 }
