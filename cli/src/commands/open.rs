@@ -1,9 +1,8 @@
 //! `proffer open`: the web pages in a browser.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use proffer_sdk::operator::AccessClient;
+use proffer_sdk::CallError;
 
 use super::ClusterArgs;
 use crate::exit::{Failure, FailureKind};
@@ -25,9 +24,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     let leader = operator
         .leader()
         .ok_or_else(|| cluster.unreachable("no master leads"))?;
-    let mut access = AccessClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
-    // Without a code the pages ask for a token, if they need one.
-    let code = access.page_code().await.ok().flatten();
+    let mut access = cluster.access();
+    let code = match access.page_code().await {
+        // The token was accepted above, so this is an older master that issues no codes.
+        Err(CallError::Rejected(_)) => None,
+        code => code.map_err(|error| cluster.failure(error))?,
+    };
     let address = pages::address(access.leader().unwrap_or(leader), code.as_deref());
     output::text(&format!("{address}\n"))?;
     if args.print {

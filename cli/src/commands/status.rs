@@ -17,6 +17,7 @@ use serde::Serialize;
 use super::{ClusterArgs, FormatOrJsonArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format};
+use crate::suggestion;
 
 /// The exit code if something is bad. Failures of commands end before it.
 const BAD: u8 = 7;
@@ -76,7 +77,8 @@ pub(super) fn written(said: &Headline, findings: &Findings) -> String {
         let sentence = proffer_pages::text::plain(&finding.sentence);
         let reason = proffer_pages::text::plain(&finding.reason);
         text += format!("\n{sign} {sentence} {reason}").trim_end();
-        text += &format!("\n  {}\n", proffer_pages::text::plain(&finding.command));
+        let command = suggestion::command(&finding.command);
+        text += &format!("\n  {}\n", proffer_pages::text::plain(&command));
     }
     match findings.ignored {
         0 => {}
