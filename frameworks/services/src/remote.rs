@@ -67,6 +67,10 @@ struct Asked(tokio::sync::Mutex<Option<(Instant, Arc<preview::Cluster>)>>);
 /// How long the masters may take to say what instances wait for.
 const ANSWER: Duration = Duration::from_secs(3);
 
+/// How long a change waits for a subscription, and the time between its attempts.
+const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_millis(100);
+
 impl Remote {
     /// Makes requests without a limit on permissions. `role` is the scheduler's.
     pub(crate) fn new(
@@ -99,6 +103,21 @@ impl Remote {
         answered.await.map_err(|_| RequestError::Ended)
     }
 
+    /// The same for a message that needs authorization. A scheduler that has just started or lost its master cannot authorize yet.
+    async fn call_authorized<T>(
+        &self,
+        message: impl Fn(oneshot::Sender<Result<T, ChangeError>>) -> Message,
+    ) -> Result<T, RequestError> {
+        let deadline = Instant::now() + SUBSCRIPTION_TIMEOUT;
+        loop {
+            match self.call(&message).await? {
+                Err(ChangeError::NoMaster) if Instant::now() < deadline => {}
+                result => return Ok(result?),
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
     fn scope<'a>(&self, role: &'a str) -> Scope<'a> {
         Scope::new(role, |role| self.asker.lists_in(role))
     }
@@ -126,21 +145,21 @@ impl Remote {
         if let Change::Spec(spec) = &change {
             spec.validate()?;
         }
-        let request = Request {
+        let request = || Request {
             id: id.to_owned(),
-            change,
+            change: change.clone(),
             expected,
-            author,
+            author: author.clone(),
             asker: self.asker.clone(),
         };
-        Ok(self.call(|answer| Message::Change(request, answer)).await??)
+        self.call_authorized(|answer| Message::Change(request(), answer)).await
     }
 
     /// Says what a specification would do, and where new instances would go as things are now.
     pub async fn preview(&self, spec: &ServiceSpec) -> Result<Preview, RequestError> {
         spec.validate()?;
         let admit = |answer| Message::Admit(self.asker.clone(), Box::new(spec.clone()), answer);
-        let (Change::Spec(spec), versions) = self.call(admit).await?? else {
+        let (Change::Spec(spec), versions) = self.call_authorized(admit).await? else {
             unreachable!("admission keeps the kind of a change")
         };
         let mut operator = OperatorClient::new(self.masters.clone());

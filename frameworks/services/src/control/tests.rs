@@ -312,6 +312,20 @@ async fn a_later_claim_of_a_host_is_numbered_after_every_earlier_one() {
 }
 
 #[tokio::test]
+async fn a_change_waits_for_the_subscription_that_its_authorization_needs() {
+    let bench = Bench::start().await;
+    bench.master.follow(None);
+    bench.until(|catalogue| !catalogue.connected).await;
+    let asker = anna();
+    let mut put = std::pin::pin!(bench.put(&asker, "web", "command: x"));
+    assert!(futures_util::FutureExt::now_or_never(put.as_mut()).is_none());
+    // Messages are handled in order, so the first attempt has failed by this answer.
+    assert!(bench.services.remote().versions("web").await.unwrap().is_none());
+    bench.master.lead();
+    assert_eq!(put.await.0, 201);
+}
+
+#[tokio::test]
 async fn one_team_cannot_fill_the_scheduler() {
     let bench = Bench::start().await;
     for number in 0..=100 {
