@@ -16,8 +16,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use proffer_proto::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
 use proffer_proto::whole_file;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,8 @@ use crate::versions::Versions;
 
 use super::{Recovered, StoreError};
 
+/// The scheduler's entries in the directory. They are private: specifications have environments and files.
+const OWN: [&str; 6] = ["lock", "framework-id", "services", "homes", "restarts", "tasks.log"];
 /// The log is written anew when it has so many lines that say nothing any more.
 const STALE_LINES_MAX: usize = 4_096;
 
@@ -54,13 +58,14 @@ enum Line<'a> {
 impl Directory {
     /// Opens the directory, and makes it where it is missing.
     pub fn open(directory: &Path) -> Result<(Self, Recovered), StoreError> {
-        let services = directory.join("services");
-        fs::create_dir_all(&services).map_err(failed("create the directory", &services))?;
-        let homes = directory.join("homes");
-        fs::create_dir_all(&homes).map_err(failed("create the directory", &homes))?;
-        let restarts = directory.join("restarts");
-        fs::create_dir_all(&restarts).map_err(failed("create the directory", &restarts))?;
+        let [services, homes, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
+        for path in [directory, &services, &homes, &restarts] {
+            modes::create_directory(path, PRIVATE_DIRECTORY).map_err(failed("create the directory", path))?;
+        }
         let lock = lock(directory)?;
+        if let Err(error) = modes::protect_state(directory, &OWN) {
+            tracing::warn!(path = %directory.display(), %error, "cannot make the state directory private; tasks may be able to read it");
+        }
         let launches = read_log(&directory.join("tasks.log"))?;
         let recovered = Recovered {
             framework_id: read_framework_id(&directory.join("framework-id"))?,
@@ -72,6 +77,7 @@ impl Directory {
         let path = directory.join("tasks.log");
         let log = OpenOptions::new()
             .create(true)
+            .mode(PRIVATE_FILE)
             .append(true)
             .open(&path)
             .map_err(failed("open", &path))?;
@@ -113,7 +119,8 @@ impl Directory {
     pub(super) fn keep_restarts(&self, id: &str, restarts: u64) -> Result<(), StoreError> {
         let path = self.restarts_path(id);
         let temporary = path.with_file_name(format!(".{id}"));
-        fs::write(&temporary, restarts.to_string()).map_err(failed("write", &temporary))?;
+        let written = fs::write(&temporary, restarts.to_string()).and_then(|()| modes::set(&temporary, PRIVATE_FILE));
+        written.map_err(failed("write", &temporary))?;
         fs::rename(&temporary, &path).map_err(failed("replace", &path))
     }
 
@@ -221,6 +228,7 @@ fn lock(directory: &Path) -> Result<File, StoreError> {
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
+        .mode(PRIVATE_FILE)
         .write(true)
         .open(&path)
         .map_err(failed("open", &path))?;
@@ -332,7 +340,7 @@ fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
 
 /// Replaces a file in one step that a power loss does not undo.
 fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    whole_file::write_durably(path, bytes).map_err(failed("replace", path))
+    whole_file::write_secretly(path, bytes).map_err(failed("replace", path))
 }
 
 fn sync_directory(path: &Path) -> Result<(), StoreError> {
@@ -444,6 +452,24 @@ mod tests {
             }),
             ["web.0.kept"]
         );
+    }
+
+    #[test]
+    fn new_and_existing_state_is_private() {
+        use std::os::unix::fs::MetadataExt as _;
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let (store, _) = Directory::open(directory.path()).unwrap();
+        store.keep_service(&first("web", 7)).unwrap();
+        store.keep_restarts("web", 3).unwrap();
+        drop(store);
+        let names = ["", "services", "services/web.json", "restarts/web", "tasks.log", "lock"];
+        let found = || names.map(|name| path(name).metadata().unwrap().mode() & 0o777);
+        let private = [0o700, 0o700, 0o600, 0o600, 0o600, 0o600];
+        assert_eq!(found(), private);
+        names.iter().for_each(|name| modes::set(&path(name), 0o777).unwrap());
+        Directory::open(directory.path()).unwrap();
+        assert_eq!(found(), private);
     }
 
     #[test]
