@@ -45,11 +45,12 @@ fn part(parser: &mut Parser<'_>) -> Result<(DataType, bool), ParserError> {
             parser.next_token();
             let end = open(parser);
             let (mut fields, mut inner) = (Vec::new(), false);
-            while !inner && parser.peek_token_ref().token != end {
+            while parser.peek_token_ref().token != end {
                 let (field, closed) = field(parser)?;
                 fields.push(field);
                 inner = closed;
-                if !parser.consume_token(&Token::Comma) {
+                // After `>>` a comma belongs to the list around this type.
+                if closed || !parser.consume_token(&Token::Comma) {
                     break;
                 }
             }
