@@ -30,7 +30,7 @@ pub(crate) fn less(left: &dyn Datum, right: &dyn Datum) -> Compared {
 /// Never NULL: two NULLs are the same, and differ from every value.
 pub(crate) fn distinct(left: &dyn Datum, right: &dyn Datum) -> Compared {
     let found = Pair::of(left, right).and_then(|pair| {
-        let differ = !&pair.test(Test::Equal)?;
+        let differ = !&pair.test(Test::Equal).or_else(|| pair.nested_equal())?;
         let (left, right) = (pair.left.nulls(pair.rows), pair.right.nulls(pair.rows));
         if left.is_none() && right.is_none() {
             return Some(differ);
@@ -115,6 +115,14 @@ impl<'a> Pair<'a> {
             }
             _ => return None,
         })
+    }
+
+    /// Compares arrays and rows. Two NULLs within them are equal.
+    fn nested_equal(&self) -> Option<BooleanBuffer> {
+        let value = |side: Side<'_>, row: usize| side.array.slice(side.place(row), 1).to_data();
+        let is_equal = |row: usize| value(self.left, row) == value(self.right, row);
+        let is_nested = self.left.array.data_type().is_nested();
+        is_nested.then(|| BooleanBuffer::collect_bool(self.rows, is_equal))
     }
 
     fn each<T: Ord>(&self, test: Test, left: impl Fn(usize) -> T, right: impl Fn(usize) -> T) -> BooleanBuffer {

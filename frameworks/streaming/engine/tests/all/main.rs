@@ -1,5 +1,6 @@
 //! Whole jobs in one process, against the same computed over all rows at once.
 
+mod aggregates;
 mod event_time;
 mod files;
 mod joins;

@@ -11,6 +11,7 @@ use arrow_array::{
     TimestampMillisecondArray,
 };
 
+use super::average::Average;
 use super::collect::{Collect, Foremost};
 use super::decimal::Decimals;
 use super::sketch::Sketch;
@@ -96,6 +97,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Min | Function::Max, Some(rows @ DataType::Struct(_))) => {
             Box::new(Foremost::new(rows, aggregate.function == Function::Max))
         }
+        (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
         (Function::Count, _) if aggregate.distinct => Box::new(CountDistinct::new(argument)),
         (Function::Count, _) => Box::<Count>::default(),
         (Function::Sum | Function::Min | Function::Max, Some(DataType::Decimal128(..))) => {
@@ -109,9 +111,8 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Max, Some(argument)) => Box::new(Extreme::new(argument, true)),
         (Function::FirstValue, Some(argument)) => Box::new(Pick::new(argument, false)),
         (Function::LastValue, Some(argument)) => Box::new(Pick::new(argument, true)),
-        (Function::Avg | Function::StddevSample | Function::StddevPopulation, _) => {
-            Box::new(Moments::new(aggregate.function))
-        }
+        (Function::Avg, _) => Box::new(Average::default()),
+        (Function::StddevSample | Function::StddevPopulation, _) => Box::new(Moments::new(aggregate.function)),
         (Function::ApproximatePercentile(fraction), _) => Box::new(Percentile::new(fraction)),
         (Function::Min | Function::Max | Function::FirstValue | Function::LastValue, None) => {
             unreachable!("the planner gives {} an argument", aggregate.function.name())
@@ -624,10 +625,9 @@ impl Moments {
     }
 
     fn result(&self, slot: usize) -> Option<f64> {
-        let (count, mean, squares) = self.values[slot];
+        let (count, _, squares) = self.values[slot];
         match self.function {
             _ if count == 0 => None,
-            Function::Avg => Some(mean),
             Function::StddevSample => (count > 1).then(|| (squares / (count - 1) as f64).sqrt()),
             _ => Some((squares / count as f64).sqrt()),
         }

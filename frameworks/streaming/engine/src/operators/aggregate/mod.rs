@@ -8,6 +8,7 @@
 //! takes groups over does not repeat what was given out, however low its own watermark is at first.
 
 pub(super) mod accumulator;
+mod average;
 mod collect;
 mod combine;
 mod decimal;

@@ -1,0 +1,129 @@
+//! AVG over append-only input.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, Float64Array};
+
+use super::accumulator::{Accumulator, Rows, floats, other};
+use crate::state::codec::Reader;
+
+/// The sum divided by the count, so the average of whole numbers is exact while their sum is below 2^53.
+#[derive(Debug, Default)]
+pub(super) struct Average {
+    groups: Vec<Group>,
+}
+
+/// The mean is stored beside the sum: after a restore, a retraction must repeat the last result bit for bit.
+#[derive(Debug, Default, Clone, Copy)]
+struct Group {
+    count: u64,
+    mean: f64,
+    sum: f64,
+}
+
+impl Group {
+    fn add(&mut self, more: Group) {
+        if self.count == 0 {
+            *self = more;
+        } else if more.count > 0 {
+            self.count += more.count;
+            self.sum += more.sum;
+            let share = more.count as f64 / self.count as f64;
+            self.mean = match self.sum.is_finite() {
+                true => self.sum / self.count as f64,
+                // The mean of finite values is finite, also where their sum overflows.
+                false => self.mean * (1.0 - share) + more.mean * share,
+            };
+        }
+    }
+}
+
+impl Accumulator for Average {
+    fn as_any(&self) -> &dyn std::any::Any {
+        self
+    }
+
+    fn resize(&mut self, groups: usize) {
+        self.groups.resize(groups, Group::default());
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let values = floats(argument);
+        rows.each(slots, |row, slot| {
+            let value = values(row);
+            self.groups[slot].add(Group {
+                count: 1,
+                mean: value,
+                sum: value,
+            });
+        });
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        self.groups[slot].add(other::<Average>(accumulator).groups[from]);
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        let groups = slots.iter().map(|&slot| self.groups[slot as usize]);
+        Arc::new(
+            groups
+                .map(|group| (group.count > 0).then_some(group.mean))
+                .collect::<Float64Array>(),
+        )
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        let Group { count, mean, sum } = self.groups[slot];
+        for number in [count, mean.to_bits(), sum.to_bits()] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let count = reader.u64()?;
+        let (mean, stored) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
+        // Older versions stored squared deviations in the place of the sum, and never read them for AVG.
+        let is_sum = stored / count as f64 == mean;
+        let sum = if is_sum { stored } else { mean * count as f64 };
+        self.groups[slot] = Group { count, mean, sum };
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.groups.capacity() * size_of::<Group>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(value: f64) -> Group {
+        Group {
+            count: 1,
+            mean: value,
+            sum: value,
+        }
+    }
+
+    #[test]
+    fn state_of_older_versions_keeps_its_result_and_continues() {
+        let old: Vec<u8> = [4, 2.5_f64.to_bits(), 5.0_f64.to_bits()].map(u64::to_le_bytes).concat();
+        let mut average = Average::default();
+        average.resize(1);
+        average.get(0, &mut Reader(&old)).unwrap();
+        assert_eq!(average.groups[0].mean, 2.5);
+        average.groups[0].add(of(5.0));
+        assert_eq!(average.groups[0].mean, 3.0);
+    }
+
+    #[test]
+    fn a_sum_that_overflows_has_a_finite_mean() {
+        for (values, mean) in [([f64::MAX, f64::MAX], f64::MAX), ([f64::INFINITY, 1.0], f64::INFINITY)] {
+            let mut group = Group::default();
+            values.into_iter().for_each(|value| group.add(of(value)));
+            assert_eq!(group.mean, mean);
+        }
+    }
+}
