@@ -530,6 +530,7 @@ impl<'a> Binder<'a> {
     fn function(&mut self, call: &Call) -> Result<Expr, Refusal> {
         let name = call.name.to_string().to_ascii_uppercase();
         let span = call.name.span();
+        super::modifiers::check(&name, call)?;
         if let Some(over) = &call.over {
             let numbers = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
             return match numbers {

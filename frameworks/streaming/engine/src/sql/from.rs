@@ -14,7 +14,7 @@ use super::select::{Near, plain_text, rows_wanted};
 use super::single::queries_in;
 use super::unnest::{Unnested, unnested};
 use super::{relation, window, within};
-use crate::expr::{Expr, Function, accepted};
+use crate::expr::{Expr, Function, Value, accepted};
 use crate::plan::{Descending, JoinKind, Kind};
 
 /// A table, and how it is joined to those before it.
@@ -42,23 +42,22 @@ impl Planner {
             let span = table.relation.span();
             if let Some(array) = unnested(&table.relation) {
                 self.beside(&mut parts, &array, false, span, scope)?;
-                continue;
+            } else {
+                let (relation, sought) = self.beside_rows(&table.relation, &parts, near, scope)?;
+                as_of(&table.relation, &[], &relation)?;
+                parts.push(Part {
+                    relation,
+                    outer: JoinKind::Inner,
+                    on: None,
+                    using: Vec::new(),
+                    versions: None,
+                    sought,
+                    span,
+                });
             }
-            let (relation, sought) = self.beside_rows(&table.relation, &parts, near, scope)?;
-            as_of(&table.relation, &[], &relation)?;
-            parts.push(Part {
-                relation,
-                outer: JoinKind::Inner,
-                on: None,
-                using: Vec::new(),
-                versions: None,
-                sought,
-                span,
-            });
             for join in &table.joins {
                 if let Some(array) = unnested(&join.relation) {
-                    let outer = matches!(join.join_operator, JoinOperator::Left(_) | JoinOperator::LeftOuter(_));
-                    self.beside(&mut parts, &array, outer, join.relation.span(), scope)?;
+                    self.join_elements(&mut parts, &array, join, scope)?;
                     continue;
                 }
                 let (relation, sought) = self.beside_rows(&join.relation, &parts, near, scope)?;
@@ -89,6 +88,40 @@ impl Planner {
             relation = self.filter_by_queries(relation, condition, near, scope)?;
         }
         Ok(relation)
+    }
+
+    /// `JOIN UNNEST(...) ON ...`
+    fn join_elements(
+        &mut self,
+        parts: &mut Vec<Part<'_>>,
+        array: &Unnested<'_>,
+        join: &Join,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let span = join.relation.span();
+        let (outer, constraint) = kind_of(join)?;
+        self.beside(parts, array, outer == JoinKind::Left, span, scope)?;
+        let Some(Part { relation, .. }) = parts.last_mut() else {
+            return Ok(());
+        };
+        let condition = match constraint {
+            JoinConstraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
+            _ => None,
+        };
+        let condition = condition.filter(|condition| condition.as_literal() != Some(&Value::Boolean(true)));
+        let is_on = matches!(constraint, JoinConstraint::On(_) | JoinConstraint::None);
+        match (outer, condition) {
+            (JoinKind::Inner, condition) if is_on => {
+                relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
+                Ok(())
+            }
+            (JoinKind::Left, None) if is_on => Ok(()),
+            _ if accepted::is_accepted() => Ok(()),
+            _ => Err(Refusal::new(
+                span,
+                "UNNEST is joined by CROSS JOIN, JOIN ... ON a condition, or LEFT JOIN ... ON TRUE",
+            )),
+        }
     }
 
     /// Puts the elements of an array beside the rows of the tables before it.
@@ -277,7 +310,6 @@ impl Planner {
         bounds: relation::Bounds,
         scope: &str,
     ) -> Result<(usize, usize), Refusal> {
-        use crate::expr::Value;
         let start = match (bounds.start, bounds.shape) {
             (Some(start), _) => return Ok((node, start)),
             (None, relation::Shape::Fixed { size_ms, .. }) => size_ms,
@@ -612,9 +644,14 @@ pub(super) fn along(
     Ok(())
 }
 
-fn part(relation: Relation, join: &Join) -> Result<Part<'_>, Refusal> {
-    let span = join.relation.span();
-    let (outer, constraint) = match &join.join_operator {
+fn kind_of(join: &Join) -> Result<(JoinKind, &JoinConstraint), Refusal> {
+    // GLOBAL only says where another engine runs the join.
+    let Join {
+        relation,
+        global: _,
+        join_operator,
+    } = join;
+    Ok(match join_operator {
         JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
             (JoinKind::Inner, constraint)
         }
@@ -623,11 +660,16 @@ fn part(relation: Relation, join: &Join) -> Result<Part<'_>, Refusal> {
         JoinOperator::FullOuter(constraint) => (JoinKind::Full, constraint),
         _ => {
             return Err(Refusal::new(
-                span,
+                relation.span(),
                 "this kind of join is not supported; there is JOIN, LEFT, RIGHT and FULL JOIN",
             ));
         }
-    };
+    })
+}
+
+fn part(relation: Relation, join: &Join) -> Result<Part<'_>, Refusal> {
+    let span = join.relation.span();
+    let (outer, constraint) = kind_of(join)?;
     let mut part = Part {
         relation,
         outer,

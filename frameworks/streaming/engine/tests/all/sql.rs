@@ -288,6 +288,56 @@ fn large_scripts_fit_the_budget_and_stored_ones_are_exempt() {
     sql::plan_accepted(&stored).unwrap_or_else(|error| panic!("{error}"));
 }
 
+#[test]
+fn a_clause_that_would_be_ignored_is_refused_unless_the_job_is_stored() {
+    let over = "OVER (PARTITION BY auction ORDER BY date_time)";
+    let unnest = "UNNEST(SPLIT(url, '/')) AS u(part)";
+    for (query, refusal) in [
+        (
+            format!("COUNT(DISTINCT bidder) {over} FROM bid"),
+            "distinct values with OVER",
+        ),
+        (
+            format!("SUM(DISTINCT price) {over} FROM bid"),
+            "distinct values with OVER",
+        ),
+        (
+            format!("APPROX_COUNT_DISTINCT(bidder) {over} FROM bid"),
+            "distinct values with OVER",
+        ),
+        (format!("LAG(price) IGNORE NULLS {over} FROM bid"), "IGNORE NULLS"),
+        (
+            format!("LAST_VALUE(price) RESPECT NULLS {over} FROM bid"),
+            "RESPECT NULLS",
+        ),
+        (format!("LAG(price) FILTER (WHERE price > 1) {over} FROM bid"), "FILTER"),
+        (format!("RANK(price) {over} FROM bid"), "arguments"),
+        ("UPPER(url) FILTER (WHERE price > 1) FROM bid".to_owned(), "FILTER"),
+        ("UPPER(DISTINCT url) FROM bid".to_owned(), "DISTINCT"),
+        (
+            "FIRST_VALUE(url) WITHIN GROUP (ORDER BY price) FROM bid".to_owned(),
+            "WITHIN GROUP",
+        ),
+        (
+            format!("part FROM bid LEFT JOIN {unnest} ON part <> 'a'"),
+            "UNNEST is joined by",
+        ),
+        (
+            format!("part FROM bid FULL JOIN {unnest} ON TRUE"),
+            "UNNEST is joined by",
+        ),
+        (
+            format!("part FROM bid JOIN {unnest} USING (url)"),
+            "UNNEST is joined by",
+        ),
+    ] {
+        let script = format!("{TABLES}INSERT INTO output SELECT {query}");
+        let error = sql::plan(&script).map(drop).expect_err(&query);
+        assert!(error.message.contains(refusal), "{error}");
+        sql::plan_accepted(&script).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
 /// Words of the language, and what goes wrong with them.
 const WORDS: &[&str] = &[
     "SELECT",
