@@ -27,7 +27,6 @@ pub(crate) fn remember(matches: &ArgMatches) {
 }
 
 /// Adapts one command, such as `proffer tasks --all`.
-#[allow(dead_code)]
 pub(crate) fn command(line: &str) -> String {
     FLAGS.get().map_or_else(|| line.to_owned(), |flags| flags.command(line))
 }

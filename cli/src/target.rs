@@ -112,6 +112,11 @@ impl Selection {
         Ok((masters, context.map(|context| context.name.clone())))
     }
 
+    /// Returns whether a flag or a variable names the cluster.
+    pub(crate) fn is_explicit(&self) -> bool {
+        self.master.is_some() || self.context.is_some()
+    }
+
     /// The masters for `proffer login`, whose context may be a new one.
     pub(crate) fn addresses(&self, contexts: &Contexts) -> Result<Masters, Failure> {
         let named = self.context.as_ref().and_then(|name| contexts.get(name).ok());

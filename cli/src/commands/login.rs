@@ -30,6 +30,7 @@ pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
         master: masters.with_credential(Some(credential)),
         timeout: selection.timeout,
         context: None,
+        is_explicit: true,
     };
     let me = cluster.whoami().await?;
     let mut context = Context::new("", cluster.master.addresses());

@@ -60,6 +60,8 @@ pub(crate) struct ClusterArgs {
     pub(crate) timeout: u64,
     /// The context whose token is used.
     context: Option<String>,
+    /// A flag or a variable names the cluster.
+    is_explicit: bool,
 }
 
 impl clap::Args for ClusterArgs {
@@ -77,11 +79,11 @@ impl clap::FromArgMatches for ClusterArgs {
         let selection = Selection::from_arg_matches(matches)?;
         let invalid = |failure: Failure| clap::Error::raw(ErrorKind::ValueValidation, printable(&failure.message));
         let (master, context) = selection.resolve().map_err(invalid)?;
-        let timeout = selection.timeout;
         Ok(Self {
             master,
-            timeout,
+            timeout: selection.timeout,
             context,
+            is_explicit: selection.is_explicit(),
         })
     }
 
@@ -130,6 +132,12 @@ impl FormatOrJsonArgs {
 impl ClusterArgs {
     pub(crate) fn operator(&self) -> OperatorClient {
         OperatorClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
+    }
+
+    /// Returns whether the token is that of the current context, for masters on other machines.
+    pub(crate) fn is_implicitly_remote(&self) -> bool {
+        let is_local = self.master.addresses().iter().any(|address| address == DEFAULT_MASTER);
+        self.context.is_some() && !self.is_explicit && !is_local
     }
 
     pub(crate) fn access(&self) -> AccessClient {

@@ -140,10 +140,12 @@ impl Client {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(u16, Value), Failure> {
+        // The port proves nothing about its cluster, which need not be that of the current context.
+        let withholds = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
         let ask = async |address: &str| {
             // Nobody else reads what goes to this host.
             let credential = self.args.cluster.master.credential().ok().flatten();
-            let credential = credential.filter(|_| is_near(address));
+            let credential = credential.filter(|_| is_near(address) && !withholds);
             let token = credential.map(|credential| credential.token());
             request(deadline, address, token.as_deref(), method, path, body).await
         };
@@ -153,6 +155,11 @@ impl Client {
         {
             // It stands by.
             answered = ask(active).await;
+        }
+        if withholds && matches!(answered, Ok((401, _))) {
+            let text =
+                format!("the scheduler at {address} needs a token; name the context of its cluster with --context");
+            return Err(Failure::new(FailureKind::Rejected, text));
         }
         answered.map_err(|why| {
             let text = format!("the scheduler at {address} does not answer ({why})");
