@@ -287,11 +287,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) 
 
 /// The path of a job in the scheduler's API. The name is percent-encoded, so that it cannot name another route or job.
 fn job_path(name: &str) -> String {
-    let encoded = name.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    format!("/v1/jobs/{}", encoded.collect::<String>())
+    format!("/v1/jobs/{}", super::service::percent_encoded(name))
 }
 
 async fn change(jobs: &JobsArgs, name: &str, what: &str, body: Option<Value>, wait: &WaitArgs) -> Result<(), Failure> {

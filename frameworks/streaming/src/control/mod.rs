@@ -21,6 +21,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, Request, State};
@@ -45,6 +46,9 @@ use crate::{metrics, redact};
 
 /// The longest specification that is read, in bytes.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+/// The time for which a change waits for the scheduler's subscription.
+const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the handlers.
 #[derive(Clone)]
@@ -98,6 +102,11 @@ impl Jobs {
     }
 
     async fn change(&self, name: &str, change: Change) -> Response {
+        if self.asker.name().is_some() {
+            // The check of the Unix user needs the framework, which a scheduler that has just started does not have yet.
+            let subscribed = self.api.remote.wait_for(|catalogue| catalogue.connected);
+            let _ = tokio::time::timeout(SUBSCRIPTION_TIMEOUT, subscribed).await;
+        }
         let changed = match self.api.remote.change_as(self.asker.clone(), name, change).await {
             Ok(changed) => changed,
             Err(ended) => return unavailable(&ended),
