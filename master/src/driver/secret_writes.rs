@@ -13,7 +13,10 @@ use serde_json::json;
 use super::deeds::Deed;
 use super::launches::DriverLog;
 
-/// The writes that the core has not answered yet.
+/// The SDK reads a key before its first write, so a write that is not permitted is already denied as this call.
+const GET: &str = "GET_SECRET";
+
+/// The calls that the core has not answered yet.
 #[derive(Debug)]
 pub(super) struct SecretWrites {
     log: Option<DriverLog>,
@@ -28,19 +31,20 @@ impl SecretWrites {
         }
     }
 
-    /// Remembers a call that writes a secret.
+    /// Remembers a call that names a secret.
     pub(super) fn note(&mut self, request: RequestId, caller: &Caller, call: &Call) {
         let (name, key) = match &call.body {
             _ if call.namespace != NAMESPACE => return,
             Some(call::Body::Put(put)) => ("PUT_SECRET", &put.key),
             Some(call::Body::Delete(delete)) => ("REMOVE_SECRET", &delete.key),
+            Some(call::Body::Get(get)) => (GET, &get.key),
             _ => return,
         };
         let deed = Deed::new(name, json!({ "name": key }));
         self.pending.insert(request, (caller.clone(), deed));
     }
 
-    /// Writes the line of such a call.
+    /// Writes the line of a write, or of a denied read.
     pub(super) fn answered(&mut self, request: RequestId, answer: &Answer) {
         if self.pending.is_empty() {
             return;
@@ -48,6 +52,9 @@ impl SecretWrites {
         let (Some((caller, deed)), Some(log)) = (self.pending.remove(&request), &self.log) else {
             return;
         };
+        if deed.call == GET && !matches!(answer, Answer::Forbidden(_)) {
+            return;
+        }
         let result = match answer {
             Answer::State(state) if matches!(state.body, Some(answer::Body::Done(_))) => "ok".to_owned(),
             Answer::State(_) => "the secret has another version".to_owned(),

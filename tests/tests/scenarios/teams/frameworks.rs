@@ -169,7 +169,7 @@ async fn the_masters_and_the_control_port_agree_and_changes_are_audited() -> any
             "the scheduler answered with status 404"
         ]),
         json!(["PUT_SECRET", { "name": "a/password" }, "ok"]),
-        json!(["PUT_SECRET", { "name": "b/password" }, refusal]),
+        json!(["GET_SECRET", { "name": "b/password" }, refusal]),
     ];
     ensure!(lines == expected, "{lines:#?}");
     drop(handles);
