@@ -43,7 +43,8 @@ impl Session {
             cookie: String::new(),
         };
         let answer = session.get(path.trim()).await?.text;
-        let cookie = answer.lines().find_map(|line| line.strip_prefix("set-cookie: "));
+        let mut headers = answer.lines().filter_map(|line| line.split_once(": "));
+        let cookie = headers.find_map(|(name, value)| name.eq_ignore_ascii_case("set-cookie").then_some(value));
         let (cookie, _) = cookie
             .and_then(|cookie| cookie.split_once(';'))
             .context(answer.clone())?;
