@@ -22,8 +22,7 @@ use tonic::transport::Endpoint;
 
 use crate::shell;
 
-/// The promise is one second. A build without optimization is about ten times slower.
-const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 1 });
+const CPU_TIME_MAX: Duration = Duration::from_secs(1);
 const MEMORY_KIB_MAX: u64 = 100 << 10;
 /// The promise is 30 seconds.
 const CLOSED_WITHIN: Duration = Duration::from_secs(45);
