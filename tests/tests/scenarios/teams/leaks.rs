@@ -18,8 +18,9 @@ use self::marker::MARKER;
 use self::survey::{Findings, Targets};
 
 /// The sources in which team b must find its marker. They show that the search would find a leak.
-const OWN: [&str; 8] = [
+const OWN: [&str; 9] = [
     "GET_TASKS",
+    "GET_EXECUTORS",
     "events",
     "control /v1/services/db",
     "control /v1/jobs/posts",

@@ -13,7 +13,7 @@ use super::marker;
 use super::workloads::{JOBS, SERVICES};
 
 /// Bounds the crawl of the pages.
-const PAGES_MAX: usize = 120;
+const PAGES_MAX: usize = 400;
 
 /// The ports, and what there is to ask for.
 pub(super) struct Targets {

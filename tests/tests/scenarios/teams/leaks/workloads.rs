@@ -40,7 +40,7 @@ fn command(line: &str, place: &str) -> Value {
     json!({"value": line, "environment": {"variables": variables}})
 }
 
-/// Launches tasks, and waits until each has been checked or has failed. The last one is called `last`.
+/// Launches tasks, and waits until each has been checked or has failed.
 pub(super) async fn launch_tasks(teams: &Teams, server: SocketAddr) -> anyhow::Result<TestFramework> {
     let info = Framework::new("of-b").role("b").user("www-data").build();
     let mut framework = TestFramework::subscribe(teams.b.masters(), info).await?;
@@ -82,7 +82,7 @@ pub(super) async fn launch_tasks(teams: &Teams, server: SocketAddr) -> anyhow::R
             Some(has_failed),
         ),
         (
-            runs("last").artifact(format!("http://me:{MARKER}-login@{server}/a")),
+            runs("login").artifact(format!("http://me:{MARKER}-login@{server}/a")),
             Some(has_failed),
         ),
     ];
@@ -107,7 +107,10 @@ pub(super) async fn deploy(teams: &Teams, server: SocketAddr, private: &Path) ->
     let submit = async |kind: &str, spec: Value| {
         let path = private.join("spec.yaml");
         std::fs::write(&path, spec.to_string())?;
-        teams.b.run(&[kind, "run", &path.display().to_string()]).await
+        let path = path.display().to_string();
+        let detach = (kind == "stream").then_some("--detach");
+        let args: Vec<&str> = [kind, "run", &path].into_iter().chain(detach).collect();
+        teams.b.run(&args).await
     };
     let env = |place: &str| json!({"KEY": format!("{MARKER}-{place}-env")});
     let artifacts = |place: &str| json!([{"uri": format!("http://{server}/a?sig={MARKER}-{place}-query")}]);
