@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use proffer_identity::administrators;
 use proffer_proto::access::{Grant, Grants, Right};
-use proffer_proto::permissions::{ALL, DEFAULT_USER, ROOT};
+use proffer_proto::permissions::{ALL, ROOT};
 use proffer_proto::whole_file::write_secretly;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, Line, Masters};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -24,6 +24,8 @@ pub const PRINCIPAL: &str = "tester";
 const FILE: &str = "tester.token";
 
 /// The permissions of [`PRINCIPAL`]: those of a colleague in these roles, with every Unix user and every namespace of the state.
+///
+/// Its tasks run as root by default, so that they can write to the directories of a test.
 pub(crate) fn grants(roles: &[String]) -> Grants {
     let grant = |right: Right| Grant {
         right: right.into(),
@@ -31,7 +33,7 @@ pub(crate) fn grants(roles: &[String]) -> Grants {
     };
     Grants {
         rights: [Right::Run, Right::Read, Right::Exec].map(grant).into(),
-        users: [DEFAULT_USER, ROOT, ALL].map(str::to_owned).into(),
+        users: [ROOT, ALL].map(str::to_owned).into(),
         namespaces: vec![ALL.to_owned()],
     }
 }

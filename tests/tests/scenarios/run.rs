@@ -221,6 +221,7 @@ async fn a_command_says_what_it_waits_for() -> anyhow::Result<()> {
 
     let larger = AgentOptions {
         resources: Some("cpus:4;mem:256".to_owned()),
+        args: vec!["--allow-root-tasks".to_owned()],
         ..AgentOptions::default()
     };
     cluster.local().add_agent(larger).await?;

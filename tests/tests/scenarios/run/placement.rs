@@ -48,7 +48,10 @@ async fn a_network_is_a_placement_constraint() -> anyhow::Result<()> {
     let office = AgentOptions {
         resources: Some("cpus:1;mem:256".to_owned()),
         attributes: None,
-        args: vec![format!("--cni-config-dir={}", files.path().display())],
+        args: vec![
+            format!("--cni-config-dir={}", files.path().display()),
+            "--allow-root-tasks".to_owned(),
+        ],
     };
     cluster.local().add_agent(office).await?;
     crate::until("the third agent", async || {

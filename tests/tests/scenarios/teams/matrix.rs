@@ -112,12 +112,12 @@ fn judge(world: &World, column: Column, cell: &Cell, request: &str, outcome: &Ou
     if column == Column::Lister || cell.shows_names {
         return None;
     }
-    // A response may repeat the names in its request.
+    // A response may repeat the names in its request, also after a percent-encoded character.
     let is_name = |word: &&str| word.contains(NAME) || world.is_framework_of_a(word);
     let asked: Vec<&str> = words(request).filter(is_name).collect();
     let leaked = words(&outcome.text)
         .filter(is_name)
-        .find(|word| !asked.contains(word))?;
+        .find(|word| !asked.iter().any(|name| word.ends_with(name)))?;
     Some(format!("leaks a name: {}", outcome.summary(leaked)))
 }
 
