@@ -71,7 +71,7 @@ struct AgentRow {
     attributes: BTreeMap<String, Dual<Typed>>,
     /// Milliseconds since 1970.
     unreachable_since_ms: Option<i64>,
-    /// The agent is short of disk space.
+    /// The agent starts no tasks, because its disk is full.
     disk_full: bool,
 }
 
@@ -355,5 +355,15 @@ mod tests {
         assert!(find(&agents, "a2").is_err());
         assert_eq!(find_any(&agents, "a2").expect("it").value, "m1-A0002");
         assert_eq!(find_any(&agents, "a1").expect("it").value, "m1-A0001");
+    }
+
+    #[test]
+    fn a_full_disk_is_shown_beside_the_state() {
+        let row = row(&Agent {
+            active: true,
+            disk_full: Some(true),
+            ..Agent::default()
+        });
+        assert_eq!((row.state, &*row.cells()[3]), ("active", "active (disk full)"));
     }
 }

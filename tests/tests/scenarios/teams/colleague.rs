@@ -112,7 +112,8 @@ fn a_colleague_needs_only_her_token() -> anyhow::Result<()> {
 
 async fn scenario(site: &mut Site) -> anyhow::Result<()> {
     let (root, anna) = (Shell::new(site, "root", ROOT)?, Shell::new(site, "anna", ANNA)?);
-    let as_root = format!("export PROFFER_MASTER={}\n", site.masters);
+    let admin = site.admin.token().context("a token")?;
+    let as_root = format!("export PROFFER_MASTER={} PROFFER_CREDENTIAL={admin}\n", site.masters);
     let token = root.succeed(&format!("{as_root}{}", step(1)?)).await?;
     anna.feed(&step(2)?.replace("n1", &site.ip("m1")), &token).await?;
     let me = anna.whoami("whoami").await?;
@@ -285,8 +286,9 @@ async fn a_second_cluster(site: &Site, anna: &Shell, root: &Shell, first: &str) 
     ensure!(message.contains("not of this credential's cluster"), "{message}");
 
     // Root stays the administrator of the masters whose files it can read.
-    root.feed(&login, token).await?;
-    let me = root.whoami(&second_master).await?;
+    let login = format!("proffer login -m {}", site.ip("m2"));
+    root.feed(&login, site.user.token().context("a token")?).await?;
+    let me = root.whoami(&format!("whoami -m {}", staging.addresses())).await?;
     ensure!(
         me["context"].is_null() && me["rights"].to_string().contains("admin"),
         "{me}"
