@@ -143,7 +143,7 @@ async fn without_root_the_demo_says_what_is_missing() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stats_fails_if_an_agent_does_not_answer() -> anyhow::Result<()> {
     require_isolation!();
-    let mut cluster = Cluster::builder("stats-incomplete").start().await?;
+    let mut cluster = Cluster::builder("stats-incomplete").as_administrator().start().await?;
     let masters = cluster.masters().to_string();
     crate::succeed(&masters, &["stats", "--interval=0"]).await?;
     cluster.agent(0).kill();
