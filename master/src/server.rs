@@ -222,7 +222,7 @@ impl Plan {
             self.identify(authority, member).await?;
         } else if way == Way::Peers {
             let problem = format!(
-                "there is no {}, which the masters of a new group share. Make it once with `proffer access key > cluster.key`, and copy \
+                "there is no {}, which the masters of a new group share. Make it once with `(umask 077; proffer access key > cluster.key)`, and copy \
                  this file there on each of them before they start",
                 self.key_file.display()
             );

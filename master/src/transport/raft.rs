@@ -101,7 +101,7 @@ impl Service {
             return Err(Status::failed_precondition(format!(
                 "this master is of cluster {} ({}), which has no member {}, the master at {}: its work directory is new. \
                  To let it in, start it with --join={} instead of --peers; if it was a member before it lost its work directory, also \
-                 take the member that it was out of the group with `proffer masters rm`",
+                 take the member that it was out of the group with `proffer masters rm MASTER`",
                 me.cluster_id, me.cluster, who.member, who.address, me.address
             )));
         }

@@ -102,7 +102,7 @@ async fn masters_form_a_group_only_with_the_same_key() -> anyhow::Result<()> {
     ensure!(
         status.is_some_and(|status| !status.success())
             && said.contains("there is no ")
-            && said.contains("`proffer access key > cluster.key`"),
+            && said.contains("`(umask 077; proffer access key > cluster.key)`"),
         "{status:?}: {said}"
     );
 
