@@ -1,8 +1,5 @@
 //! What a container is made from, and what is heard of it: plain values, checkpointed with serde.
 
-/// A label of a task's `NetworkInfo`: the task stays in the host's network unless its image exposes a port.
-pub const IF_EXPOSED_LABEL: &str = "proffer.if-exposed";
-
 pub mod output_labels;
 
 use std::collections::BTreeMap;

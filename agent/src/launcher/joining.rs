@@ -2,10 +2,11 @@
 
 use proffer_network::{DEFAULT, Network, Request};
 use proffer_proto::causes::with_causes;
+use proffer_proto::networks::IF_EXPOSED_LABEL;
 use tokio::sync::mpsc;
 
 use super::{Launcher, failed, invalid};
-use crate::container::{ContainerId, IF_EXPOSED_LABEL};
+use crate::container::ContainerId;
 use crate::core::{Input, LaunchFailure, LaunchOrder, Start};
 use crate::event::Event;
 use crate::images::Images;

@@ -4,18 +4,12 @@ mod request;
 mod status;
 
 use proffer_network::Networks;
+use proffer_proto::networks::{ATTRIBUTE, DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_ATTRIBUTE};
 use proffer_proto::v1;
 use proffer_proto::v1::value::Type;
 
 pub(crate) use request::{further, hostname, is_slow, of_group, of_task};
 pub(crate) use status::{infos, with_labels};
-
-/// The attribute that lists an agent's networks.
-pub(crate) const ATTRIBUTE: &str = "networks";
-/// The attribute that says why an agent has no default network, where it has none.
-pub(crate) const OBSTACLE: &str = "no-default-network";
-/// The attribute that is set with [`OBSTACLE`] if tasks have used the default network: a failure, and not just a missing feature.
-const FAILED: &str = "default-network-failed";
 
 /// The operator's attributes, and those that say which networks the agent has now. Blocks while the host is inspected.
 pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1::Attribute> {
@@ -33,9 +27,9 @@ pub(crate) fn attributes(named: &[v1::Attribute], networks: &Networks) -> Vec<v1
         ..v1::Attribute::default()
     });
     if let Some(obstacle) = available.obstacle {
-        add(text(OBSTACLE, obstacle));
+        add(text(NO_DEFAULT_ATTRIBUTE, obstacle));
         if available.is_default_in_use {
-            add(text(FAILED, "true".into()));
+            add(text(DEFAULT_FAILED_ATTRIBUTE, "true".into()));
         }
     }
     attributes

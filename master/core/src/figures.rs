@@ -213,7 +213,8 @@ impl Agents {
         }
         self.deactivated += u64::from(!agent.is_offered());
         let mut attributes = agent.info.attributes.iter();
-        let has_failed = attributes.any(|attribute| attribute.name == "default-network-failed");
+        let has_failed =
+            attributes.any(|attribute| attribute.name == proffer_proto::networks::DEFAULT_FAILED_ATTRIBUTE);
         self.network_failed += u64::from(has_failed && agent.unreachable_since().is_none());
         let drain = agent.standing.drain.filter(|drain| !drain.drained());
         if let Some(drain) = drain {

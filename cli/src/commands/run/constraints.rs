@@ -1,11 +1,9 @@
 //! What the command requires of an agent besides CPUs and memory, and which requirement no agent meets.
 
+use proffer_proto::networks;
 use proffer_proto::resources::{Ranges, Resources};
 use proffer_proto::v1::Attribute;
 use proffer_proto::v1::master::response::get_agents::Agent;
-
-/// The attribute that lists an agent's networks.
-const NETWORKS: &str = "networks";
 
 /// The requirements.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -65,9 +63,7 @@ impl Constraints {
 
 /// Whether an agent with these attributes has a network.
 pub(super) fn has_network(attributes: &[Attribute], network: &str) -> bool {
-    let networks = attributes.iter().find(|attribute| attribute.name == NETWORKS);
-    let networks = networks.and_then(|attribute| attribute.set.as_ref());
-    networks.is_some_and(|set| set.item.iter().any(|name| name == network))
+    networks::has_network(attributes, network) == Some(true)
 }
 
 fn has_attribute(attributes: &[Attribute], name: &str, value: &str) -> bool {

@@ -1,6 +1,6 @@
 //! The network of the command: `--network` and `--publish`.
 
-use proffer_agent::container::IF_EXPOSED_LABEL;
+use proffer_proto::networks::IF_EXPOSED_LABEL;
 use proffer_proto::v1::{Attribute, ContainerInfo, Label, Labels, NetworkInfo, container_info, network_info};
 
 use super::constraints::has_network;

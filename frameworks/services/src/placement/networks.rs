@@ -1,16 +1,12 @@
 //! Networks as a placement constraint: an instance runs only on an agent that has its network.
 
+use proffer_proto::networks::has_network;
 use proffer_proto::v1::Attribute;
 
 use crate::spec::{ServiceSpec, network};
 
-/// The attribute in which an agent lists its networks.
-const ATTRIBUTE: &str = "networks";
-
 /// The network of a service that an agent with these attributes lacks. An agent without the list may have any.
 pub(crate) fn missing_network<'a>(spec: &'a ServiceSpec, attributes: &[Attribute]) -> Option<&'a str> {
     let wanted = network::name(spec.network.as_deref(), &spec.port_mappings)?;
-    let attribute = attributes.iter().find(|attribute| attribute.name == ATTRIBUTE)?;
-    let listed = attribute.set.as_ref()?.item.iter().any(|name| name == wanted);
-    (!listed).then_some(wanted)
+    (!has_network(attributes, wanted)?).then_some(wanted)
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use proffer_proto::networks::{DEFAULT_FAILED_ATTRIBUTE, NO_DEFAULT_ATTRIBUTE};
+
 use super::{Finding, Ignoring, has_held};
 use crate::model::{Agent, AgentState, Millis, Model};
 use crate::text::{count, quoted, short_clock, span, things};
@@ -125,9 +127,9 @@ fn network_failed(model: &Model, ignoring: &mut Ignoring<'_>, list: &mut Vec<Fin
     let failed = model
         .agents
         .iter()
-        .filter(|agent| agent.state != AgentState::NoAnswer && agent.attributes.contains_key("default-network-failed"));
+        .filter(|agent| agent.state != AgentState::NoAnswer && agent.attributes.contains_key(DEFAULT_FAILED_ATTRIBUTE));
     let describe = |hosts: &str, first: &Agent| {
-        let reason = first.attributes.get("no-default-network").cloned();
+        let reason = first.attributes.get(NO_DEFAULT_ATTRIBUTE).cloned();
         (
             format!("The default network is broken on {hosts}."),
             reason.unwrap_or_default(),
