@@ -93,7 +93,9 @@ pub struct Event {
     #[prost(message, optional, tag = "5")]
     pub agent_id: ::core::option::Option<super::super::super::mesos::v1::AgentId>,
     #[prost(message, optional, tag = "6")]
-    pub framework_id: ::core::option::Option<super::super::super::mesos::v1::FrameworkId>,
+    pub framework_id: ::core::option::Option<
+        super::super::super::mesos::v1::FrameworkId,
+    >,
     #[prost(string, optional, tag = "7")]
     pub framework_name: ::core::option::Option<::prost::alloc::string::String>,
     /// The role of the task, service or job that the event is about.
@@ -292,9 +294,13 @@ impl ::prost::Name for RemoveFramework {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForgetCompleted {
     #[prost(message, repeated, tag = "1")]
-    pub framework_ids: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::FrameworkId>,
+    pub framework_ids: ::prost::alloc::vec::Vec<
+        super::super::super::mesos::v1::FrameworkId,
+    >,
     #[prost(message, repeated, tag = "2")]
-    pub gone_agent_ids: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::AgentId>,
+    pub gone_agent_ids: ::prost::alloc::vec::Vec<
+        super::super::super::mesos::v1::AgentId,
+    >,
 }
 impl ::prost::Name for ForgetCompleted {
     const NAME: &'static str = "ForgetCompleted";
@@ -526,10 +532,16 @@ pub struct Quota {
     #[prost(string, required, tag = "1")]
     pub role: ::prost::alloc::string::String,
     #[prost(btree_map = "string, uint64", tag = "2")]
-    pub guarantees: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub guarantees: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// A resource that is not here is not limited.
     #[prost(btree_map = "string, uint64", tag = "3")]
-    pub limits: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub limits: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 impl ::prost::Name for Quota {
     const NAME: &'static str = "Quota";
@@ -691,7 +703,9 @@ impl ::prost::Name for Drain {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Maintenance {
     #[prost(message, optional, tag = "1")]
-    pub schedule: ::core::option::Option<super::super::super::mesos::v1::maintenance::Schedule>,
+    pub schedule: ::core::option::Option<
+        super::super::super::mesos::v1::maintenance::Schedule,
+    >,
     /// Machines of the schedule whose agents were sent away.
     #[prost(message, repeated, tag = "2")]
     pub down: ::prost::alloc::vec::Vec<super::super::super::mesos::v1::MachineId>,
