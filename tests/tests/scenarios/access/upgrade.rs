@@ -118,6 +118,15 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
     let token = access.add("services", grants, None).await?;
     front.upgrade_scheduler(&token).await?;
     requests.go_on().await?;
+    // In a closed cluster the framework would need a handover.
+    let mut operator = OperatorClient::new(masters.clone()).timeout(DEADLINE);
+    until("the token to own the framework", async || {
+        let frameworks = operator.get_frameworks().await?.frameworks;
+        Ok(frameworks
+            .iter()
+            .any(|own| own.framework_info.principal() == "services"))
+    })
+    .await?;
     until("everybody to be known", async || {
         let unknown = access.show().await?.unknown;
         Ok(!unknown.iter().any(|caller| caller.connected))

@@ -6,7 +6,7 @@ use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};
 
 use super::browser::{Browser, ESCAPE, require_browser};
-use crate::{shell, succeed};
+use crate::{administer, shell};
 
 const IS_OPEN: &str = "return document.querySelector('dialog[open] form')";
 const IS_CLOSED: &str = "return !document.querySelector('dialog[open]')";
@@ -52,7 +52,7 @@ async fn an_agent_is_drained_by_the_button_or_the_command_and_by_nothing_else() 
     browser.click("dialog button.main").await?;
     browser.until_text("works").await?;
     let words: Vec<&str> = command.split(' ').skip(1).collect();
-    succeed(&master, &words).await?;
+    administer(&master, &words).await?;
     browser.until_text("is drained").await?;
     browser.stop().await?;
     cluster.stop().await
