@@ -7,13 +7,14 @@ use proffer_sdk::Framework;
 use proffer_tests::{Cluster, TestFramework, cluster, require_isolation};
 
 use super::browser::{Browser, require_browser};
-use crate::{shell, succeed, until};
+use crate::{administer, shell, succeed, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
     let mut cluster = Cluster::builder("pages-reasons")
+        .role("ads")
         .master_arg("--agent-ping-interval=200ms")
         .start()
         .await?;
@@ -51,7 +52,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     browser.until("return document.querySelector('.bar .used')").await?;
 
     // One that waits, as the command says it.
-    succeed(&master, &["quota", "set", "ads", "--limit", "cpus:0.1"]).await?;
+    administer(&master, &["quota", "set", "ads", "--limit", "cpus:0.1"]).await?;
     let said = async || {
         let (said, _) = succeed(&master, &["why", "talker", "-o", "json"]).await?;
         let rows: serde_json::Value = serde_json::from_str(&said)?;
