@@ -16,6 +16,7 @@ pub const PUBLIC_DIRECTORY: u32 = 0o755;
 
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
+const SETGID: u32 = 0o2000;
 
 /// Creates a directory with exactly this mode. Missing parents are public, because tasks may have to pass through them. An existing
 /// directory stays as it is.
@@ -30,21 +31,34 @@ pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
         create_directory(parent, PUBLIC_DIRECTORY)?;
     }
     match DirBuilder::new().mode(mode).create(path) {
-        Ok(()) => set(path, mode),
+        Ok(()) => set_own(path, mode),
         Err(_) if path.is_dir() => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Sets a mode. Writes nothing if the file has it already: the disk may be full.
+/// Sets a mode. A directory keeps its setgid bit. Writes nothing if the file has the mode already: the disk may be full.
 ///
 /// # Errors
 /// The file is missing, or belongs to another user.
 pub fn set(path: &Path, mode: u32) -> io::Result<()> {
-    match fs::metadata(path)?.mode() & 0o777 == mode {
+    let found = fs::metadata(path)?;
+    let wanted = mode | if found.is_dir() { found.mode() & SETGID } else { 0 };
+    match found.mode() & 0o7777 == wanted {
         true => Ok(()),
-        false => fs::set_permissions(path, Permissions::from_mode(mode)),
+        false => fs::set_permissions(path, Permissions::from_mode(wanted)),
     }
+}
+
+/// Sets the mode of a file that this user created. File systems with fixed modes, such as SMB, refuse that, which is no error.
+///
+/// # Errors
+/// The file is missing, or the disk fails.
+pub fn set_own(path: &Path, mode: u32) -> io::Result<()> {
+    set(path, mode).or_else(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Removes the write permission of group and others, except from a shared directory such as `/tmp`.

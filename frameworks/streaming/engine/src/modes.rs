@@ -1,9 +1,11 @@
 //! Explicit modes for the files and directories that the engine creates.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
+
+use proffer_proto::modes;
 
 /// The mode of a file or directory that is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +17,7 @@ pub(crate) enum Mode {
 }
 
 /// The mode of a file with a job's state.
-pub(crate) const PRIVATE: Mode = Mode::Exact(0o600);
+pub(crate) const PRIVATE: Mode = Mode::Exact(modes::PRIVATE_FILE);
 
 impl Mode {
     /// The mode of directories that hold such files: whoever can read a file can enter them.
@@ -30,46 +32,27 @@ impl Mode {
     /// Opens a file for writing with these options. A new file never has more than this mode.
     pub(crate) fn open(self, options: &mut fs::OpenOptions, path: &Path) -> io::Result<File> {
         let file = options.write(true).mode(self.bits()).open(path)?;
-        self.correct(&file.metadata()?, |mode| file.set_permissions(mode))?;
+        self.apply(path)?;
         Ok(file)
     }
 
     /// Creates a directory and its missing parents with this mode. Existing ones stay as they are.
     pub(crate) fn create_directories(self, path: &Path) -> io::Result<()> {
-        if path.as_os_str().is_empty() || path.is_dir() {
-            return Ok(());
-        }
-        path.parent().map_or(Ok(()), |parent| self.create_directories(parent))?;
-        match DirBuilder::new().mode(self.bits()).create(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-            created => created.and_then(|()| self.apply(path)),
+        match self {
+            Mode::AtMost(bits) => DirBuilder::new().recursive(true).mode(bits).create(path),
+            Mode::Exact(bits) => {
+                let missing: Vec<_> = path.ancestors().take_while(|parent| !parent.is_dir()).collect();
+                let mut from_top = missing.into_iter().rev();
+                from_top.try_for_each(|directory| modes::create_directory(directory, bits))
+            }
         }
     }
 
     /// Gives an exact mode to an existing file or directory.
     pub(crate) fn apply(self, path: &Path) -> io::Result<()> {
-        self.correct(&fs::metadata(path)?, |mode| fs::set_permissions(path, mode))
-    }
-
-    /// File systems with fixed modes, such as SMB, refuse the change, which is no error.
-    fn correct(self, found: &fs::Metadata, set: impl FnOnce(Permissions) -> io::Result<()>) -> io::Result<()> {
-        let Mode::Exact(bits) = self else { return Ok(()) };
-        let present = found.permissions().mode() & 0o7777;
-        // A directory keeps the setgid bit that it has inherited.
-        let wanted = bits | (present & 0o2000);
-        if present == wanted {
-            return Ok(());
-        }
-        match set(Permissions::from_mode(wanted)) {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported
-                ) =>
-            {
-                Ok(())
-            }
-            set => set,
+        match self {
+            Mode::Exact(bits) => modes::set_own(path, bits),
+            Mode::AtMost(_) => Ok(()),
         }
     }
 
