@@ -31,6 +31,7 @@ mod types;
 mod unnest;
 mod updates;
 mod values;
+mod version;
 mod window;
 mod within;
 
@@ -40,7 +41,9 @@ use self::error::Refusal;
 pub use self::error::SqlError;
 use self::planner::{Loose, Planner};
 pub use self::substitute::substitute;
+pub use self::version::pin_version;
 use crate::expr::accepted;
+pub use crate::expr::accepted::PlannerVersion;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
 use crate::plan::Plan;
 
@@ -63,8 +66,8 @@ pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
     plan_all(script, Loose::Printed, true, || {})
 }
 
-/// As [`plan`], of a script that was accepted before, perhaps by an earlier version: a job that runs must start again. What this
-/// version refuses because it misleads does what it did.
+/// As [`plan`], for the script of a stored job, which must start again: checks that were added later do not refuse it. It gets
+/// [`PlannerVersion::V1`] unless it names a version, as [`pin_version`] makes it do.
 ///
 /// # Errors
 /// Those of [`plan`].

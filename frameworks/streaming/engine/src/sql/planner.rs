@@ -14,6 +14,7 @@ use super::relation::{Bounds, Column, Relation, Shape, WINDOW_END, WINDOW_START,
 use super::select::{limit, offset};
 use super::trim::trim;
 use super::updates::{self, Wishes, time_to_live};
+use super::version;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use crate::connect::{self, OptionError};
 use crate::dataflow::rejected_schema;
@@ -83,6 +84,7 @@ impl Planner {
 
     /// Carries out all statements.
     pub(super) fn plan(mut self, statements: &[Statement], loose: Loose) -> Result<(Plan, Vec<usize>), Refusal> {
+        version::select(statements)?;
         // Names are given away first, so that no step takes that of a sink that is declared later.
         for statement in statements {
             let name = match statement {
@@ -166,6 +168,7 @@ impl Planner {
                 Ok(())
             }
             Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
+            Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
             Statement::Set(setting) => self.keep_for(None, setting),
             Statement::Query(_, at) if loose == Loose::Refused => Err(Refusal::new(
                 *at,

@@ -1,5 +1,4 @@
-//! Scripts over small files, and the rows that are right: `sql_results.txt`, `sql_language.txt` for what the language has, and
-//! `sql_published.txt` for what people write first who come from other engines.
+//! Scripts over small files and their expected rows, in `results/`. `published.txt` has first scripts of users of other engines.
 //!
 //! A section says what is right, has the files (each behind `> NAME`, up to an empty line), the script, and, behind `----`, the
 //! rows of all sinks, each behind the name of its sink.
@@ -24,19 +23,26 @@ fn result(section: &str, workers: usize) -> String {
     rows.collect::<Vec<_>>().join("\n")
 }
 
-#[test]
-fn scripts_give_the_rows_that_are_right() {
-    check("sql_results.txt");
+/// One test for each file of `results/`.
+macro_rules! results {
+    ($($name:ident),* $(,)?) => {$(
+        #[test]
+        fn $name() {
+            check(concat!("results/", stringify!($name), ".txt"));
+        }
+    )*};
 }
 
-#[test]
-fn what_the_language_has_gives_the_rows_that_are_right() {
-    check("sql_language.txt");
-}
-
-#[test]
-fn what_people_write_first_gives_the_rows_that_are_right() {
-    check("sql_published.txt");
+results! {
+    general,
+    language,
+    published,
+    tables,
+    subqueries,
+    joins,
+    types,
+    functions,
+    analytics,
 }
 
 fn check(file: &str) {
