@@ -5,10 +5,11 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use super::error::{Refusal, listed};
+use super::join_keys;
 use super::planner::{Planner, all};
 use super::relation::{Bounds, Relation, Windows, uses};
 use crate::batch::{EVENT_TIME, Field, Schema};
-use crate::expr::{Comparison, Expr, Function, Value};
+use crate::expr::{Comparison, Expr, Function, Value, accepted};
 use crate::plan::{JoinKind, Kind};
 
 /// Tables that were joined, whose columns are numbered through.
@@ -51,6 +52,8 @@ struct Condition {
     keys: Vec<(Expr, Expr)>,
     /// What else must be TRUE, over the columns of both.
     rest: Vec<Expr>,
+    /// Whether it is TRUE for no pair.
+    never_holds: bool,
 }
 
 /// From when to when the right event time may be, after the left one.
@@ -195,20 +198,32 @@ impl Planner {
         let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - count));
         let (mut condition, mut rest) = (Condition::default(), Vec::new());
         let (mut of_left, mut of_right) = (Vec::new(), Vec::new());
+        condition.never_holds = on.iter().any(join_keys::never_holds);
         for part in on {
             if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
                 of_left.push(left.over(&part));
             } else if is_right(&part) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty() {
                 of_right.push(over_right(right, &part));
             } else {
-                match part.as_call() {
-                    Some((Function::Compare(Comparison::Equal), [one, other])) if is_left(one) && is_right(other) => {
-                        condition.keys.push((left.over(one), over_right(right, other)));
+                let sides = |one: &Expr, other: &Expr| {
+                    let mut orders = [(one, other), (other, one)].into_iter();
+                    let (one, other) = orders.find(|(one, other)| is_left(one) && is_right(other))?;
+                    Some((left.over(one), over_right(right, other)))
+                };
+                let keys = match part.as_call() {
+                    Some((Function::Compare(Comparison::Equal), [one, other])) => {
+                        sides(one, other).map(|pair| vec![pair])
                     }
-                    Some((Function::Compare(Comparison::Equal), [one, other])) if is_right(one) && is_left(other) => {
-                        condition.keys.push((left.over(other), over_right(right, one)));
+                    Some((Function::Distinct { not: true }, [one, other]))
+                        if right.table.is_empty() && !accepted::is_version_1() =>
+                    {
+                        sides(one, other).and_then(|(one, other)| join_keys::null_safe(one, other))
                     }
-                    _ => rest.push(part),
+                    _ => None,
+                };
+                match keys {
+                    Some(keys) => condition.keys.extend(keys),
+                    None => rest.push(part),
                 }
             }
         }
@@ -429,6 +444,30 @@ impl Planner {
         Ok(joined)
     }
 
+    /// Whether the conditions bound the distance of both event times in both directions.
+    fn is_interval(&self, left: &Joined, right: &Joined, times: (usize, usize), mut near: Near, rest: &[Expr]) -> bool {
+        let first = self.schema(left.node).fields().len();
+        for part in self.rest(left, right, rest) {
+            near.learn(&part, times.0, times.1 + first);
+        }
+        near.lower_ms.is_some() && near.upper_ms.is_some()
+    }
+
+    /// Refuses to compare every row of one unbounded stream with every row of another.
+    fn check_keyless(&self, left: &Joined, right: &Joined, condition: &Condition, span: Span) -> Result<(), Refusal> {
+        match (self.growing_source(left.node), self.growing_source(right.node)) {
+            (Some(one), Some(other)) if !condition.never_holds => Err(Refusal::new(
+                span,
+                format!(
+                    "this join would compare every row of {one} with every row of {other}, and both are unbounded: add an \
+                     equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side a TABLE, a \
+                     bounded source or an aggregate"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// A join by keys: of rows whose times are near, if the condition says so, and else of all.
     fn time_join(
         &mut self,
@@ -451,11 +490,10 @@ impl Planner {
                 !same
             });
         }
-        let is_one = [&*left, &*right].iter().any(|side| self.has_one_row(side.node));
-        if condition.keys.is_empty() && is_one {
-            // One row is joined with all others: they meet where the same constant is.
-            let constant = Expr::literal(Value::Int(1));
-            condition.keys.push((constant.clone(), constant));
+        let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, near, &condition.rest));
+        if condition.keys.is_empty() && !is_interval {
+            self.check_keyless(left, right, &condition, span)?;
+            condition.keys.push(join_keys::constant(!condition.never_holds));
         }
         let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
         let first = self.schema(left.node).fields().len();
@@ -497,11 +535,6 @@ impl Planner {
                 condition: all(others),
             };
             return Ok((self.push(&name, inputs, schema, event_time, kind)?, Windows::None));
-        }
-        if left_keys.is_empty() {
-            let message =
-                "a join says what is equal: ON a.id = b.id; or which times are near, or that windows are the same";
-            return Err(Refusal::new(span, message));
         }
         let kind = Kind::Join {
             left_keys,

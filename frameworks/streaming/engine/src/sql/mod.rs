@@ -15,6 +15,7 @@ mod from;
 mod group;
 mod grouping;
 mod join;
+mod join_keys;
 mod modifiers;
 mod over;
 mod parse;
