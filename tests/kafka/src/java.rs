@@ -1,0 +1,109 @@
+//! JVMs with Kafka's jars and the classes of `java/`.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+const SOURCES: [(&str, &str); 3] = [
+    ("Broker.java", include_str!("../java/Broker.java")),
+    ("Clients.java", include_str!("../java/Clients.java")),
+    ("Launcher.java", include_str!("../java/Launcher.java")),
+];
+
+/// Flags for a short life on a small machine.
+const FLAGS: [&str; 6] = [
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UseSerialGC",
+    "-XX:-UsePerfData",
+    "-Xmx512m",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+];
+
+#[derive(Debug)]
+pub(crate) struct Java {
+    pub(crate) jars: PathBuf,
+    class_path: String,
+}
+
+/// A JVM. It is killed when this is dropped, and halts when the test's process dies.
+#[derive(Debug)]
+pub struct Process {
+    pub(crate) child: Child,
+    log: PathBuf,
+}
+
+impl Java {
+    /// Returns `None`, and reports a skipped test, if the jars are missing.
+    pub(crate) fn find() -> Option<Java> {
+        let Some(jars) = std::env::var_os("PROFFER_KAFKA").map(PathBuf::from) else {
+            proffer_skip::skip!("PROFFER_KAFKA names no directory from tests/kafka/fetch-jars");
+            return None;
+        };
+        let libs = format!("{}/libs/*", jars.display());
+        let class_path = format!("{}:{libs}", compile(&jars, &libs).display());
+        Some(Java { jars, class_path })
+    }
+
+    /// Runs a main class that does not read its input.
+    pub(crate) fn spawn(&self, main_class: &str, args: &[&str], log: &Path) -> Process {
+        self.spawn_with_output(&[&["Launcher", main_class], args].concat(), append(log).into(), log)
+    }
+
+    pub(crate) fn spawn_with_output(&self, args: &[&str], output: Stdio, log: &Path) -> Process {
+        let mut command = Command::new("java");
+        command.args(FLAGS).args(["-cp", &self.class_path]).args(args);
+        command.stdin(Stdio::piped()).stdout(output).stderr(append(log));
+        Process {
+            child: command.spawn().expect("java is installed"),
+            log: log.to_owned(),
+        }
+    }
+}
+
+impl Process {
+    /// Panics with the log if the JVM has exited.
+    pub fn assert_running(&mut self) {
+        if let Some(status) = self.child.try_wait().unwrap() {
+            let log = fs::read_to_string(&self.log).unwrap_or_default();
+            panic!("the JVM of {} has exited ({status}):\n{log}", self.log.display());
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn append(log: &Path) -> File {
+    File::options().create(true).append(true).open(log).unwrap()
+}
+
+/// Returns the directory of the classes. They are cached beside the jars, by the hash of their sources.
+fn compile(jars: &Path, libs: &str) -> PathBuf {
+    let mut hasher = DefaultHasher::new();
+    SOURCES.hash(&mut hasher);
+    let classes = jars.join(format!("classes-{:016x}", hasher.finish()));
+    let lock = File::create(jars.join("classes.lock")).expect("PROFFER_KAFKA names a writable directory");
+    lock.lock().unwrap();
+    if !classes.exists() {
+        let scratch = tempfile::tempdir_in(jars).unwrap();
+        let mut javac = Command::new("javac");
+        javac
+            .current_dir(&scratch)
+            .args(["-J-XX:TieredStopAtLevel=1", "-proc:none"]);
+        // Kafka's jars name optional jars and annotations that are not fetched.
+        javac.args(["-Xlint:all,-path,-classfile", "-Werror", "-cp", libs, "-d", "classes"]);
+        for (name, text) in SOURCES {
+            fs::write(scratch.path().join(name), text).unwrap();
+            javac.arg(name);
+        }
+        assert!(javac.status().expect("javac is installed").success());
+        fs::rename(scratch.path().join("classes"), &classes).unwrap();
+    }
+    classes
+}
