@@ -1,6 +1,5 @@
 //! What is computed for each group: one accumulator for each aggregate, with a value for each slot.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use super::collect::{Collect, Foremost};
 use super::decimal::Decimals;
 use super::sketch::Sketch;
 use crate::batch::{DataType, TimeUnit};
-use crate::operators::groups::{RowFormat, canonical_doubles};
+use crate::operators::groups::RowFormat;
 use crate::plan::{Aggregate, Function};
 use crate::state::codec::{Reader, put_bytes};
 
@@ -36,6 +35,10 @@ pub(crate) trait Accumulator: fmt::Debug {
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
     /// How many bytes of memory it takes, about.
     fn bytes(&self) -> usize;
+    /// How many single values it keeps for all groups, if its size grows with them.
+    fn values_kept(&self) -> u64 {
+        0
+    }
     /// Itself, for [`Accumulator::merge`].
     fn as_any(&self) -> &dyn std::any::Any;
 }
@@ -98,7 +101,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             Box::new(Foremost::new(rows, aggregate.function == Function::Max))
         }
         (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
-        (Function::Count, _) if aggregate.distinct => Box::new(CountDistinct::new(argument)),
+        (Function::Count, _) if aggregate.distinct => super::distinct::new(argument),
         (Function::Count, _) => Box::<Count>::default(),
         (Function::Sum | Function::Min | Function::Max, Some(DataType::Decimal128(..))) => {
             Box::new(Decimals::new(aggregate.function, &aggregate.data_type))
@@ -688,70 +691,6 @@ impl Accumulator for Moments {
 
     fn bytes(&self) -> usize {
         self.values.capacity() * 24
-    }
-}
-
-/// How many different values.
-#[derive(Debug)]
-struct CountDistinct {
-    format: RowFormat,
-    values: Vec<HashSet<Box<[u8]>>>,
-}
-
-impl CountDistinct {
-    fn new(argument: Option<&DataType>) -> CountDistinct {
-        CountDistinct {
-            format: RowFormat::new(argument.cloned().map(|argument| (argument, false))),
-            values: Vec::new(),
-        }
-    }
-}
-
-impl Accumulator for CountDistinct {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.values.resize_with(groups, HashSet::new);
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = self.format.rows(&[canonical_doubles(argument)]);
-        rows.each(slots, |row, slot| {
-            let value = values.row(row);
-            if !self.values[slot].contains(value.as_ref()) {
-                self.values[slot].insert(value.as_ref().into());
-            }
-        });
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let more = other::<CountDistinct>(accumulator).values[from].iter().cloned();
-        self.values[slot].extend(more);
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let counts = slots.iter().map(|&slot| self.values[slot as usize].len() as i64);
-        Arc::new(Int64Array::from_iter_values(counts))
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        bytes.extend_from_slice(&(self.values[slot].len() as u32).to_le_bytes());
-        self.values[slot].iter().for_each(|value| put_bytes(bytes, value));
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let count = reader.u32()?;
-        self.values[slot] = (0..count)
-            .map(|_| reader.bytes().map(Into::into))
-            .collect::<Option<_>>()?;
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        let sets = self.values.iter();
-        sets.map(|set| 48 + set.iter().map(|value| 24 + value.len()).sum::<usize>())
-            .sum()
     }
 }
 

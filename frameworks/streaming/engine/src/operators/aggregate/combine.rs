@@ -133,7 +133,7 @@ impl Combine {
         let before = collected.rows;
         collected.rows += batch.num_rows() as u64;
         let is_tried = before < TRIED_ROWS && collected.rows >= TRIED_ROWS;
-        if is_tried && collected.rows < collected.pane.touched_count() * ROWS_PER_GROUP {
+        if is_tried && collected.rows < collected.pane.touched_entries() * ROWS_PER_GROUP {
             self.flush(END, output);
         }
     }
@@ -155,7 +155,7 @@ impl Combine {
 
     fn give(&mut self, slice: i64, collected: Collected, output: &mut Output) {
         let Collected { mut pane, rows } = collected;
-        let slots = pane.touched();
+        let (slots, entries) = (pane.touched(), pane.touched_entries());
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
@@ -167,7 +167,7 @@ impl Combine {
             pane.begin_anew();
             self.spare = Some(pane);
         }
-        self.weigh(rows, slots.len() as u64);
+        self.weigh(rows, entries);
     }
 
     /// Looks now and then whether few groups came of many rows, and rests for a while if not.

@@ -12,6 +12,7 @@ mod average;
 mod collect;
 mod combine;
 mod decimal;
+mod distinct;
 pub(crate) mod floors;
 pub(super) mod pane;
 mod retract;

@@ -111,9 +111,10 @@ impl Pane {
         slots.filter(|&slot| self.changed[slot as usize]).collect()
     }
 
-    /// How many they are.
-    pub(super) fn touched_count(&self) -> u64 {
-        self.changed_count as u64
+    /// How many entries these groups have: one each, or one for each distinct value that they keep.
+    pub(super) fn touched_entries(&self) -> u64 {
+        let values = self.accumulators.iter().map(|accumulator| accumulator.values_kept());
+        values.fold(self.changed_count as u64, u64::max)
     }
 
     /// Forgets what was computed, and keeps the groups' slots for what comes next.
