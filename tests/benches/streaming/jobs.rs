@@ -45,6 +45,16 @@ pub(crate) const WORKERS: usize = 2;
 
 const TUMBLE: &str = "FROM TUMBLE(bid, ts, INTERVAL '10' SECOND)";
 
+/// The query of `parquet-join`.
+pub(crate) const JOIN: &str = "SELECT c.country, COUNT(*) AS orders, SUM(o.amount) AS amount
+    FROM orders AS o JOIN customers AS c ON o.customer = c.id GROUP BY c.country";
+
+/// The query of `parquet-distinct`.
+pub(crate) const DISTINCT: &str = "SELECT product, COUNT(DISTINCT customer) AS customers FROM orders GROUP BY product";
+
+const ORDERS: &str = "orders (customer BIGINT, product BIGINT, amount BIGINT)";
+const CUSTOMERS: &str = "customers (id BIGINT, country VARCHAR)";
+
 /// The graph of a job over so many rows; `lines` is where [`write_lines`] has written.
 ///
 /// # Errors
@@ -66,6 +76,8 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
                 "SELECT auction, window_start, COUNT(*) AS bids {TUMBLE} GROUP BY auction, window_start, window_end"
             )
         }
+        "parquet-join" => JOIN.to_owned(),
+        "parquet-distinct" => DISTINCT.to_owned(),
         "updating" | "updating-1m" => "SELECT auction, COUNT(*) AS bids FROM bid GROUP BY auction".to_owned(),
         "q5" => {
             "SELECT auction, window_start, COUNT(*) AS bids FROM HOP(bid, ts, INTERVAL '2' SECOND, INTERVAL '10' SECOND)
@@ -82,6 +94,13 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
             .to_owned(),
         _ => anyhow::bail!("{name} is none of {:?}", ALL.map(|job| job.name)),
     };
+    let parquet = |table: &str| {
+        let files = lines.join(table).join("*.parquet");
+        format!(
+            "connector = 'files', path = '{}', format = 'parquet', bounded = true",
+            files.display()
+        )
+    };
     let sources = match name {
         "q8" => persons(rows),
         "json-window" => format!(
@@ -90,10 +109,12 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
              WITH (connector = 'files', path = '{}/*', format = 'json', bounded = true);",
             lines.display()
         ),
-        "parquet-window" => bids(&format!(
-            "connector = 'files', path = '{}/*.parquet', format = 'parquet', bounded = true",
-            lines.display()
-        )),
+        "parquet-window" => bids(&parquet("bid")),
+        "parquet-join" | "parquet-distinct" => format!(
+            "CREATE SOURCE {ORDERS} WITH ({}); CREATE SOURCE {CUSTOMERS} WITH ({});",
+            parquet("orders"),
+            parquet("customers")
+        ),
         _ => bids(&generated(rows, keys)),
     };
     // Over input that ends, only a sink with `operation` is told the changes of each epoch.
@@ -123,21 +144,38 @@ fn generated(rows: u64, keys: u64) -> String {
     format!("connector = 'generator', kind = 'bids', rows = {rows}, splits = {WORKERS}, keys = {keys}")
 }
 
-/// Writes the bids as Parquet files.
+/// Writes the input of a job as Parquet files: bids, or orders of 2,000 products with a tenth as many customers.
 ///
 /// # Errors
 /// The disk refuses.
-pub(crate) fn write_parquet(directory: &Path, rows: u64) -> anyhow::Result<()> {
-    let script = format!(
-        "{} CREATE SINK lines WITH (connector = 'files', path = '{}', format = 'parquet') AS SELECT * FROM bid;",
-        bids(&generated(rows, 10_000)),
-        directory.display()
-    );
+pub(crate) fn write_parquet(job: &str, directory: &Path, rows: u64) -> anyhow::Result<()> {
+    let copy = |table: &str, columns: &str| {
+        format!(
+            "CREATE SINK {table}_files WITH (connector = 'files', path = '{}', format = 'parquet')
+             AS SELECT {columns} FROM {table};",
+            directory.join(table).display()
+        )
+    };
+    let (customers, generator) = (rows / 10, format!("connector = 'generator', splits = {WORKERS}"));
+    let script = match job {
+        "parquet-window" => bids(&generated(rows, 10_000)) + &copy("bid", "*"),
+        _ => format!(
+            "CREATE SOURCE {ORDERS} WITH ({generator}, rows = {rows}, 'fields.customer.min' = 1,
+                 'fields.customer.max' = {customers}, 'fields.product.min' = 1, 'fields.product.max' = 2000,
+                 'fields.amount.min' = 1, 'fields.amount.max' = 10000);
+             CREATE SOURCE customers (id BIGINT) WITH ({generator}, rows = {customers}, kind = 'sequence'); {} {}",
+            copy("orders", "*"),
+            copy(
+                "customers",
+                "id + 1 AS id, 'country ' || CAST(id % 50 AS VARCHAR) AS country"
+            )
+        ),
+    };
     let plan = sql::plan(&script)?;
     plan.graph()?;
     let graph = move || plan.graph().expect("it was planned before");
     let outcome = Local::new("lines", WORKERS).run(graph, &Handle::default())?;
-    ensure!(outcome == Outcome::Finished, "no bids were written");
+    ensure!(outcome == Outcome::Finished, "no rows were written");
     Ok(())
 }
 

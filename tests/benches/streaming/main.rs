@@ -6,8 +6,8 @@
 //! same, in turn, so often. The figure is the processor time for a million rows; Flink's rounds are in one JVM, so that all but
 //! the first are warm, and its best one is compared with our median. Flink is found by `FLINK_LIB`; without it our side runs alone.
 //!
-//! `parquet-window` reads Parquet files, which DuckDB reads in the same run with two threads, of `--rows` rows. DuckDB is found by
-//! `PROFFER_PYTHON`.
+//! `parquet-window`, `parquet-join` and `parquet-distinct` read Parquet files of `--rows` rows, which DuckDB reads in the same run with
+//! two threads. DuckDB is found by `PROFFER_PYTHON`.
 //!
 //! `snapshots`, `growth`, `updating` and `keys` are about our side alone: what snapshots cost, how much more two workers do than one, what
 //! a GROUP BY without a window costs beside one with it, and how much memory ten million keys take.
@@ -49,9 +49,9 @@ fn main() -> anyhow::Result<()> {
     for job in ALL.iter().filter(|job| bench::wants(job.name)) {
         compare(job, rounds, quick, flink.as_ref(), directory.path())?;
     }
-    if bench::wants("parquet-window") {
-        let rows = bench::number("--rows=")?.unwrap_or(if quick { 2_000_000 } else { 20_000_000 });
-        duckdb::compare(rounds, rows, directory.path())?;
+    for (job, rows) in duckdb::JOBS.into_iter().filter(|(job, _)| bench::wants(job)) {
+        let rows = bench::number("--rows=")?.unwrap_or(if quick { rows / 10 } else { rows });
+        duckdb::compare(job, rounds, rows, directory.path())?;
     }
     own::measure(rounds, quick, directory.path())
 }

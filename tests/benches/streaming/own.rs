@@ -53,6 +53,14 @@ impl Trial {
         }
     }
 
+    /// The same job with one epoch.
+    pub(crate) fn without_snapshots(&self) -> Trial {
+        Trial {
+            snapshots: false,
+            ..self.clone()
+        }
+    }
+
     /// Runs it in a process of its own.
     pub(crate) fn run(&self, directory: &Path) -> anyhow::Result<Ran> {
         let mut child = Command::new(std::env::current_exe()?);
@@ -99,10 +107,7 @@ pub(crate) fn measure(rounds: usize, quick: bool, directory: &Path) -> anyhow::R
     let rows = if quick { 20_000_000 } else { 200_000_000 };
     let usual = Trial::new("window", rows);
     if bench::wants("snapshots") {
-        let without = Trial {
-            snapshots: false,
-            ..usual.clone()
-        };
+        let without = usual.without_snapshots();
         let cost = ratio(rounds, directory, &usual, &without, |ran| ran.processor_seconds)?;
         bench::print(BENCH, "snapshots_cost_percent", (cost - 1.0) * 100.0, "%", rounds);
     }

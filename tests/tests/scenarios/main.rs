@@ -50,6 +50,7 @@ mod state;
 mod streaming;
 mod streaming_chaos;
 mod streaming_places;
+mod streaming_sql;
 mod systemd;
 mod teams;
 mod two_versions;

@@ -1,0 +1,29 @@
+//! Streaming SQL against DuckDB: the short forms of the programs in `tests/sql`.
+
+use std::process::Command;
+
+use proffer_tests::cluster;
+
+#[test]
+fn seeded_queries_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
+    // Fewer would leave out a mode.
+    python(&["-m", "differential", "--queries=400"])
+}
+
+/// Runs a program of `tests/sql` on the `proffer` command.
+fn python(arguments: &[&str]) -> anyhow::Result<()> {
+    let Some(python) = std::env::var_os("PROFFER_PYTHON") else {
+        proffer_skip::skip!("PROFFER_PYTHON names no Python with duckdb");
+        return Ok(());
+    };
+    let output = Command::new(python)
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/sql"))
+        .arg("-B")
+        .args(arguments)
+        .arg(cluster::built("proffer-under-test")?)
+        .output()?;
+    let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    anyhow::ensure!(output.status.success(), "{printed}{errors}");
+    println!("{printed}");
+    Ok(())
+}
