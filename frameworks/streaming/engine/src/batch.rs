@@ -24,6 +24,9 @@ pub(crate) const ROW_TEXT_BYTES_MAX: usize = 4_096;
 /// The type of event times in batches.
 pub const EVENT_TIME: DataType = DataType::Timestamp(TimeUnit::Millisecond, None);
 
+/// The type TIME: microseconds since midnight, up to and including 24:00:00.
+pub const TIME: DataType = DataType::Time64(TimeUnit::Microsecond);
+
 /// What a type is called in SQL.
 pub fn type_name(data_type: &DataType) -> String {
     match data_type {
@@ -37,6 +40,8 @@ pub fn type_name(data_type: &DataType) -> String {
         DataType::Duration(TimeUnit::Millisecond) => "INTERVAL".into(),
         DataType::Null => "NULL".into(),
         DataType::Date32 => "DATE".into(),
+        &TIME => "TIME".into(),
+        DataType::Binary => "BYTES".into(),
         DataType::List(item) => format!("ARRAY<{}>", type_name(item.data_type())),
         DataType::Struct(fields) => {
             let fields = fields
@@ -58,7 +63,9 @@ pub(crate) fn row_text(batch: &RecordBatch, columns: std::ops::Range<usize>, row
         let formatter = ArrayFormatter::try_new(array, &FormatOptions::default().with_null("null"));
         let value = formatter.map_or_else(|_| "null".to_owned(), |formatter| formatter.value(row).to_string());
         let plain = match array.data_type() {
-            DataType::Utf8 | DataType::Timestamp(..) => array.is_null(row),
+            DataType::Utf8 | DataType::Binary | DataType::Timestamp(..) | DataType::Date32 | &TIME => {
+                array.is_null(row)
+            }
             _ => true,
         };
         text.push_str(&if plain { value } else { quoted(&value) });

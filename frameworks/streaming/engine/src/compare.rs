@@ -97,7 +97,9 @@ impl<'a> Pair<'a> {
         let (left, right) = (self.left.array, self.right.array);
         Some(match (left.data_type(), test) {
             (DataType::Int32 | DataType::Date32, _) => self.numbers::<i32>(test),
-            (DataType::Int64 | DataType::Timestamp(..) | DataType::Duration(_), _) => self.numbers::<i64>(test),
+            (DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_) | DataType::Duration(_), _) => {
+                self.numbers::<i64>(test)
+            }
             // Arrow takes floats for equal if their bits are.
             (DataType::Float64, Test::Equal) => self.numbers::<i64>(test),
             (DataType::Decimal128(..), _) => self.numbers::<i128>(test),

@@ -6,10 +6,12 @@
 use std::ops::Range;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, TimestampMillisecondType};
+use arrow_array::types::{
+    Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType, TimestampMillisecondType,
+};
 use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, PrimitiveArray};
 
-use crate::batch::{DataType, RecordBatch, TimeUnit};
+use crate::batch::{DataType, RecordBatch, TIME, TimeUnit};
 
 /// How many key groups there are.
 pub const KEY_GROUPS: usize = 4_096;
@@ -93,6 +95,8 @@ pub(crate) fn can_be_key(data_type: &DataType) -> bool {
             | DataType::Date32
             | DataType::Float64
             | DataType::Utf8
+            | DataType::Binary
+            | &TIME
             | DataType::Decimal128(..)
     ) || matches!(data_type, DataType::Timestamp(TimeUnit::Millisecond, _))
 }
@@ -112,6 +116,7 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
         DataType::Timestamp(TimeUnit::Millisecond, _) => {
             numbers::<TimestampMillisecondType>(array.as_primitive(), further, hashes, |value| value as u64);
         }
+        &TIME => numbers::<Time64MicrosecondType>(array.as_primitive(), further, hashes, |value| value as u64),
         DataType::Date32 => numbers::<Date32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
         DataType::Int32 => numbers::<Int32Type>(array.as_primitive(), further, hashes, |value| value as i64 as u64),
         // Zero is one number, whatever its sign; so is what is none.
@@ -147,6 +152,11 @@ fn hash_column(array: &dyn Array, further: bool, hashes: &mut [u64]) {
                     hash_bytes(array.value(row).as_bytes())
                 };
                 fold(hash, value, further);
+            }
+        }
+        DataType::Binary => {
+            for (value, hash) in array.as_binary::<i32>().iter().zip(hashes) {
+                fold(hash, value.map_or(NULL, hash_bytes), further);
             }
         }
         other => panic!("{other} is not a type of the planner's"),

@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use arrow_cast::can_cast_types;
 
-use super::Expr;
-use super::accepted;
 use super::function::{Change, Comparison, Ends, Function, Keys, Math, Part, Set, Step, Unit};
 use super::matcher::Matcher;
-use super::nested;
 use super::replacement::Replacement;
 use super::types::{DIGITS_MAX, common_type, decimal_result, is_number, is_whole};
 use super::value::{INTERVAL, Value, type_name};
 use super::zone::Zone;
-use crate::batch::{DataType, EVENT_TIME};
+use super::{Expr, accepted, bytes, nested, time_of_day};
+use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::calendar::TimePattern;
 use crate::format::is_nested;
 
@@ -245,6 +243,7 @@ const SPECIAL: &[&str] = &[
     "COALESCE",
     "CONVERT_TZ",
     "CURRENT_DATE",
+    "CURRENT_TIME",
     "DATE_FORMAT",
     "DATE_PART",
     "DATE_TRUNC",
@@ -259,6 +258,7 @@ const SPECIAL: &[&str] = &[
     "JSON_QUERY",
     "JSON_VALUE",
     "LEAST",
+    "LOCALTIME",
     "LOCATE",
     "LOG",
     "MOD",
@@ -296,6 +296,12 @@ impl Expr {
     /// There is no such function, or it takes other arguments.
     pub fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let name = name.to_ascii_uppercase();
+        if let Some(made) = bytes::call(&name, &arguments)
+            .map(Ok)
+            .or_else(|| time_of_day::call(&name, &arguments))
+        {
+            return made;
+        }
         if let Some(known) = PLAIN.iter().find(|plain| plain.name == name) {
             return known.call(arguments);
         }
@@ -314,7 +320,7 @@ impl Expr {
         };
         let checked = match name.as_str() {
             "ABS" | "CEIL" | "CEILING" | "FLOOR" | "SIGN" => count(1..=1),
-            "CURRENT_DATE" => count(0..=0),
+            "CURRENT_DATE" | "CURRENT_TIME" | "LOCALTIME" => count(0..=0),
             "UNIX_TIMESTAMP" => count(0..=2),
             "DAYOFWEEK" => count(1..=1),
             "ROUND" | "TRUNCATE" | "TO_DATE" | "TO_TIMESTAMP" | "TO_TIMESTAMP_LTZ" | "FROM_UNIXTIME" | "LOG" => {
@@ -367,7 +373,7 @@ impl Expr {
         }
     }
 
-    /// A calculation with days: the difference of two is a number of them, and one and a span of whole days is one.
+    /// Arithmetic with a DATE. The difference of two is a number of days. Adding whole days, as a number or an INTERVAL, gives a DATE.
     fn of_days(function: &Function, left: &Expr, right: &Expr) -> Option<Result<Expr, CallError>> {
         let is_date = |side: &Expr| side.data_type == DataType::Date32;
         if !is_date(left) && !is_date(right) {
@@ -383,6 +389,11 @@ impl Expr {
             (_, true) => (right, left),
             _ => return None,
         };
+        let moves = *function == Function::Add || (*function == Function::Subtract && is_date(left));
+        if moves && is_whole(&span.data_type) {
+            let days = Expr::calculation(function.clone(), day.clone().cast_to(&DataType::Int32), span.clone());
+            return Some(days.map(|days| days.cast_to(&DataType::Int32).cast_to(&DataType::Date32)));
+        }
         let whole_days = matches!(span.as_literal(), Some(Value::Interval(ms)) if ms % 86_400_000 == 0);
         let moment = |side: &Expr| match is_date(side) {
             true => side.clone().cast_to(&EVENT_TIME),
@@ -401,6 +412,9 @@ impl Expr {
 
     fn calculation(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
         use Function::{Add, Divide, Multiply, Subtract};
+        if left.data_type == TIME || right.data_type == TIME {
+            return time_of_day::arithmetic(function, left, right);
+        }
         if let Some(made) = Expr::of_days(&function, &left, &right) {
             return made;
         }
@@ -567,8 +581,10 @@ impl Expr {
     pub fn in_list(self, list: Vec<Expr>) -> Result<Expr, CallError> {
         let mut common = self.data_type.clone();
         for (place, item) in list.iter().enumerate() {
-            let moment = [EVENT_TIME, DataType::Date32].contains(&self.data_type);
-            let text = item.data_type == DataType::Utf8 && moment;
+            let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
+            if text && item.as_literal().is_some() && !accepted::is_accepted() {
+                comparable(self.clone(), item.clone()).map_err(|error| CallError::at(place + 1, error.message))?;
+            }
             common = match common_type(&common, &item.data_type) {
                 Some(common) => common,
                 None if text => common,
@@ -638,7 +654,7 @@ impl Expr {
             (DataType::List(_), DataType::List(_)) | (DataType::Struct(_), DataType::Struct(_))
         );
         let possible = from == data_type
-            || (time(from) && day(data_type))
+            || (time(from) && (day(data_type) || *data_type == TIME))
             || (day(from) && time(data_type))
             || (alike && can_cast_types(from, data_type))
             || *from == DataType::Null
@@ -706,6 +722,7 @@ impl Set {
         let some = || values.iter().filter(|value| **value != Value::Null);
         let keys = match some().next()? {
             Value::Text(_) => Keys::Texts(some().filter_map(text_of).collect()),
+            Value::Bytes(_) => Keys::Bytes(some().filter_map(bytes_of).collect()),
             Value::Double(_) => Keys::Floats(sorted(some().filter_map(float_bits_of))),
             _ => Keys::Numbers(sorted(some().filter_map(number_of))),
         };
@@ -725,6 +742,13 @@ fn sorted<T: Ord>(keys: impl Iterator<Item = T>) -> Vec<T> {
 fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::Text(text) => Some(text.clone()),
+        _ => None,
+    }
+}
+
+fn bytes_of(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Bytes(bytes) => Some(bytes.clone()),
         _ => None,
     }
 }
@@ -749,10 +773,12 @@ fn number_of(value: &Value) -> Option<i128> {
     Some(match value {
         Value::Boolean(value) => i128::from(*value),
         Value::Int(value) => i128::from(*value),
-        Value::BigInt(value) | Value::Timestamp(value) | Value::Interval(value) => i128::from(*value),
+        Value::BigInt(value) | Value::Timestamp(value) | Value::Time(value) | Value::Interval(value) => {
+            i128::from(*value)
+        }
         Value::Date(value) => i128::from(*value),
         Value::Decimal { digits, .. } => *digits,
-        Value::Null | Value::Double(_) | Value::Text(_) | Value::Nested(_) => return None,
+        Value::Null | Value::Double(_) | Value::Text(_) | Value::Bytes(_) | Value::Nested(_) => return None,
     })
 }
 
@@ -769,17 +795,25 @@ fn incomparable(left: &DataType, right: &DataType) -> String {
     )
 }
 
-/// Two expressions as one type. A text that is written beside a TIMESTAMP is read as one.
+/// An example of a value, for the types that a string literal is coerced to in a comparison.
+fn example_literal(data_type: &DataType) -> Option<&'static str> {
+    match *data_type {
+        EVENT_TIME => Some("'2026-01-31 12:00:00'"),
+        DataType::Date32 => Some("'2026-01-31'"),
+        TIME => Some("'12:00:00'"),
+        DataType::Binary => Some("X'00ff'"),
+        _ => None,
+    }
+}
+
+/// Two expressions as one type. A string literal beside a TIMESTAMP, a DATE, a TIME or BYTES is cast to that type.
 fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
     for (text, moment, place) in [(&left, &right, 0), (&right, &left, 1)] {
         let literal = matches!(text.as_literal(), Some(Value::Text(_)));
-        if literal && [EVENT_TIME, DataType::Date32].contains(&moment.data_type) {
+        if literal && let Some(example) = example_literal(&moment.data_type) {
             let read = text.clone().cast_to(&moment.data_type);
             if read.as_literal() == Some(&Value::Null) {
-                let message = match moment.data_type == EVENT_TIME {
-                    true => format!("{text} is no TIMESTAMP; '2026-01-31 12:00:00' is one"),
-                    false => format!("{text} is no DATE; '2026-01-31' is one"),
-                };
+                let message = format!("{text} is no {}; {example} is one", type_name(&moment.data_type));
                 return Err(CallError::at(place, message));
             }
             return Ok(if place == 0 {
@@ -1009,6 +1043,7 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             }
         }
         "CURRENT_DATE" => Ok(Expr::call("NOW", Vec::new())?.cast_to(&DataType::Date32)),
+        "CURRENT_TIME" | "LOCALTIME" => Ok(Expr::call("NOW", Vec::new())?.cast_to(&TIME)),
         "DATEDIFF" => {
             let day = |expr: Expr| expr.cast(&DataType::Date32);
             Expr::arithmetic(Function::Subtract, day(next())?, day(next())?)
@@ -1182,20 +1217,28 @@ impl Expr {
 
     /// A moment, cut off to a unit.
     pub(crate) fn floored(self, unit: Unit) -> Result<Expr, CallError> {
+        if self.data_type == TIME {
+            return time_of_day::truncated(self, unit);
+        }
         let moment = Takes::Time.take(self, 1, "DATE_TRUNC")?;
         Ok(Expr::typed(Function::Floored(unit), vec![moment], EVENT_TIME, true))
     }
 
-    /// A DATE in place of a value that is the beginning of a day: `DATE '2026-03-01'` is written for both.
+    /// A DATE in place of a literal that is a midnight. Only planner version 1 needs it, whose DATE literals are TIMESTAMPs.
     pub(crate) fn day(self) -> Expr {
         match self.as_literal() {
-            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 => self.cast_to(&DataType::Date32),
+            Some(Value::Timestamp(ms)) if ms % 86_400_000 == 0 && accepted::is_version_1() => {
+                self.cast_to(&DataType::Date32)
+            }
             _ => self,
         }
     }
 
     /// A part of a moment.
     pub(crate) fn part(self, part: Part) -> Result<Expr, CallError> {
+        if self.data_type == TIME {
+            return time_of_day::part(self, part);
+        }
         let moment = Takes::Time.take(self, 0, "EXTRACT")?;
         Ok(Expr::typed(Function::Part(part), vec![moment], DataType::Int64, true))
     }
@@ -1220,6 +1263,9 @@ impl Expr {
 
     /// `left || right`.
     pub(crate) fn joined(left: Expr, right: Expr) -> Result<Expr, CallError> {
+        if left.data_type == DataType::Binary || right.data_type == DataType::Binary {
+            return bytes::concatenated(left, right);
+        }
         let left = Takes::Any.take(left, 0, "||")?;
         let right = Takes::Any.take(right, 1, "||")?;
         let mut parts = Vec::new();

@@ -284,4 +284,5 @@ pub(super) enum Keys {
     /// The bits of DOUBLEs, sorted.
     Floats(Vec<u64>),
     Texts(HashSet<String>),
+    Bytes(HashSet<Vec<u8>>),
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod accepted;
 pub(crate) mod budget;
+mod bytes;
 mod call;
 mod function;
 mod kernel;
@@ -15,6 +16,7 @@ mod replacement;
 mod show;
 #[cfg(test)]
 mod tests;
+mod time_of_day;
 mod types;
 mod value;
 mod zone;

@@ -4,13 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::{
-    Array, ArrayRef, BooleanArray, Date32Array, Decimal128Array, DurationMillisecondArray, Float64Array, Int32Array,
-    Int64Array, StringArray, TimestampMillisecondArray, new_null_array,
+    Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, DurationMillisecondArray, Float64Array,
+    Int32Array, Int64Array, StringArray, Time64MicrosecondArray, TimestampMillisecondArray, new_null_array,
 };
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
 pub use crate::batch::type_name;
-use crate::batch::{DataType, EVENT_TIME, TimeUnit};
+use crate::batch::{DataType, EVENT_TIME, TIME, TimeUnit};
+use crate::format::text::{hex, time_text};
 
 /// A single value.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,6 +45,10 @@ pub enum Value {
     Date(i32),
     /// An ARRAY or a ROW, as the only value of a column.
     Nested(ArrayRef),
+    /// A TIME, in microseconds since midnight.
+    Time(i64),
+    /// BYTES.
+    Bytes(Vec<u8>),
 }
 
 /// The type of the difference of two moments. No column has it.
@@ -54,6 +59,7 @@ impl Value {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Value::Text(text) => text.len(),
+            Value::Bytes(bytes) => bytes.len(),
             Value::Nested(array) => array.get_array_memory_size(),
             _ => 0,
         }
@@ -71,6 +77,8 @@ impl Value {
             Value::Timestamp(value) => Arc::new(TimestampMillisecondArray::from(vec![*value])),
             Value::Interval(value) => Arc::new(DurationMillisecondArray::from(vec![*value])),
             Value::Date(value) => Arc::new(Date32Array::from(vec![*value])),
+            Value::Time(value) => Arc::new(Time64MicrosecondArray::from(vec![*value])),
+            Value::Bytes(value) => Arc::new(BinaryArray::from(vec![value.as_slice()])),
             Value::Nested(array) => Arc::clone(array),
             Value::Decimal {
                 digits,
@@ -119,6 +127,12 @@ impl Value {
                 })
             }
             DataType::Date32 => any.downcast_ref::<Date32Array>().map(|a| Value::Date(a.value(row))),
+            &TIME => any
+                .downcast_ref::<Time64MicrosecondArray>()
+                .map(|a| Value::Time(a.value(row))),
+            DataType::Binary => any
+                .downcast_ref::<BinaryArray>()
+                .map(|a| Value::Bytes(a.value(row).to_vec())),
             DataType::List(_) | DataType::Struct(_) => Some(Value::Nested(array.slice(row, 1))),
             _ => None,
         }
@@ -138,6 +152,8 @@ impl Value {
             Value::Decimal { precision, scale, .. } => DataType::Decimal128(*precision, *scale),
             Value::Interval(_) => INTERVAL,
             Value::Date(_) => DataType::Date32,
+            Value::Time(_) => TIME,
+            Value::Bytes(_) => DataType::Binary,
             Value::Nested(array) => array.data_type().clone(),
         })
     }
@@ -174,6 +190,8 @@ impl fmt::Display for Value {
                 }
             }
             Value::Interval(ms) => write!(f, "INTERVAL '{}' SECOND", Seconds(*ms)),
+            Value::Time(micros) => write!(f, "TIME '{}'", time_text(*micros)),
+            Value::Bytes(bytes) => write!(f, "X'{}'", hex(bytes)),
             Value::Date(_) | Value::Nested(_) => {
                 let array = match self {
                     Value::Nested(array) => Arc::clone(array),

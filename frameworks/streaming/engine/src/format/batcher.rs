@@ -51,6 +51,7 @@ pub struct Batcher {
     charset: Option<Charset>,
     record_bytes_max: usize,
     blank: Blank,
+    is_binary: bool,
     bytes: usize,
 }
 
@@ -62,6 +63,7 @@ impl Batcher {
             charset: decoding.charset(),
             record_bytes_max: decoding.record_bytes_max(),
             blank: decoding.blank(),
+            is_binary: decoding.is_binary(),
             bytes: 0,
         }
     }
@@ -72,7 +74,7 @@ impl Batcher {
         if record.len() > self.record_bytes_max {
             return self.too_long(record, place, intake);
         }
-        let record = unmarked(record);
+        let record = if self.is_binary { record } else { unmarked(record) };
         let taken = match self.charset {
             None => self.decoder.record(record),
             Some(charset) => charset.utf8(record).and_then(|record| self.decoder.record(&record)),

@@ -1,10 +1,12 @@
 //! The values of a batch, row by row, for those who write them as text.
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, TimestampMillisecondType};
+use arrow_array::types::{
+    Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType, TimestampMillisecondType,
+};
 use arrow_array::{
-    Array, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array, StringArray,
-    TimestampMillisecondArray,
+    Array, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array, StringArray,
+    Time64MicrosecondArray, TimestampMillisecondArray,
 };
 use arrow_buffer::NullBuffer;
 
@@ -28,6 +30,8 @@ enum Values<'a> {
     Texts(&'a StringArray),
     Timestamps(&'a TimestampMillisecondArray),
     Dates(&'a Date32Array),
+    Times(&'a Time64MicrosecondArray),
+    Bytes(&'a BinaryArray),
     Nested(&'a dyn Array),
 }
 
@@ -43,16 +47,20 @@ pub(super) enum Cell<'a> {
     Text(&'a str),
     Timestamp(i64),
     Date(i32),
+    /// Microseconds since midnight.
+    Time(i64),
+    Bytes(&'a [u8]),
     /// An ARRAY or a ROW, and which row of the column it is.
     Nested(&'a dyn Array, usize),
 }
 
 impl Cell<'_> {
-    /// A moment or a day as a pattern says.
+    /// A TIMESTAMP, a DATE or a TIME as a pattern says.
     pub(super) fn by_pattern(self, pattern: &TimePattern) -> Option<String> {
         let moment = match self {
             Cell::Timestamp(moment) => moment,
             Cell::Date(day) => i64::from(day) * 86_400_000,
+            Cell::Time(micros) => micros / 1_000,
             _ => return None,
         };
         let mut text = String::new();
@@ -77,6 +85,8 @@ impl<'a> Cells<'a> {
             DataType::Utf8 => Values::Texts(array.as_string()),
             DataType::Timestamp(..) => Values::Timestamps(array.as_primitive::<TimestampMillisecondType>()),
             DataType::Date32 => Values::Dates(array.as_primitive::<Date32Type>()),
+            DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
+            DataType::Binary => Values::Bytes(array.as_binary()),
             DataType::List(_) | DataType::Struct(_) => Values::Nested(array),
             other => panic!("{other} is not a type of the planner's"),
         };
@@ -101,6 +111,8 @@ impl<'a> Cells<'a> {
             Values::Texts(array) => Cell::Text(array.value(row)),
             Values::Timestamps(array) => Cell::Timestamp(array.value(row)),
             Values::Dates(array) => Cell::Date(array.value(row)),
+            Values::Times(array) => Cell::Time(array.value(row)),
+            Values::Bytes(array) => Cell::Bytes(array.value(row)),
             Values::Nested(array) => Cell::Nested(array, row),
         }
     }

@@ -357,6 +357,8 @@ impl Encoder for CsvEncoder {
                     Cell::Text(value) => field.extend_from_slice(value.as_bytes()),
                     Cell::Timestamp(value) => self.settings.timestamps.write(value, &mut field),
                     Cell::Date(value) => text::write_date(value.into(), &mut field),
+                    Cell::Time(value) => text::write_time(value, &mut field),
+                    Cell::Bytes(value) => text::write_base64(value, &mut field),
                     Cell::Nested(array, row) => json::write_nested(array, row, self.settings.timestamps, &mut field),
                 }
                 self.put(&field, &mut records.bytes);

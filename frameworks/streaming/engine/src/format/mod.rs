@@ -16,6 +16,7 @@ mod raw;
 mod reader;
 mod rows;
 pub(crate) mod text;
+pub(crate) mod unavailable;
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub use self::lines::{Lines, Mark, Piece};
 use self::patterns::Patterns;
 pub use self::reader::LineReader;
 use self::text::Timestamps;
-use crate::batch::{RecordBatch, SchemaRef};
+use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
 pub use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
 
@@ -284,6 +285,12 @@ impl Decoding {
             Format::Csv(_) if self.columns.declared().fields().len() > 1 => Blank::Empty,
             Format::Csv(_) | Format::Raw => Blank::Never,
         }
+    }
+
+    /// Whether records are BYTES, in which a byte order mark is data.
+    fn is_binary(&self) -> bool {
+        let is_bytes = |field: &Arc<Field>| *field.data_type() == DataType::Binary;
+        matches!(self.format, Format::Raw) && self.columns.declared().fields().iter().all(is_bytes)
     }
 
     /// Makes a decoder. Sources use a [`Batcher`] around it.

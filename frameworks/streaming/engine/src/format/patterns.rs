@@ -1,6 +1,6 @@
 //! Times that are written as people write them: a pattern for a column, by the option `pattern.COLUMN`.
 
-use crate::batch::{DataType, EVENT_TIME, SchemaRef};
+use crate::batch::{DataType, EVENT_TIME, SchemaRef, TIME};
 use crate::calendar::TimePattern;
 use crate::options::{OptionError, Options};
 
@@ -21,12 +21,12 @@ impl Patterns {
         all.collect::<Result<_, _>>().map(Patterns)
     }
 
-    /// Checks that each is for a column of moments or days.
+    /// Checks that each is for a TIMESTAMP, a DATE or a TIME.
     pub(super) fn check(&self, schema: &SchemaRef) -> Result<(), OptionError> {
         for (name, _) in &self.0 {
             let field = schema.fields().iter().find(|field| field.name() == name);
-            if !field.is_some_and(|field| *field.data_type() == EVENT_TIME || *field.data_type() == DataType::Date32) {
-                let expected = "the name of a column that is a TIMESTAMP or a DATE, behind the point";
+            if !field.is_some_and(|field| [EVENT_TIME, DataType::Date32, TIME].contains(field.data_type())) {
+                let expected = "the name of a column that is a TIMESTAMP, a DATE or a TIME, behind the point";
                 return Err(OptionError::new(format!("{PREFIX}{name}"), expected));
             }
         }

@@ -1,4 +1,4 @@
-//! Records that are text without any form: the one column, a VARCHAR, is the record.
+//! Records without any form: the one column, a VARCHAR or BYTES, is the record.
 
 use super::cells::{Cell, cells};
 use super::patterns::Patterns;
@@ -7,10 +7,11 @@ use super::{Columns, Decoder, Encoder, Records, Unfit, text};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
 use crate::options::OptionError;
 
-/// Makes a row of any text.
+/// Makes a row of each record.
 #[derive(Debug)]
 pub(super) struct RawDecoder {
     rows: Rows,
+    is_text: bool,
 }
 
 /// Writes the one column.
@@ -19,8 +20,11 @@ pub(super) struct RawEncoder;
 
 fn check(schema: &SchemaRef) -> Result<(), OptionError> {
     match schema.fields().iter().as_slice() {
-        [field] if *field.data_type() == DataType::Utf8 => Ok(()),
-        _ => Err(OptionError::new("format", "one column, a VARCHAR, where it is raw")),
+        [field] if matches!(field.data_type(), DataType::Utf8 | DataType::Binary) => Ok(()),
+        _ => Err(OptionError::new(
+            "format",
+            "one column, a VARCHAR or BYTES, where it is raw",
+        )),
     }
 }
 
@@ -29,18 +33,21 @@ impl RawDecoder {
         check(columns.declared())?;
         Ok(RawDecoder {
             rows: Rows::new(columns.wanted(), &Patterns::default())?,
+            is_text: *columns.declared().field(0).data_type() == DataType::Utf8,
         })
     }
 }
 
 impl Decoder for RawDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
-        let text = text::utf8(record)?;
+        if self.is_text {
+            text::utf8(record)?;
+        }
         // Whoever only counts wants no column.
         if !self.rows.schema().fields().is_empty()
-            && let Values::Texts(texts) = &mut self.rows.column(0).values
+            && let Values::Texts(texts) | Values::Bytes(texts) = &mut self.rows.column(0).values
         {
-            texts.put(text.as_bytes());
+            texts.put(record);
         }
         self.rows.end()
     }
@@ -65,8 +72,10 @@ impl Encoder for RawEncoder {
     fn encode(&mut self, batch: &RecordBatch, records: &mut Records) {
         let cells = cells(batch);
         for row in 0..batch.num_rows() {
-            if let Some(Cell::Text(text)) = cells.first().map(|cells| cells.at(row)) {
-                records.bytes.extend_from_slice(text.as_bytes());
+            match cells.first().map(|cells| cells.at(row)) {
+                Some(Cell::Text(text)) => records.bytes.extend_from_slice(text.as_bytes()),
+                Some(Cell::Bytes(bytes)) => records.bytes.extend_from_slice(bytes),
+                _ => {}
             }
             records.end();
         }

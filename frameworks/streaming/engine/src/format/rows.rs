@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    ArrayRef, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array, RecordBatchOptions,
-    StringArray, TimestampMillisecondArray,
+    ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array,
+    RecordBatchOptions, StringArray, Time64MicrosecondArray, TimestampMillisecondArray,
 };
 use arrow_buffer::{BooleanBufferBuilder, NullBuffer, OffsetBuffer};
 
@@ -12,8 +12,8 @@ use super::patterns::Patterns;
 use super::text::{self, Timestamps};
 use super::{Unfit, json};
 use crate::batch::type_name;
-use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TimeUnit};
-use crate::calendar::TimePattern;
+use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit};
+use crate::calendar::{DAY, TimePattern};
 use crate::options::OptionError;
 
 /// The values of a column.
@@ -31,11 +31,12 @@ pub(super) enum Values {
     Texts(Texts),
     Timestamps(Vec<i64>),
     Dates(Vec<i32>),
-    /// Moments, or the days that begin with them, that are written by a pattern.
+    Times(Vec<i64>),
+    Bytes(Texts),
+    /// Timestamps that were read by a pattern. A DATE or a TIME takes its part of them.
     Patterned {
         values: Vec<i64>,
         pattern: TimePattern,
-        is_date: bool,
     },
     /// An ARRAY or a ROW, as JSON.
     Nested {
@@ -44,10 +45,9 @@ pub(super) enum Values {
     },
 }
 
-/// Texts, one behind the other.
+/// Texts or BYTES, one behind the other.
 #[derive(Debug)]
 pub(super) struct Texts {
-    /// UTF-8.
     bytes: Vec<u8>,
     /// Where each text begins; the last number is where the next one will.
     begins: Vec<i32>,
@@ -83,7 +83,6 @@ impl Rows {
                 column.values = Values::Patterned {
                     values: Vec::new(),
                     pattern: pattern.clone(),
-                    is_date: *field.data_type() == DataType::Date32,
                 };
             }
             Ok(column)
@@ -194,6 +193,8 @@ impl Column {
             DataType::Utf8 => Values::Texts(Texts::new()),
             DataType::Timestamp(TimeUnit::Millisecond, None) => Values::Timestamps(Vec::new()),
             DataType::Date32 => Values::Dates(Vec::new()),
+            &TIME => Values::Times(Vec::new()),
+            DataType::Binary => Values::Bytes(Texts::new()),
             DataType::List(item) => {
                 Column::new(item)?;
                 Values::Nested {
@@ -232,10 +233,10 @@ impl Column {
         match &mut self.values {
             Values::Booleans(values) => values.push(false),
             Values::Ints(values) | Values::Dates(values) => values.push(0),
-            Values::BigInts(values) | Values::Timestamps(values) => values.push(0),
+            Values::BigInts(values) | Values::Timestamps(values) | Values::Times(values) => values.push(0),
             Values::Doubles(values) => values.push(0.0),
             Values::Decimals { values, .. } => values.push(0),
-            Values::Texts(texts) | Values::Nested { texts, .. } => drop(texts.put(&[])),
+            Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => drop(texts.put(&[])),
             Values::Patterned { values, .. } => values.push(0),
         }
         self.nulls.push((self.length - 1) as u32);
@@ -272,7 +273,9 @@ impl Column {
             } => put(values, text::decimal(text, *precision, *scale)),
             Values::Timestamps(values) => put(values, timestamps.text(text)),
             Values::Dates(values) => put(values, text::date(text)),
-            Values::Patterned { values, pattern, .. } => put(
+            Values::Times(values) => put(values, text::time(text)),
+            Values::Bytes(values) => text::base64(text).is_some_and(|bytes| values.put(&bytes)),
+            Values::Patterned { values, pattern } => put(
                 values,
                 std::str::from_utf8(text).ok().and_then(|text| pattern.read(text)),
             ),
@@ -284,11 +287,11 @@ impl Column {
         match &mut self.values {
             Values::Booleans(values) => values.truncate(rows),
             Values::Ints(values) | Values::Dates(values) => values.truncate(rows),
-            Values::BigInts(values) | Values::Timestamps(values) => values.truncate(rows),
+            Values::BigInts(values) | Values::Timestamps(values) | Values::Times(values) => values.truncate(rows),
             Values::Doubles(values) => values.truncate(rows),
             Values::Decimals { values, .. } => values.truncate(rows),
             Values::Patterned { values, .. } => values.truncate(rows),
-            Values::Texts(texts) | Values::Nested { texts, .. } => {
+            Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => {
                 texts.begins.truncate(rows + 1);
                 texts.bytes.truncate(texts.begins[rows] as usize);
             }
@@ -322,10 +325,14 @@ impl Column {
                 let array = array.with_precision_and_scale(*precision, *scale);
                 Arc::new(array.expect("values were read for this precision"))
             }
-            Values::Patterned {
-                values, is_date: true, ..
-            } => {
-                let days = values.drain(..).map(|moment| moment.div_euclid(86_400_000) as i32);
+            Values::Times(values) => Arc::new(Time64MicrosecondArray::new(fresh(values).into(), nulls)),
+            Values::Bytes(values) => Arc::new(values.take_bytes(nulls)),
+            Values::Patterned { values, .. } if self.data_type == TIME => {
+                let times = values.drain(..).map(|ms| ms.rem_euclid(DAY) * 1_000);
+                Arc::new(Time64MicrosecondArray::new(times.collect(), nulls))
+            }
+            Values::Patterned { values, .. } if self.data_type == DataType::Date32 => {
+                let days = values.drain(..).map(|ms| ms.div_euclid(DAY) as i32);
                 Arc::new(Date32Array::new(days.collect::<Vec<_>>().into(), nulls))
             }
             Values::Patterned { values, .. } => Arc::new(TimestampMillisecondArray::new(fresh(values).into(), nulls)),
@@ -384,13 +391,16 @@ impl Texts {
     }
 
     fn take(&mut self, nulls: Option<NullBuffer>) -> StringArray {
-        let begins = fresh(&mut self.begins);
-        self.begins.push(0);
-        let array = StringArray::try_new(OffsetBuffer::new(begins.into()), fresh(&mut self.bytes).into(), nulls);
-        array.expect("texts are UTF-8")
+        StringArray::try_from_binary(self.take_bytes(nulls)).expect("texts are UTF-8")
     }
 
-    /// Puts a text, which is UTF-8. True, as there is no text that a VARCHAR could not hold.
+    fn take_bytes(&mut self, nulls: Option<NullBuffer>) -> BinaryArray {
+        let begins = fresh(&mut self.begins);
+        self.begins.push(0);
+        BinaryArray::new(OffsetBuffer::new(begins.into()), fresh(&mut self.bytes).into(), nulls)
+    }
+
+    /// Puts a value, which for a VARCHAR must be UTF-8. Always returns true.
     #[inline]
     pub(super) fn put(&mut self, text: &[u8]) -> bool {
         match text.first_chunk::<8>() {
@@ -414,7 +424,7 @@ pub(super) fn unreadable(field: &Field, data_type: &DataType) -> OptionError {
     OptionError::new(
         "format",
         format!(
-            "columns of BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL, VARCHAR, TIMESTAMP, DATE, ARRAY and ROW; {} is {}",
+            "columns of BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL, VARCHAR, BYTES, TIMESTAMP, DATE, TIME, ARRAY and ROW; {} is {}",
             field.name(),
             type_name(data_type)
         ),

@@ -1,4 +1,7 @@
-//! Values as people and other programs write them: numbers, TRUE and FALSE, dates and times.
+//! Values as people and other programs write them: numbers, TRUE and FALSE, dates, times and bytes.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
 use super::Unfit;
 use crate::options::{OptionError, Options};
@@ -203,17 +206,35 @@ pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
     let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
         return rest.is_empty().then_some(midnight);
     };
-    let (hour, rest) = two(rest, 23)?;
+    let (micros, rest) = begin_time(rest, 23)?;
+    midnight.checked_add(micros / 1_000 - zone(rest)? * 60_000)
+}
+
+/// Microseconds since midnight from a time of ISO 8601, up to 24:00:00. A time with an offset is converted to UTC.
+pub(crate) fn time(text: &[u8]) -> Option<i64> {
+    let (micros, rest) = match text {
+        [hour, b':', rest @ ..] => {
+            return time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
+        }
+        _ => begin_time(text, 24).filter(|(micros, _)| *micros <= DAY_MS * 1_000)?,
+    };
+    match zone(rest)? {
+        0 => Some(micros),
+        minutes => Some((micros - minutes * 60_000_000).rem_euclid(DAY_MS * 1_000)),
+    }
+}
+
+/// The microseconds of a time at the beginning.
+fn begin_time(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
+    let (hour, rest) = two(text, hour_max)?;
     let (minute, rest) = two(rest.strip_prefix(b":")?, 59)?;
     let (second, rest) = match rest.strip_prefix(b":") {
         // The sixtieth second is one that was put in: the clock shows the next one.
         Some(rest) => two(rest, 60)?,
         None => (0, rest),
     };
-    let (millis, rest) = fraction(rest)?;
-    let offset = zone(rest)?;
-    let time = ((hour * 60 + minute) * 60 + second) * 1_000 + millis;
-    midnight.checked_add(time - offset * 60_000)
+    let (micros, rest) = fraction(rest)?;
+    Some((((hour * 60 + minute) * 60 + second) * 1_000_000 + micros, rest))
 }
 
 fn two(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
@@ -228,8 +249,8 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     };
     let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let digit = |place: usize| digits[..count].get(place).map_or(0, |byte| i64::from(byte - b'0'));
-    let millis = digit(0) * 100 + digit(1) * 10 + digit(2);
-    (count > 0).then_some((millis, &digits[count..]))
+    let micros = (0..6).fold(0, |micros, place| micros * 10 + digit(place));
+    (count > 0).then_some((micros, &digits[count..]))
 }
 
 /// How many minutes a zone is before UTC.
@@ -379,6 +400,65 @@ pub(super) fn write_timestamp(millis: i64, bytes: &mut Vec<u8>) {
     bytes.push(b'Z');
 }
 
+/// Appends a time of ISO 8601. Its fraction has no trailing zeros.
+pub(super) fn write_time(micros: i64, bytes: &mut Vec<u8>) {
+    let seconds = micros / 1_000_000;
+    write_padded(seconds / 3_600, 2, bytes);
+    for number in [seconds / 60 % 60, seconds % 60] {
+        bytes.push(b':');
+        write_padded(number, 2, bytes);
+    }
+    if micros % 1_000_000 != 0 {
+        bytes.push(b'.');
+        write_padded(micros % 1_000_000, 6, bytes);
+        while bytes.pop_if(|digit| *digit == b'0').is_some() {}
+    }
+}
+
+/// A time as [`write_time`] writes it.
+pub(crate) fn time_text(micros: i64) -> String {
+    let mut bytes = Vec::new();
+    write_time(micros, &mut bytes);
+    bytes.into_iter().map(char::from).collect()
+}
+
+/// Decodes base64 of the standard or the URL alphabet, with or without padding.
+pub(crate) fn base64(text: &[u8]) -> Option<Vec<u8>> {
+    let unpadded = text
+        .strip_suffix(b"==")
+        .or_else(|| text.strip_suffix(b"="))
+        .unwrap_or(text);
+    STANDARD_NO_PAD
+        .decode(unpadded)
+        .or_else(|_| URL_SAFE_NO_PAD.decode(unpadded))
+        .ok()
+}
+
+/// Appends standard base64 with padding.
+pub(super) fn write_base64(value: &[u8], bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(STANDARD.encode(value).as_bytes());
+}
+
+/// Two lower-case hexadecimal digits for each byte.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
+}
+
+/// Decodes pairs of hexadecimal digits.
+pub(crate) fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
+    let (pairs, []) = text.as_chunks::<2>() else {
+        return None;
+    };
+    let digit = |digit: u8| char::from(digit).to_digit(16);
+    pairs
+        .iter()
+        .map(|[high, low]| Some((digit(*high)? << 4 | digit(*low)?) as u8))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -489,6 +569,11 @@ mod tests {
             prop_assert!(read == float || read.is_nan() && float.is_nan());
             prop_assert_eq!(date(written(|bytes| write_date(days.into(), bytes)).as_bytes()), Some(days));
             let millis = i64::from(days) * 86_400_000 + number % 86_400_000;
+            let micros = number.rem_euclid(86_400_000_001);
+            prop_assert_eq!(time(time_text(micros).as_bytes()), Some(micros));
+            let value = &wide.to_le_bytes()[..scale as usize];
+            prop_assert_eq!(base64(written(|bytes| write_base64(value, bytes)).as_bytes()), Some(value.to_vec()));
+            prop_assert_eq!(from_hex(hex(value).as_bytes()), Some(value.to_vec()));
             for unit in [Timestamps::Iso, Timestamps::Milliseconds, Timestamps::Seconds, Timestamps::Microseconds] {
                 prop_assert_eq!(unit.text(written(|bytes| unit.write(millis, bytes)).as_bytes()), Some(millis));
             }
@@ -497,7 +582,7 @@ mod tests {
         #[test]
         fn no_text_stops_the_reading(text in "[-+0-9:.,TZe ]{0,24}") {
             let text = text.as_bytes();
-            let _ = (integer(text), double(text), decimal(text, 38, 10), decimal(text, 5, -3), timestamp(text), date(text), Timestamps::Seconds.text(text));
+            let _ = (integer(text), double(text), decimal(text, 38, 10), decimal(text, 5, -3), timestamp(text), date(text), time(text), from_hex(text), Timestamps::Seconds.text(text));
         }
     }
 }

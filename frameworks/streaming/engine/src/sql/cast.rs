@@ -14,6 +14,7 @@ pub(super) fn cut(value: Expr, wanted: &SqlType) -> Result<Expr, CallError> {
         },
         SqlType::String(Some(length)) => text(value, *length),
         SqlType::Timestamp(Some(places), _) | SqlType::Datetime(Some(places)) => moment(value, *places),
+        SqlType::Time(Some(places @ 0..=3), _) => moment(value.floored(Unit::Millisecond)?, *places),
         SqlType::TinyInt(_) => within(value, i8::MIN.into(), i8::MAX.into()),
         SqlType::SmallInt(_) => within(value, i16::MIN.into(), i16::MAX.into()),
         _ => Ok(value),

@@ -4,7 +4,7 @@ use sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField,
     DuplicateTreatment, ExactNumberInfo, Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr,
     FunctionArguments, Ident, InTarget, Interval, OrderByExpr, OrderBySort, Query, Spanned, StructField, Subscript,
-    TimezoneInfo, TrimWhereField, UnaryOperator, Value as SqlValue, WindowType,
+    TrimWhereField, UnaryOperator, Value as SqlValue, WindowType,
 };
 use sqlparser::tokenizer::Span;
 
@@ -14,9 +14,10 @@ use super::error::Refusal;
 use super::over::{Overs, is_over};
 use super::relation::{self, Column, Ranking};
 use super::window;
-use crate::batch::{DataType, EVENT_TIME, Field};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME};
 use crate::expr::{
-    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, Zone, budget, list_of, unit, unit_names, whole,
+    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, Zone, accepted, budget, list_of, unit,
+    unit_names, whole,
 };
 use crate::plan::Descending;
 
@@ -74,8 +75,8 @@ impl<'a> Binder<'a> {
             Ast::TypedString(text) => {
                 let value = literal(&text.value.value, text.value.span)?;
                 let data_type = match text.data_type {
-                    // The moment at which it begins. Beside a DATE it is one: see [`Expr::day`].
-                    SqlType::Date => EVENT_TIME,
+                    // Stored state may hold it as a TIMESTAMP. Beside a DATE it is one: see [`Expr::day`].
+                    SqlType::Date if accepted::is_version_1() => EVENT_TIME,
                     ref other => self::data_type(other).map_err(|message| Refusal::new(text.value.span, message))?,
                 };
                 let cast = value
@@ -429,6 +430,12 @@ impl<'a> Binder<'a> {
             let months = Expr::literal(Value::BigInt(sign * months));
             return self.bind(left)?.plus(months, Unit::Month).or_at(&[left, right]);
         }
+        if let (BinaryOperator::Plus, Ast::Interval(interval)) = (op, left)
+            && let Length::Months(months) = length_of(interval)?
+        {
+            let months = Expr::literal(Value::BigInt(months));
+            return self.bind(right)?.plus(months, Unit::Month).or_at(&[right, left]);
+        }
         if let BinaryOperator::Arrow | BinaryOperator::LongArrow = op {
             return self.member(left, *op == BinaryOperator::LongArrow, right);
         }
@@ -744,6 +751,10 @@ fn literal(value: &SqlValue, span: Span) -> Result<Expr, Refusal> {
         SqlValue::Null => Value::Null,
         SqlValue::Boolean(truth) => Value::Boolean(*truth),
         SqlValue::SingleQuotedString(text) => Value::Text(text.clone()),
+        SqlValue::HexStringLiteral(digits) => {
+            let message = "BYTES are written with two hexadecimal digits for each byte: X'00ff'";
+            Value::Bytes(crate::format::text::from_hex(digits.as_bytes()).ok_or_else(|| Refusal::new(span, message))?)
+        }
         SqlValue::Number(digits, _) => {
             let number = number(digits);
             number.ok_or_else(|| Refusal::new(span, format!("{digits} has too many digits: 38 are the most")))?
@@ -802,7 +813,8 @@ pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
         SqlValue::SingleQuotedString(text) | SqlValue::Number(text, _) => text.trim(),
         _ => return Err(wrong()),
     };
-    if interval.last_field.is_some() || interval.leading_precision.is_some() {
+    // The precision in `DAY (3)` only says how many digits there may be.
+    if interval.last_field.is_some() {
         return Err(wrong());
     }
     let (number, unit_name) = match &interval.leading_field {
@@ -855,9 +867,12 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
     };
     Ok(match data_type {
         SqlType::Boolean | SqlType::Bool => DataType::Boolean,
-        SqlType::TinyInt(_) | SqlType::SmallInt(_) | SqlType::Int(_) | SqlType::Integer(_) | SqlType::Int4(_) => {
-            DataType::Int32
-        }
+        SqlType::TinyInt(_)
+        | SqlType::SmallInt(_)
+        | SqlType::Int(_)
+        | SqlType::Integer(_)
+        | SqlType::Int2(_)
+        | SqlType::Int4(_) => DataType::Int32,
         SqlType::BigInt(_) | SqlType::Int8(_) | SqlType::Int64 => DataType::Int64,
         SqlType::Float(_) | SqlType::Real | SqlType::Float4 | SqlType::Float8 | SqlType::Float64 => DataType::Float64,
         SqlType::Double(_) | SqlType::DoublePrecision => DataType::Float64,
@@ -869,13 +884,17 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
         SqlType::Varchar(_) | SqlType::Text | SqlType::String(_) | SqlType::Char(_) | SqlType::CharacterVarying(_) => {
             DataType::Utf8
         }
-        SqlType::Timestamp(precision, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone)
-        | SqlType::Datetime(precision)
+        SqlType::Timestamp(precision, _) | SqlType::Datetime(precision)
             if precision.is_none_or(|precision| precision <= 9) =>
         {
             EVENT_TIME
         }
         SqlType::Date => DataType::Date32,
+        SqlType::Time(precision, _) if precision.is_none_or(|precision| precision <= 9) => TIME,
+        SqlType::Bytes(_) | SqlType::Bytea | SqlType::Varbinary(_) | SqlType::Binary(_) | SqlType::Blob(_) => {
+            DataType::Binary
+        }
+        SqlType::Uuid => DataType::Utf8,
         SqlType::Array(
             ArrayElemTypeDef::AngleBracket(element)
             | ArrayElemTypeDef::SquareBracket(element, _)
@@ -901,8 +920,8 @@ pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
         SqlType::Map(..) | SqlType::JSON | SqlType::JSONB => DataType::Utf8,
         other => {
             return Err(format!(
-                "there is no type {other}; there is: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), VARCHAR, DATE, ARRAY<...>, \
-                 ROW<name TYPE, ...>, and TIMESTAMP, which is UTC and has milliseconds"
+                "there is no type {other}; there is: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), VARCHAR, BYTES, DATE, TIME, \
+                 ARRAY<...>, ROW<name TYPE, ...>, and TIMESTAMP, which is UTC and has milliseconds"
             ));
         }
     })

@@ -16,7 +16,7 @@ use crate::updates::left;
 /// Each column's name, type, and value in row `n` as JSON.
 type Column = (&'static str, &'static str, fn(u32) -> String);
 
-const COLUMNS: [Column; 10] = [
+const COLUMNS: [Column; 12] = [
     ("i", "INT", |n| (n * 7 % 5).to_string()),
     ("b", "BIGINT", |n| (u64::from(n % 4) << 33).to_string()),
     ("f", "DOUBLE", |n| format!("{}.5", n % 6)),
@@ -25,6 +25,8 @@ const COLUMNS: [Column; 10] = [
     ("l", "BOOLEAN", |n| (n % 3 == 0).to_string()),
     ("t", "TIMESTAMP", |n| format!("\"2026-03-01T00:00:{:02}Z\"", n % 7)),
     ("y", "DATE", |n| format!("\"2026-03-{:02}\"", 1 + n % 5)),
+    ("o", "TIME", |n| format!("\"{:02}:30:00.000{}\"", n * 5 % 24, n % 3)),
+    ("x", "BYTES", |n| format!("\"/{}A=\"", n % 4)),
     ("a", "ARRAY<INT>", |n| format!("[{}, null]", n % 3)),
     ("r", "ROW<v INT, w ROW<z VARCHAR>>", |n| {
         format!("{{\"v\": {}, \"w\": {{\"z\": \"z\"}}}}", n % 3)

@@ -114,13 +114,17 @@ fn column(field: &Field, sequence: bool, given: &mut Given) -> Result<Column, Op
 }
 
 fn number(data_type: &DataType) -> bool {
-    data_type.is_numeric() || matches!(data_type, DataType::Timestamp(..) | DataType::Date32)
+    data_type.is_numeric()
+        || matches!(
+            data_type,
+            DataType::Timestamp(..) | DataType::Date32 | DataType::Time64(_)
+        )
 }
 
 fn random(field: &Field, given: &mut Given) -> Result<Kind, OptionError> {
     Ok(match field.data_type() {
         DataType::Boolean => Kind::Booleans,
-        DataType::Utf8 => Kind::Texts {
+        DataType::Utf8 | DataType::Binary => Kind::Texts {
             length: length(field, given)?,
         },
         DataType::Float32 | DataType::Float64 => {
@@ -139,7 +143,7 @@ fn random(field: &Field, given: &mut Given) -> Result<Kind, OptionError> {
         _ => {
             return Err(OptionError::new(
                 field.name(),
-                "a number, TIMESTAMP, DATE, BOOLEAN or VARCHAR",
+                "a number, TIMESTAMP, DATE, TIME, BOOLEAN, VARCHAR or BYTES",
             ));
         }
     })
@@ -187,18 +191,25 @@ impl Column {
                 let flips = numbers.all().map(|number| Some(dice(number).below(2) == 1));
                 Arc::new(flips.collect::<BooleanArray>())
             }
-            Kind::Texts { length } => Arc::new(
-                numbers
-                    .all()
-                    .map(|number| Some(text(dice(number), length)))
-                    .collect::<StringArray>(),
-            ),
+            Kind::Texts { length } => {
+                let texts = numbers.all().map(|number| text(dice(number), length));
+                self.cast_array(&(Arc::new(StringArray::from_iter_values(texts)) as ArrayRef))
+            }
             Kind::Now => self.cast(std::iter::repeat_n(now_ms(), numbers.count)),
             Kind::Emitted => numbers.emitted(),
         }
     }
 
     fn cast(&self, values: impl Iterator<Item = i64>) -> ArrayRef {
+        // For a TIME a number is the seconds since midnight.
+        let is_time = matches!(self.data_type, DataType::Time64(_));
+        let values = values.map(|value| {
+            if is_time {
+                value.rem_euclid(86_400) * 1_000_000
+            } else {
+                value
+            }
+        });
         self.cast_array(&(Arc::new(Int64Array::from_iter_values(values)) as ArrayRef))
     }
 

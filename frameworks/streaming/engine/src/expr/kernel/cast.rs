@@ -4,8 +4,8 @@ use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, new_null_array};
 use arrow_cast::{CastOptions, cast_with_options};
 
-use super::time;
-use crate::batch::{DataType, EVENT_TIME};
+use super::{time, time_of_day};
+use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::format::{is_nested, nested_of, nested_texts};
 
 pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
@@ -22,6 +22,10 @@ pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
         (from, DataType::Utf8) if *from == EVENT_TIME => time::texts(array),
         (from, DataType::Int32) if *from == EVENT_TIME => made(&made(array, &DataType::Int64), data_type),
         (DataType::Int32, to) if *to == EVENT_TIME => made(&made(array, &DataType::Int64), data_type),
+        (DataType::Utf8, &TIME) => time_of_day::parsed(array),
+        (&TIME, DataType::Utf8) => time_of_day::texts(array),
+        (&EVENT_TIME, &TIME) => time_of_day::of_timestamps(array),
+        (&TIME, &EVENT_TIME) => time_of_day::as_timestamps(array),
         _ => made(array, data_type),
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::{
-    Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, TimestampMillisecondType,
+    Date32Type, Decimal128Type, DurationMillisecondType, Float64Type, Int32Type, Int64Type, Time64MicrosecondType,
+    TimestampMillisecondType,
 };
 use arrow_array::{Array, ArrayRef, BooleanArray, new_null_array};
 use arrow_buffer::{BooleanBuffer, NullBuffer};
@@ -127,6 +128,10 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
             let values = array.as_string::<i32>();
             BooleanBuffer::collect_bool(rows, |row| keys.contains(values.value(row)))
         }
+        (Keys::Bytes(keys), _) => {
+            let values = array.as_binary::<i32>();
+            BooleanBuffer::collect_bool(rows, |row| keys.contains(values.value(row)))
+        }
         (Keys::Floats(keys), _) => {
             let values = array.as_primitive::<Float64Type>().values();
             BooleanBuffer::collect_bool(rows, |row| keys.binary_search(&float_bits(values[row])).is_ok())
@@ -134,6 +139,7 @@ fn within(set: &Set, operand: &Operand, rows: usize) -> BooleanArray {
         (_, DataType::Int32) => whole!(Int32Type),
         (_, DataType::Int64) => whole!(Int64Type),
         (_, DataType::Timestamp(..)) => whole!(TimestampMillisecondType),
+        (_, DataType::Time64(_)) => whole!(Time64MicrosecondType),
         (_, DataType::Date32) => whole!(Date32Type),
         (_, DataType::Duration(..)) => whole!(DurationMillisecondType),
         (_, DataType::Decimal128(..)) => whole!(Decimal128Type),

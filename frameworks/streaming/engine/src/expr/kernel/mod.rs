@@ -1,11 +1,13 @@
 //! Functions over the columns of a batch, one file for each kind. None of them fails: where a row has no result, it is NULL.
 
+mod bytes;
 mod cast;
 mod logic;
 mod nested;
 mod number;
 mod text;
 pub(super) mod time;
+mod time_of_day;
 mod truth;
 
 use std::sync::Arc;
@@ -16,9 +18,9 @@ use arrow_array::{
     Array, ArrayRef, ArrowPrimitiveType, BooleanArray, Datum, PrimitiveArray, Scalar, StringArray, new_null_array,
 };
 
-use super::function::Function;
+use super::function::{Change, Function};
 use super::nested::Nested;
-use crate::batch::DataType;
+use crate::batch::{DataType, TIME};
 
 /// The results of an argument: one for each row, or a single one for all of them.
 #[derive(Debug, Clone)]
@@ -128,7 +130,18 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
     if strict && operands.iter().any(Operand::is_null) {
         return new_null_array(data_type, rows);
     }
+    let first_is = |data_type: DataType| {
+        operands
+            .first()
+            .is_some_and(|first| *first.array.data_type() == data_type)
+    };
     match function {
+        Function::Add | Function::Subtract if first_is(TIME) => time_of_day::calculate(function, operands, rows),
+        Function::Bytes | Function::Change(Change::Md5 | Change::Sha256) | Function::Join | Function::Substring
+            if first_is(DataType::Binary) =>
+        {
+            bytes::call(function, operands, rows)
+        }
         Function::Add
         | Function::Subtract
         | Function::Multiply

@@ -13,6 +13,7 @@ use super::{Operand, Texts};
 use crate::expr::function::{Change, Ends, Function};
 use crate::expr::replacement::Replacement;
 use crate::format;
+use crate::format::text::hex;
 
 /// The longest text that a function gives, in bytes.
 const BYTES_MAX: usize = 1 << 20;
@@ -209,19 +210,11 @@ fn changed(change: Change, text: &str, into: &mut String) -> Option<()> {
                 within = character.is_alphanumeric();
             }
         }
-        Change::Md5 => hexadecimal(&md5::Md5::digest(text), into),
-        Change::Sha256 => hexadecimal(&sha2::Sha256::digest(text), into),
+        Change::Md5 => into.push_str(&hex(&md5::Md5::digest(text))),
+        Change::Sha256 => into.push_str(&hex(&sha2::Sha256::digest(text))),
         Change::Upper => into.push_str(&text.to_uppercase()),
     }
     Some(())
-}
-
-fn hexadecimal(bytes: &[u8], into: &mut String) {
-    use std::fmt::Write;
-    for byte in bytes {
-        // Writing to a string does not fail.
-        let _ = write!(into, "{byte:02x}");
-    }
 }
 
 /// A text of just so many characters.

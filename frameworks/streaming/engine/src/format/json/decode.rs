@@ -203,7 +203,8 @@ impl JsonDecoder {
             b't' | b'f' => {
                 let word: &[u8] = if next == b't' { b"true" } else { b"false" };
                 scanner.word_is(word)?;
-                column.put_text(word, self.timestamps)
+                // `true` would pass as base64.
+                !matches!(column.values, Values::Bytes(_)) && column.put_text(word, self.timestamps)
             }
             // An array or an object is text, as it stands.
             _ => {
@@ -240,7 +241,7 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
     let whole = || number.integer().or_else(|| text::integer(text::whole(number.text)));
     let small = || whole().and_then(|number| i32::try_from(number).ok());
     match &mut column.values {
-        Values::Booleans(_) => false,
+        Values::Booleans(_) | Values::Times(_) | Values::Bytes(_) => false,
         Values::Dates(values) if timestamps == Timestamps::Iso => put(values, text::date(number.text)),
         Values::Ints(values) | Values::Dates(values) => put(values, small()),
         Values::BigInts(values) => put(values, whole()),

@@ -59,6 +59,8 @@ pub(super) fn put(timestamps: Timestamps, cell: Cell<'_>, bytes: &mut Vec<u8>) {
         }
         Cell::Timestamp(value) => timestamps.write(value, bytes),
         Cell::Date(value) => quoted(bytes, |bytes| text::write_date(value.into(), bytes)),
+        Cell::Time(value) => quoted(bytes, |bytes| text::write_time(value, bytes)),
+        Cell::Bytes(value) => quoted(bytes, |bytes| text::write_base64(value, bytes)),
         Cell::Nested(array, row) => super::write_nested(array, row, timestamps, bytes),
     }
 }

@@ -157,6 +157,7 @@ fn column(nodes: &[Option<&Node<'_>>], data_type: &DataType) -> ArrayRef {
             match &node.kind {
                 Kind::Null => false,
                 Kind::Text(text) => column.put_text(text.as_bytes(), Timestamps::Milliseconds),
+                _ if *data_type == DataType::Binary => false,
                 _ => column.put_text(node.text.as_bytes(), Timestamps::Milliseconds),
             }
         }),

@@ -97,9 +97,10 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Collect(order), _) => {
             Box::new(Collect::new(argument, &aggregate.data_type, order, aggregate.distinct))
         }
-        (Function::Min | Function::Max, Some(rows @ DataType::Struct(_))) => {
-            Box::new(Foremost::new(rows, aggregate.function == Function::Max))
-        }
+        (
+            Function::Min | Function::Max,
+            Some(rows @ (DataType::Struct(_) | DataType::Binary | DataType::Time64(_))),
+        ) => Box::new(Foremost::new(rows, aggregate.function == Function::Max)),
         (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
         (Function::Count, _) if aggregate.distinct => super::distinct::new(argument),
         (Function::Count, _) => Box::<Count>::default(),

@@ -107,7 +107,7 @@ impl Accumulator for Collect {
     }
 }
 
-/// The least or the greatest of rows, by their first column, and then the next ones.
+/// The least or the greatest value in the row format. A ROW is ordered by its first column, and then the next ones.
 #[derive(Debug)]
 pub(super) struct Foremost {
     data_type: DataType,
@@ -119,7 +119,7 @@ impl Foremost {
     pub(super) fn new(data_type: &DataType, greatest: bool) -> Foremost {
         let fields = match data_type {
             DataType::Struct(fields) => fields.iter().map(|field| field.data_type().clone()).collect(),
-            _ => Vec::new(),
+            other => vec![other.clone()],
         };
         Foremost {
             data_type: data_type.clone(),
@@ -147,7 +147,9 @@ impl Accumulator for Foremost {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
-        let columns = argument.as_struct().columns();
+        let columns = argument
+            .as_struct_opt()
+            .map_or(std::slice::from_ref(argument), |rows| rows.columns());
         let values = self.format.rows(columns);
         rows.each(slots, |row, slot| {
             if columns.first().is_some_and(|first| first.is_valid(row)) {
@@ -165,10 +167,10 @@ impl Accumulator for Foremost {
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         let null = self.format.null();
         let values = slots.iter().map(|slot| self.values[*slot as usize].as_deref());
-        let columns = self.format.columns(values.clone().map(|value| value.unwrap_or(&null)));
+        let mut columns = self.format.columns(values.clone().map(|value| value.unwrap_or(&null)));
         let nulls: Vec<bool> = values.map(|value| value.is_some()).collect();
         let DataType::Struct(fields) = &self.data_type else {
-            return arrow_array::new_null_array(&self.data_type, slots.len());
+            return columns.remove(0);
         };
         let rows = arrow_array::StructArray::try_new(fields.clone(), columns, Some(nulls.into()));
         rows.map_or_else(
