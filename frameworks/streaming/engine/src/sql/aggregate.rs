@@ -32,6 +32,8 @@ pub(super) struct Wanted {
     pub(super) distinct: bool,
     pub(super) filter: Option<Expr>,
     pub(super) data_type: DataType,
+    /// Whether it is `GROUPING(argument)`: a constant of each grouping set, which no step computes.
+    pub(super) is_grouping: bool,
 }
 
 impl Wanted {
@@ -88,7 +90,20 @@ impl Wanted {
             distinct: distinct && counts,
             filter,
             data_type,
+            is_grouping: false,
         })
+    }
+
+    /// `GROUPING(key)`
+    pub(super) fn grouping(key: Expr) -> Wanted {
+        Wanted {
+            function: Function::Count,
+            argument: Some(key),
+            distinct: false,
+            filter: None,
+            data_type: DataType::Int64,
+            is_grouping: true,
+        }
     }
 
     pub(super) fn nullable(&self) -> bool {

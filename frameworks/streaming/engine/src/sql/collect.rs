@@ -12,13 +12,15 @@ use crate::batch::DataType;
 use crate::expr::{CallError, Expr, Function as Scalar, Value, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
 
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 19] = [
     "ARG_MAX",
     "ARG_MIN",
     "ARRAY_AGG",
     "BOOL_AND",
     "BOOL_OR",
     "EVERY",
+    "GROUPING",
+    "GROUPING_ID",
     "GROUP_CONCAT",
     "LISTAGG",
     "MAX_BY",
@@ -182,6 +184,16 @@ impl Binder<'_> {
                 }
                 self.plain(if name == "BOOL_OR" { "MAX" } else { "MIN" }, value, filter)
             }
+            "GROUPING" | "GROUPING_ID" => {
+                takes(1, 63, "key, ...")?;
+                let mut bits = self.column_of_aggregate(name, Wanted::grouping(next()));
+                for _ in 1..count {
+                    let shifted = Expr::arithmetic(Scalar::Multiply, bits, Expr::literal(Value::BigInt(2)))?;
+                    let bit = self.column_of_aggregate(name, Wanted::grouping(next()));
+                    bits = Expr::arithmetic(Scalar::Add, shifted, bit)?;
+                }
+                Ok(bits)
+            }
             "ANY_VALUE" => {
                 takes(1, 1, "value")?;
                 self.plain("FIRST_VALUE", next(), filter)
@@ -228,6 +240,7 @@ impl Binder<'_> {
             distinct,
             filter,
             data_type: list_of(element),
+            is_grouping: false,
         };
         self.column_of_aggregate("ARRAY_AGG", wanted)
     }

@@ -188,12 +188,23 @@ impl Planner {
     }
 
     /// The rows of one relation for which the condition is TRUE.
-    fn alone(&mut self, mut relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
+    fn alone(&mut self, relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
         let mut conditions = Vec::new();
         let span = condition.map_or(Span::empty(), Ast::span);
         if let Some(ast) = condition {
             conjuncts(Binder::new(&relation.columns).condition(ast)?, &mut conditions);
         }
+        self.restricted(relation, conditions, span, scope)
+    }
+
+    /// The rows for which all conditions are TRUE. A bound on a pending ROW_NUMBER makes a top-n step.
+    pub(super) fn restricted(
+        &mut self,
+        mut relation: Relation,
+        mut conditions: Vec<Expr>,
+        span: Span,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
         if let Some(ranking) = relation.ranking.take() {
             let rows = conditions
                 .iter()

@@ -12,6 +12,7 @@ use super::relation::{
     AGGREGATES, Bounds, NUMBER, OVERS, Relation, Shape, WINDOW_START, Windows, last_moment, uses, window_end,
     window_start,
 };
+use super::select::is_added;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value};
 use crate::plan::{Aggregate, Kind, Window};
@@ -23,7 +24,7 @@ pub(super) struct Grouped {
     pub(super) windows: Windows,
     /// What the rows were grouped by, and what that is now.
     keys: Vec<(Expr, Expr)>,
-    aggregates: Vec<Expr>,
+    pub(super) aggregates: Vec<Expr>,
 }
 
 impl Grouped {
@@ -37,9 +38,10 @@ impl Grouped {
 
     /// An expression over the rows that were grouped, as one over the groups. An error is a column that groups do not have.
     pub(super) fn rewritten(&self, expr: &Expr) -> Result<Expr, String> {
-        let mut unknown = None;
+        let (mut unknown, mut has_absent_key) = (None, false);
         let expr = expr.replaced(&mut |part| {
             if let Some((_, key)) = self.keys.iter().find(|(before, _)| before == part) {
+                has_absent_key |= key.as_literal() == Some(&Value::Null);
                 return Some(key.clone());
             }
             let column = part.as_column()?;
@@ -56,6 +58,11 @@ impl Grouped {
             aggregate.cloned()
         });
         match unknown {
+            // What is computed of a NOT NULL column may be NULL in a grouping set that leaves the column out.
+            None if has_absent_key && !expr.nullable() && expr.as_literal().is_none() => {
+                let always = Expr::literal(Value::Boolean(true));
+                Expr::case(vec![(always, expr)], None).map_err(|error| error.message)
+            }
             None => Ok(expr),
             Some(column) => Err(format!(
                 "{column} may differ within a group: GROUP BY it, or say which is meant, as with MAX({column})"
@@ -316,7 +323,7 @@ impl Planner {
 
     /// Gives each row of a relation once.
     pub(super) fn distinct(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
-        relation.columns.retain(|column| !column.hidden);
+        relation.columns.retain(|column| !column.hidden || is_added(column));
         let by: Vec<Expr> = relation.columns.iter().map(|column| column.expr.clone()).collect();
         let by_window = by.iter().any(|expr| uses(expr, |column| column >= WINDOW_START));
         if !by_window {

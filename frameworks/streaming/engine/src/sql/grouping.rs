@@ -1,86 +1,223 @@
-//! GROUPING SETS, ROLLUP and CUBE: the same rows, grouped in several ways.
+//! The GROUP BY clause: its keys and windows, GROUPING SETS, ROLLUP and CUBE.
 
-use sqlparser::ast::{Expr as Ast, GroupByExpr, OrderByExpr, Select, Spanned};
+use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByExpr, Select, SelectItem, Spanned};
 use sqlparser::tokenizer::Span;
 
+use super::aggregate::Wanted;
 use super::error::Refusal;
+use super::expr::Binder;
+use super::group::{Grouped, Named};
 use super::planner::Planner;
-use super::relation::Relation;
-use super::select::Near;
+use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::select::whole_number;
+use super::window;
+use crate::expr::{Expr, Value, accepted};
 
-/// By how many ways rows are grouped at most.
+/// The largest number of grouping sets in one SELECT.
 const SETS_MAX: usize = 64;
 
-impl Planner {
-    /// Plans a SELECT: once for each way in which its rows are grouped.
-    pub(super) fn select(
-        &mut self,
-        select: &Select,
-        order: &[OrderByExpr],
-        near: &Near,
-        scope: &str,
-    ) -> Result<Relation, Refusal> {
-        let Some((always, sets)) = sets_of(select)? else {
-            return self.select_once(select, order, &[], near, scope);
-        };
-        let all: Vec<Ast> = sets.iter().flatten().cloned().collect();
-        let mut parts = Vec::with_capacity(sets.len());
-        for set in sets {
-            let by = always.iter().cloned().chain(set).collect();
-            let once = Select {
-                group_by: GroupByExpr::Expressions(by, Vec::new()),
-                ..select.clone()
-            };
-            let relation = self.select_once(&once, &[], &all, near, scope)?;
-            parts.push(self.settled(relation, scope)?);
-        }
-        self.union(parts, select.span(), scope)
-    }
+/// One way in which a SELECT groups its rows.
+pub(super) struct GroupingSet {
+    keys: Vec<Ast>,
+    /// The keys of all sets. Those that this one leaves out are NULL.
+    all: Vec<Ast>,
+    /// Whether GROUPING SETS, ROLLUP or CUBE made it.
+    pub(super) is_explicit: bool,
 }
 
-/// By what rows are grouped in any case, and by what else in each of several ways.
-type Sets = (Vec<Ast>, Vec<Vec<Ast>>);
+/// The bound keys of a grouping set.
+pub(super) struct Keys {
+    /// None where all rows are one group, which exists even without rows.
+    pub(super) by: Option<Vec<Expr>>,
+    all: Vec<Expr>,
+    /// Whether rows are grouped even without an aggregate.
+    pub(super) is_grouped: bool,
+}
 
-fn sets_of(select: &Select) -> Result<Option<Sets>, Refusal> {
-    let GroupByExpr::Expressions(by, _) = &select.group_by else {
-        return Ok(None);
+/// The grouping sets of a SELECT. A plain GROUP BY, or none, is one set.
+pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, Refusal> {
+    let (by, modifiers) = match &select.group_by {
+        GroupByExpr::Expressions(by, modifiers) => (&by[..], modifiers),
+        GroupByExpr::All(modifiers) => (&[][..], modifiers),
     };
-    let (mut always, mut sets) = (Vec::new(), None);
+    if !modifiers.is_empty() {
+        let message = "GROUP BY takes no modifier; there are ROLLUP (...), CUBE (...) and GROUPING SETS (...)";
+        return Err(Refusal::new(select.group_by.span(), message).or_at(select.span()));
+    }
+    let too_many = || Refusal::new(select.span(), format!("rows are grouped in {SETS_MAX} ways at most"));
+    let (mut always, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
     for ast in by {
-        let several = match ast {
+        let several: Vec<Vec<Ast>> = match ast {
             Ast::GroupingSets(sets) => sets.clone(),
+            Ast::Rollup(parts) if parts.len() >= SETS_MAX => return Err(too_many()),
             Ast::Rollup(parts) => (0..=parts.len()).rev().map(|count| parts[..count].concat()).collect(),
-            Ast::Cube(parts)
-                if 1_usize
-                    .checked_shl(parts.len() as u32)
-                    .is_some_and(|sets| sets <= SETS_MAX) =>
-            {
-                let has = |set: usize, part: usize| set >> part & 1 == 0;
+            Ast::Cube(parts) if parts.len() > SETS_MAX.ilog2() as usize => return Err(too_many()),
+            Ast::Cube(parts) => {
                 let set = |set: usize| {
-                    (0..parts.len())
-                        .filter(move |part| has(set, *part))
-                        .flat_map(|part| parts[part].clone())
+                    let kept = parts.iter().enumerate().filter(|(part, _)| set >> part & 1 == 0);
+                    kept.flat_map(|(_, keys)| keys.clone()).collect()
                 };
-                (0..1 << parts.len()).map(|number| set(number).collect()).collect()
+                (0..1 << parts.len()).map(set).collect()
             }
-            Ast::Cube(_) => return Err(too_many(select.span())),
-            other => {
-                always.push(other.clone());
+            Ast::Tuple(keys) if !accepted::is_version_1() => {
+                always.extend(keys.iter().cloned());
+                continue;
+            }
+            key => {
+                always.push(key.clone());
                 continue;
             }
         };
-        if several.len() > SETS_MAX {
-            return Err(too_many(select.span()));
+        if sets.len() * several.len() > SETS_MAX {
+            return Err(too_many());
         }
-        if sets.replace(several).is_some() {
-            let message =
-                "there is one of GROUPING SETS, ROLLUP and CUBE in GROUP BY; GROUPING SETS can say all that several do";
-            return Err(Refusal::new(select.span(), message));
+        let product = sets
+            .iter()
+            .flat_map(|set: &Vec<Ast>| several.iter().map(move |more| [&set[..], more].concat()));
+        (sets, is_explicit) = (product.collect(), true);
+    }
+    let mut all: Vec<Ast> = Vec::new();
+    for key in sets.iter().flatten() {
+        if !all.contains(key) {
+            all.push(key.clone());
         }
     }
-    Ok(sets.map(|sets| (always, sets)))
+    let set = |set: Vec<Ast>| GroupingSet {
+        keys: [always.clone(), set].concat(),
+        all: all.clone(),
+        is_explicit,
+    };
+    Ok(sets.into_iter().map(set).collect())
 }
 
-fn too_many(span: Span) -> Refusal {
-    Refusal::new(span, format!("rows are grouped in {SETS_MAX} ways at most"))
+impl Planner {
+    /// Binds the keys of a grouping set. Afterwards the relation's windows are those that the set asks for.
+    pub(super) fn group_by(
+        &mut self,
+        select: &Select,
+        set: &GroupingSet,
+        relation: &mut Relation,
+        scope: &str,
+    ) -> Result<Keys, Refusal> {
+        let mut bounds = Vec::new();
+        for call in set.keys.iter().filter_map(as_window) {
+            if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
+                return Err(Refusal::new(call.span(), "rows are grouped by one window"));
+            }
+            let FunctionArguments::List(list) = &call.args else {
+                return Err(Refusal::new(call.span(), "a window has a time and a size"));
+            };
+            let name = call.name.to_string().to_ascii_uppercase();
+            let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
+            relation.windows = Windows::Pending(Box::new(pending));
+            bounds = vec![window_start(), window_end()];
+        }
+        let keys = |relation: &Relation| match select.group_by {
+            GroupByExpr::All(_) => Ok(selected_keys(select, relation)),
+            GroupByExpr::Expressions(..) => {
+                let keys = set.keys.iter().filter(|ast| as_window(ast).is_none());
+                keys.map(|ast| key(ast, select, relation))
+                    .collect::<Result<Vec<Expr>, Refusal>>()
+            }
+        };
+        let mut by = [bounds, keys(relation)?].concat();
+        let is_one_group = by.is_empty();
+        let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
+        // In version 1, only an aggregate makes a group of all rows.
+        let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
+        let is_grouped = !is_one_group || has_clause && !accepted::is_version_1();
+        if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
+            // Grouped by something else, a row counts for each window that it is in.
+            self.put_in_windows(relation, scope)?;
+            by = keys(relation)?;
+        }
+        let all = set.all.iter().map(|ast| key(ast, select, relation));
+        Ok(Keys {
+            by: (!is_one_group).then_some(by),
+            all: all.collect::<Result<_, _>>()?,
+            is_grouped,
+        })
+    }
+
+    /// Groups the rows of a relation. An aggregate that is one of the `selected` columns takes its name.
+    pub(super) fn grouped(
+        &mut self,
+        relation: &Relation,
+        keys: Keys,
+        selected: &[Column],
+        wanted: Vec<Wanted>,
+        scope: &str,
+    ) -> Result<Grouped, Refusal> {
+        let refuse = |message: String| Refusal::new(Span::empty(), message);
+        let (mut named, mut constants): (Vec<Named>, _) = (Vec::new(), Vec::new());
+        for (place, wanted) in wanted.into_iter().enumerate() {
+            if let Some(key) = wanted.argument.as_ref().filter(|_| wanted.is_grouping) {
+                let is_present = keys.by.iter().flatten().any(|by| by == key);
+                if !is_present && !keys.all.contains(key) {
+                    return Err(refuse(format!("GROUPING takes keys of GROUP BY; {key} is none")));
+                }
+                constants.push((place, Expr::literal(Value::BigInt((!is_present).into()))));
+                continue;
+            }
+            let is_it = |column: &&Column| !column.hidden && column.expr.as_column() == Some(AGGREGATES + place);
+            let name = selected.iter().find(is_it).map(|column| column.name.clone());
+            named.push((name.unwrap_or_else(|| wanted.function.name().to_lowercase()), wanted));
+        }
+        if keys.by.is_none() && named.is_empty() && !accepted::is_version_1() {
+            // The group of all rows exists even without rows, which takes an aggregate.
+            let count = Wanted::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
+            named.push(("count".to_owned(), count));
+        }
+        let mut grouped = self.group(relation, keys.by, &named, scope)?;
+        keys.all.into_iter().for_each(|key| grouped.lacks(key));
+        for (place, constant) in constants {
+            grouped.aggregates.insert(place, constant);
+        }
+        Ok(grouped)
+    }
+}
+
+fn as_window(ast: &Ast) -> Option<&Call> {
+    match ast {
+        Ast::Function(call) if window::is_window(&call.name.to_string().to_ascii_uppercase()) => Some(call),
+        _ => None,
+    }
+}
+
+fn expr_of(item: &SelectItem) -> Option<&Ast> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ } => Some(expr),
+        _ => None,
+    }
+}
+
+/// The keys of GROUP BY ALL: the selected expressions that read columns and have no aggregate.
+fn selected_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
+    let selected = select.projection.iter().filter_map(expr_of);
+    let plain = selected.filter_map(|ast| Binder::new(&relation.columns).bind(ast).ok());
+    plain.filter(|key| uses(key, |_| true)).collect()
+}
+
+/// A key: an expression over the columns, or the name or number of a selected one.
+fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal> {
+    let place = match ast {
+        Ast::Identifier(name) => {
+            if let Ok(column) = relation::column(&relation.columns, std::slice::from_ref(name)) {
+                return Ok(column.expr.clone());
+            }
+            select.projection.iter().position(|item| match item {
+                SelectItem::ExprWithAlias { alias, expr: _ } => alias.value.eq_ignore_ascii_case(&name.value),
+                _ => false,
+            })
+        }
+        _ => whole_number(ast).map(|number| number.wrapping_sub(1)),
+    };
+    let selected = place.and_then(|place| expr_of(select.projection.get(place)?));
+    let is_behind_star =
+        place.is_some_and(|place| select.projection.iter().take(place).any(|item| expr_of(item).is_none()));
+    if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !accepted::is_accepted() {
+        let message = format!("GROUP BY {ast} names no selected expression before any *: name the column");
+        return Err(Refusal::new(ast.span(), message));
+    }
+    Binder::new(&relation.columns).bind(selected.unwrap_or(ast))
 }

@@ -12,9 +12,9 @@ use super::aggregate::{self, Wanted};
 use super::error::Refusal;
 use super::expr::{Binder, Length, arguments, is_star, length_of};
 use super::planner::Planner;
-use super::relation::{NUMBER, OVERS, Ranking, Relation, Windows};
+use super::relation::{NUMBER, OVERS, Ranking, Relation, Windows, number};
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
-use crate::expr::{Expr, Function, Value, common_type};
+use crate::expr::{Expr, Function, Value, accepted, common_type};
 use crate::plan::{Descending, Due, Frame, Kind, OverCall, OverFunction};
 
 /// The functions with OVER of a SELECT.
@@ -76,6 +76,12 @@ impl Binder<'_> {
             return Err(Refusal::new(span, message));
         };
         let made = self.over_of(name, call, over, &overs.named).map(|wanted| {
+            // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
+            let is_same = |first: &Ranking| first.partition == wanted.partition && first.order == wanted.order;
+            let first = self.ranking.as_deref().and_then(Option::as_ref);
+            if wanted.function == OverFunction::Number && first.is_some_and(is_same) && !accepted::is_version_1() {
+                return number();
+            }
             let place = overs.wanted.iter().position(|other| *other == wanted);
             let place = place.unwrap_or_else(|| {
                 overs.wanted.push(wanted);

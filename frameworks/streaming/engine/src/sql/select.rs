@@ -1,84 +1,108 @@
 //! Queries: SELECT and what goes around it.
 
-use sqlparser::ast::{
-    Distinct, Expr as Ast, Fetch, GroupByExpr, Ident, LimitClause, ObjectName, OrderByExpr, OrderByKind, Query, Select,
-    SelectItem, SelectItemQualifiedWildcardKind, SetExpr, Spanned, Value as SqlValue, WildcardAdditionalOptions,
-};
-use sqlparser::tokenizer::Span;
+mod items;
 
-use super::aggregate::Wanted;
+use sqlparser::ast::{
+    Cte, Distinct, Expr as Ast, Fetch, Ident, LimitClause, ObjectName, Offset, OrderBy, OrderByExpr, OrderByKind,
+    Query, Select, SelectFlavor, SetExpr, Spanned, TableAlias, TableAliasColumnDef, Value as SqlValue, With,
+};
+
+use self::items::Asked;
 use super::error::Refusal;
 use super::expr::{Binder, add_order};
-use super::group::Named;
-use super::over::{Overs, WantedOver};
+use super::grouping::{self, GroupingSet};
+use super::over::WantedOver;
 use super::planner::{Planner, conjuncts, countable};
-use super::relation::{
-    AGGREGATES, Column, Pending, Ranking, Relation, SINGLES, WINDOW_END, WINDOW_START, Windows, number, uses,
-    window_end, window_start,
-};
-use super::window;
+use super::relation::{Column, NUMBER, OVERS, Relation, SINGLES, WINDOW_END, WINDOW_START, Windows, number, uses};
 use crate::expr::{Comparison, Expr, Value, accepted};
+
+/// The name of the hidden column that holds the condition of QUALIFY.
+const QUALIFY: &str = "QUALIFY ";
 
 /// What WITH has named, from the outside in.
 pub(super) type Near = [(String, Relation)];
 
-/// A column that is asked for.
-struct Item {
-    name: String,
-    expr: Expr,
-    span: Span,
-    /// Whether rows are only ordered by it.
-    hidden: bool,
-}
-
-impl Item {
-    fn column(self) -> Column {
-        Column {
-            hidden: self.hidden,
-            ..Column::new(self.name, self.expr)
-        }
-    }
-}
-
 impl Planner {
     /// Plans a query. The names of its steps begin with `scope`.
     pub(super) fn query(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Relation, Refusal> {
-        let span = query.span();
-        let strange = !query.locks.is_empty()
-            || query.for_clause.is_some()
-            || query.settings.is_some()
-            || query.format_clause.is_some()
-            || !query.pipe_operators.is_empty();
-        if strange {
+        // No `..` in this file: a field that the parser gains must be obeyed or refused.
+        let Query {
+            with,
+            body,
+            order_by: _,
+            limit_clause: _,
+            fetch: _,
+            locks,
+            for_clause,
+            settings,
+            format_clause,
+            pipe_operators,
+        } = query;
+        let is_foreign = !locks.is_empty()
+            || for_clause.is_some()
+            || settings.is_some()
+            || format_clause.is_some()
+            || !pipe_operators.is_empty();
+        if is_foreign {
             return Err(Refusal::new(
-                span,
+                query.span(),
                 "a query is made of WITH, SELECT, UNION ALL, ORDER BY and LIMIT",
             ));
         }
-        let mut known = near.to_vec();
-        if let Some(with) = &query.with {
-            if with.recursive {
-                return Err(Refusal::new(
-                    with.span(),
-                    "WITH RECURSIVE is not supported: a query names those before it",
-                ));
-            }
-            for table in &with.cte_tables {
-                let name = &table.alias.name.value;
-                let inner = format!("{scope}.{name}");
-                let mut relation = self.query(&table.query, &known, &inner)?;
-                let names: Vec<Ident> = table.alias.columns.iter().map(|column| column.name.clone()).collect();
-                self.rename(&mut relation, &names)?;
-                let relation = self.small(relation, &inner)?;
-                known.push((name.clone(), relation.named(name)));
-            }
-        }
+        let known = self.with(with.as_ref(), near, scope)?;
         let order = order_of(query)?;
-        let relation = match &*query.body {
+        let relation = match &**body {
             SetExpr::Select(select) => self.select(select, order, &known, scope)?,
             body => self.set(body, &known, scope)?,
         };
         self.first_rows(relation, query, order, scope)
+    }
+
+    /// Plans the queries of WITH. Returns them behind those that were named before.
+    fn with(&mut self, with: Option<&With>, near: &Near, scope: &str) -> Result<Vec<(String, Relation)>, Refusal> {
+        let mut known = near.to_vec();
+        let Some(with) = with else { return Ok(known) };
+        let With {
+            with_token: _,
+            recursive,
+            cte_tables,
+        } = with;
+        if *recursive {
+            let message = "WITH RECURSIVE is not supported: a query names those before it";
+            return Err(Refusal::new(with.span(), message));
+        }
+        for table in cte_tables {
+            // MATERIALIZED is a hint that changes no row.
+            let Cte {
+                alias,
+                query,
+                from,
+                materialized: _,
+                closing_paren_token: _,
+            } = table;
+            let TableAlias {
+                explicit: _,
+                name,
+                columns,
+                at,
+            } = alias;
+            let (mut names, mut is_foreign) = (Vec::<Ident>::new(), from.is_some() || at.is_some());
+            for TableAliasColumnDef { name, data_type } in columns {
+                names.push(name.clone());
+                is_foreign |= data_type.is_some();
+            }
+            if is_foreign && !accepted::is_accepted() {
+                let message =
+                    "WITH takes a name, column names without types, and a query: WITH t (a, b) AS (SELECT ...)";
+                return Err(Refusal::new(name.span, message));
+            }
+            let inner = format!("{scope}.{}", name.value);
+            let mut relation = self.query(query, &known, &inner)?;
+            self.rename(&mut relation, &names)?;
+            let relation = self.small(relation, &inner)?;
+            known.push((name.value.clone(), relation.named(&name.value)));
+        }
+        Ok(known)
     }
 
     /// `ORDER BY ... LIMIT n OFFSET m`.
@@ -120,34 +144,70 @@ impl Planner {
         Ok(relation)
     }
 
-    /// Plans a SELECT. Columns are added for what rows are ordered by, if that is none of the result. What is `absent` is NULL, unless
-    /// rows are grouped by it.
-    pub(super) fn select_once(
+    /// Plans a SELECT. Hidden columns are added for what rows are ordered by, if that is not selected.
+    pub(super) fn select(
         &mut self,
         select: &Select,
         order: &[OrderByExpr],
-        absent: &[Ast],
         near: &Near,
         scope: &str,
     ) -> Result<Relation, Refusal> {
         supported(select)?;
+        let sets = grouping::sets_of(select)?;
+        if let [only] = &sets[..]
+            && !only.is_explicit
+        {
+            let selected = self.selected(select, order, only, near, scope)?;
+            return self.finish(selected, select, order, scope);
+        }
+        let mut parts = Vec::with_capacity(sets.len());
+        if accepted::is_version_1() {
+            // Version 1 has the steps of OVER and DISTINCT once for each grouping set.
+            for set in &sets {
+                let selected = self.selected(select, &[], set, near, scope)?;
+                let relation = self.finish(selected, select, &[], scope)?;
+                parts.push(self.settled(relation, scope)?);
+            }
+            return self.union(parts, select.span(), scope);
+        }
+        let mut outer = None;
+        for set in &sets {
+            let selected = self.selected(select, order, set, near, scope)?;
+            parts.push(self.settled(selected.relation, scope)?);
+            outer = selected.outer;
+        }
+        let relation = self.union(parts, select.span(), scope)?;
+        let (relation, overs) = outer.map_or((relation.clone(), Vec::new()), |outer| outer.over(relation));
+        let outer = None;
+        self.finish(Selected { relation, overs, outer }, select, order, scope)
+    }
+
+    /// Plans FROM, WHERE, GROUP BY and HAVING for one grouping set.
+    fn selected(
+        &mut self,
+        select: &Select,
+        order: &[OrderByExpr],
+        set: &GroupingSet,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Selected, Refusal> {
         self.count_select(select.span())?;
         let mut relation = self.from(select, near, scope)?;
-        let by = self.group_by(select, &mut relation, scope)?;
-        let absent = absent.iter().map(|ast| key(ast, select, &relation));
-        let absent = absent.collect::<Result<Vec<Expr>, Refusal>>()?;
+        let keys = self.group_by(select, set, &mut relation, scope)?;
         // The types of values follow from those of the queries that some of them are.
         let mut queries = Vec::new();
         let _ = Asked::of(select, order, &relation, Some(&mut queries));
         let mut singles = self.singles(&mut relation, queries, near, scope)?;
+        let mut asked = Asked::of(select, order, &relation, None)?;
+        countable(asked.items.len(), select.span())?;
+        let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
         let Asked {
             items,
             mut having,
             wanted,
-            ranking,
+            mut ranking,
             mut overs,
-        } = Asked::of(select, order, &relation, None)?;
-        countable(items.len(), select.span())?;
+        } = asked;
         let is_single = |expr: &Expr| uses(expr, |column| column >= SINGLES);
         let mut inside = wanted
             .iter()
@@ -157,48 +217,82 @@ impl Planner {
                 "a query that is a value stands outside of an aggregate: a query in FROM can have it as a column";
             return Err(Refusal::new(select.span(), message));
         }
-        let grouped = by.is_some() || !wanted.is_empty() || having.is_some();
-        if grouped {
-            if by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
+        let spans: Vec<_> = items.iter().map(|item| item.span).collect();
+        let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
+        if keys.is_grouped || !wanted.is_empty() || having.is_some() {
+            let span = spans.first().copied().unwrap_or(select.span());
+            if keys.by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
                 let message = "the rows of a window are put together by GROUP BY window_start, window_end";
                 return Err(Refusal::new(select.span(), message));
             }
-            // What is counted over groups, or of them, is said of the groups, and no longer of their rows.
-            let mut ranking = ranking;
-            let mut counted: Vec<&mut Expr> = having.iter_mut().collect();
+            let grouped = self
+                .grouped(&relation, keys, &columns, wanted, scope)
+                .map_err(|refusal| refusal.or_at(span))?;
+            // From here on, expressions read the groups and no longer their rows.
+            let mut others: Vec<&mut Expr> = having.iter_mut().collect();
             if let Some(ranking) = &mut ranking {
-                counted.extend(&mut ranking.partition);
-                counted.extend(ranking.order.iter_mut().map(|(by, _)| by));
+                others.extend(&mut ranking.partition);
+                others.extend(ranking.order.iter_mut().map(|(by, _)| by));
             }
-            counted.extend(overs.iter_mut().flat_map(WantedOver::exprs));
-            counted.extend(singles.iter_mut().flat_map(|single| &mut single.sought));
-            relation = self.grouped(relation, (by, absent), items, counted, wanted, scope)?;
-            relation.ranking = ranking;
-        } else {
-            relation.columns = items.into_iter().map(Item::column).collect();
-            relation.ranking = ranking;
-            relation.table.clear();
+            others.extend(overs.iter_mut().flat_map(WantedOver::exprs));
+            others.extend(singles.iter_mut().flat_map(|single| &mut single.sought));
+            let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
+            for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
+                *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
+            }
+            (relation.node, relation.windows) = (grouped.node, grouped.windows);
         }
+        relation.columns = columns;
+        relation.ranking = ranking;
+        relation.table.clear();
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(WantedOver::exprs));
         self.join_singles(&mut relation, singles, others.collect(), scope)?;
         let mut parts = Vec::new();
         having.into_iter().for_each(|having| conjuncts(having, &mut parts));
         relation.node = self.filter(relation.node, parts, scope)?;
-        if !overs.is_empty() {
-            self.overs_of(&mut relation, overs, scope)
-                .map_err(|refusal| refusal.or_at(select.span()))?;
+        Ok(Selected { relation, overs, outer })
+    }
+
+    /// Plans what follows HAVING: OVER, QUALIFY and DISTINCT.
+    fn finish(
+        &mut self,
+        selected: Selected,
+        select: &Select,
+        order: &[OrderByExpr],
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let (mut relation, span) = (selected.relation, select.span());
+        if !selected.overs.is_empty() {
+            self.overs_of(&mut relation, selected.overs, scope)
+                .map_err(|refusal| refusal.or_at(span))?;
         }
-        let stray = |column: &&Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
-        if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(|column| stray(&column)) {
+        let stray = |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
+        if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(stray) {
             let message =
                 "the bounds of a window are there where there is one: FROM TUMBLE(...), or GROUP BY TUMBLE(...)";
-            return Err(Refusal::new(select.span(), message));
+            return Err(Refusal::new(span, message));
+        }
+        if let Some(qualify) = &select.qualify {
+            let mut conditions = Vec::new();
+            let is_qualify = |column: &mut Column| column.hidden && column.name == QUALIFY;
+            for column in relation.columns.extract_if(.., is_qualify) {
+                conjuncts(column.expr, &mut conditions);
+            }
+            relation = self
+                .restricted(relation, conditions, qualify.span(), scope)
+                .map_err(|refusal| refusal.or_at(span))?;
         }
         match &select.distinct {
             None | Some(Distinct::All) => {}
+            Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
             Some(Distinct::Distinct) => {
+                self.numbered(&mut relation, scope).map_err(|refusal| {
+                    let message = "DISTINCT needs the ROW_NUMBER of every row, and the input has no end: bound the number in \
+                                   this SELECT, like QUALIFY n <= 10";
+                    Refusal::new(refusal.at, message)
+                })?;
                 self.distinct(&mut relation, scope)
-                    .map_err(|refusal| refusal.or_at(select.span()))?;
+                    .map_err(|refusal| refusal.or_at(span))?;
             }
             Some(Distinct::On(exprs)) => {
                 relation = self.settled(relation, scope)?;
@@ -212,105 +306,74 @@ impl Planner {
         }
         self.small(relation, scope)
     }
+}
 
-    /// What rows are grouped by; None without GROUP BY. Afterwards the relation's windows are those that were asked for there.
-    fn group_by(
-        &mut self,
-        select: &Select,
-        relation: &mut Relation,
-        scope: &str,
-    ) -> Result<Option<Vec<Expr>>, Refusal> {
-        let GroupByExpr::Expressions(asts, modifiers) = &select.group_by else {
-            return Err(
-                Refusal::new(select.group_by.span(), "GROUP BY names what rows are grouped by").or_at(select.span()),
-            );
-        };
-        if !modifiers.is_empty() {
-            return Err(Refusal::new(
-                select.group_by.span(),
-                "GROUP BY takes expressions and a window alone",
-            ));
-        }
-        if asts.is_empty() {
-            return Ok(None);
-        }
-        let mut pending: Option<Pending> = None;
-        let mut by = Vec::new();
-        for ast in asts {
-            let call = match ast {
-                Ast::Function(call) if window::is_window(&call.name.to_string().to_ascii_uppercase()) => call,
-                _ => continue,
-            };
-            if pending.is_some() || !matches!(relation.windows, Windows::None | Windows::Columns(_)) {
-                return Err(Refusal::new(ast.span(), "rows are grouped by one window"));
-            }
-            let name = call.name.to_string().to_ascii_uppercase();
-            let sqlparser::ast::FunctionArguments::List(list) = &call.args else {
-                return Err(Refusal::new(ast.span(), "a window has a time and a size"));
-            };
-            pending = Some(self.window(&name, &list.args, relation, call.name.span(), scope)?);
-            by.extend([window_start(), window_end()]);
-        }
-        if let Some(pending) = pending {
-            relation.windows = Windows::Pending(Box::new(pending));
-        }
-        for pass in 0..2 {
-            by.truncate(if pass == 0 { by.len() } else { 0 });
-            for ast in asts {
-                match ast {
-                    Ast::Function(call) if window::is_window(&call.name.to_string().to_ascii_uppercase()) => {}
-                    _ => by.push(key(ast, select, relation)?),
-                }
-            }
-            let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
-            if by_window || !matches!(relation.windows, Windows::Pending(_)) {
-                break;
-            }
-            // Grouped by something else, a row counts for each window that it is in.
-            self.put_in_windows(relation, scope)?;
-        }
-        Ok(Some(by))
-    }
+/// The rows of a SELECT after HAVING.
+struct Selected {
+    relation: Relation,
+    /// The functions with OVER that its columns still need.
+    overs: Vec<WantedOver>,
+    /// For one of several grouping sets: what is computed of their union.
+    outer: Option<items::Outer>,
+}
 
-    fn grouped(
-        &mut self,
-        relation: Relation,
-        (by, absent): (Option<Vec<Expr>>, Vec<Expr>),
-        items: Vec<Item>,
-        counted: Vec<&mut Expr>,
-        wanted: Vec<Wanted>,
-        scope: &str,
-    ) -> Result<Relation, Refusal> {
-        let mut named: Vec<Named> = Vec::with_capacity(wanted.len());
-        for (place, wanted) in wanted.into_iter().enumerate() {
-            let item = items
-                .iter()
-                .find(|item| !item.hidden && item.expr.as_column() == Some(AGGREGATES + place));
-            let name = item.map_or_else(|| wanted.function.name().to_lowercase(), |item| item.name.clone());
-            named.push((name, wanted));
-        }
-        let span = items.first().map_or(Span::empty(), |item| item.span);
-        let mut grouped = self
-            .group(&relation, by, &named, scope)
-            .map_err(|refusal| refusal.or_at(span))?;
-        absent.into_iter().for_each(|key| grouped.lacks(key));
-        let mut columns = Vec::with_capacity(items.len());
-        for item in items {
-            let expr = grouped
-                .rewritten(&item.expr)
-                .map_err(|message| Refusal::new(item.span, message))?;
-            columns.push(Item { expr, ..item }.column());
-        }
-        for expr in counted {
-            *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
-        }
-        Ok(Relation {
-            node: grouped.node,
-            columns,
-            windows: grouped.windows,
-            ranking: None,
-            table: Vec::new(),
-        })
+/// Whether an expression reads a function with OVER.
+fn has_over(expr: &Expr) -> bool {
+    uses(expr, |column| column == NUMBER || (OVERS..SINGLES).contains(&column))
+}
+
+/// Whether the columns include a ROW_NUMBER and its whole partition, so that no two rows are equal.
+fn is_unique_by_number(relation: &Relation) -> bool {
+    let is_shown = |expr: &Expr| relation.shown().any(|column| column.expr == *expr);
+    let ranking = relation.ranking.as_ref();
+    ranking.is_some_and(|ranking| is_shown(&number()) && ranking.partition.iter().all(is_shown))
+}
+
+/// Refuses the clauses of other SQL dialects.
+fn supported(select: &Select) -> Result<(), Refusal> {
+    // Hints change no row. The flags only record the order in which clauses were written.
+    let Select {
+        select_token: _,
+        optimizer_hints: _,
+        top_before_distinct: _,
+        window_before_qualify: _,
+        distinct: _,
+        projection: _,
+        from: _,
+        selection: _,
+        group_by: _,
+        having: _,
+        named_window: _,
+        qualify: _,
+        select_modifiers,
+        top,
+        exclude,
+        into,
+        lateral_views,
+        prewhere,
+        connect_by,
+        cluster_by,
+        distribute_by,
+        sort_by,
+        value_table_mode,
+        flavor,
+    } = select;
+    let foreign = [
+        (top.is_some(), "TOP; there is ORDER BY ... LIMIT"),
+        (into.is_some(), "SELECT INTO; there is INSERT INTO"),
+        (!lateral_views.is_empty(), "LATERAL VIEW"),
+        (prewhere.is_some(), "PREWHERE; there is WHERE"),
+        (!connect_by.is_empty(), "CONNECT BY"),
+        (!cluster_by.is_empty() || !distribute_by.is_empty(), "CLUSTER BY"),
+        (!sort_by.is_empty(), "SORT BY; there is ORDER BY ... LIMIT"),
+        (select_modifiers.is_some(), "modifier of SELECT but DISTINCT"),
+        (exclude.is_some(), "EXCLUDE; list the columns"),
+        (value_table_mode.is_some(), "SELECT AS STRUCT; there is ROW(...)"),
+        (*flavor != SelectFlavor::Standard, "FROM before SELECT"),
+    ];
+    match foreign.iter().find(|(there, _)| *there) {
+        Some((_, what)) => Err(Refusal::new(select.span(), format!("there is no {what}"))),
+        None => Ok(()),
     }
 }
 
@@ -324,33 +387,43 @@ pub(super) fn is_cut(query: &Query) -> bool {
 
 /// What rows are ordered by.
 pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], Refusal> {
-    match query.order_by.as_ref().map(|order| (&order.kind, order.span())) {
-        None => Ok(&[]),
-        Some((OrderByKind::Expressions(exprs), _)) if !exprs.is_empty() => Ok(exprs),
-        Some((_, span)) => Err(Refusal::new(span, "ORDER BY names what rows are ordered by")),
+    let Some(order) = &query.order_by else { return Ok(&[]) };
+    let OrderBy { kind, interpolate } = order;
+    match (kind, interpolate) {
+        (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => Ok(exprs),
+        _ => Err(Refusal::new(order.span(), "ORDER BY names what rows are ordered by")),
+    }
+}
+
+/// The values of LIMIT and OFFSET; None for a form that is not supported.
+fn limit_and_offset(query: &Query) -> Option<(Option<&Ast>, Option<&Ast>)> {
+    match &query.limit_clause {
+        None => Some((None, None)),
+        Some(LimitClause::LimitOffset {
+            limit,
+            offset,
+            limit_by,
+        }) => {
+            let offset = offset.as_ref().map(|Offset { value, rows: _ }| value);
+            limit_by.is_empty().then_some((limit.as_ref(), offset))
+        }
+        Some(LimitClause::OffsetCommaLimit { offset, limit }) => Some((Some(limit), Some(offset))),
     }
 }
 
 /// The number of rows that LIMIT or FETCH FIRST asks for.
 pub(super) fn limit(query: &Query) -> Option<usize> {
-    let rows = match (&query.limit_clause, &query.fetch) {
+    let rows = match (limit_and_offset(query)?.0, &query.fetch) {
+        (Some(limit), None) => whole_number(limit)?,
         (
-            Some(LimitClause::LimitOffset {
-                limit: Some(limit),
-                limit_by,
-                ..
-            }),
             None,
-        ) if limit_by.is_empty() => whole_number(limit)?,
-        (
-            None | Some(LimitClause::LimitOffset { limit: None, .. }),
             Some(Fetch {
                 with_ties: false,
                 percent: false,
                 quantity,
             }),
         ) => quantity.as_ref().map_or(Some(1), whole_number)?,
-        (Some(LimitClause::LimitOffset { limit: None, .. }), None) => usize::MAX,
+        (None, None) if is_cut(query) => usize::MAX,
         _ => return None,
     };
     (rows > 0).then_some(rows)
@@ -358,16 +431,10 @@ pub(super) fn limit(query: &Query) -> Option<usize> {
 
 /// The number of rows that OFFSET passes over.
 pub(super) fn offset(query: &Query) -> Option<usize> {
-    match &query.limit_clause {
-        Some(LimitClause::LimitOffset {
-            offset: Some(offset), ..
-        }) => whole_number(&offset.value),
-        Some(LimitClause::OffsetCommaLimit { .. }) => None,
-        _ => Some(0),
-    }
+    limit_and_offset(query)?.1.map_or(Some(0), whole_number)
 }
 
-fn whole_number(ast: &Ast) -> Option<usize> {
+pub(super) fn whole_number(ast: &Ast) -> Option<usize> {
     match ast {
         Ast::Value(value) => match &value.value {
             SqlValue::Number(number, _) => number.parse().ok(),
@@ -404,231 +471,13 @@ pub(super) fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
 
 /// The same without the columns that were added for the order.
 pub(super) fn without_added(mut relation: Relation) -> Relation {
-    relation
-        .columns
-        .retain(|column| !column.hidden || !column.name.starts_with("ORDER BY "));
+    relation.columns.retain(|column| !is_added(column));
     relation
 }
 
-/// Refuses what other languages have.
-fn supported(select: &Select) -> Result<(), Refusal> {
-    let strange: [(bool, &str); 8] = [
-        (select.top.is_some(), "TOP; there is ORDER BY ... LIMIT"),
-        (select.into.is_some(), "SELECT INTO; there is INSERT INTO"),
-        (!select.lateral_views.is_empty(), "LATERAL VIEW"),
-        (select.prewhere.is_some(), "PREWHERE; there is WHERE"),
-        (!select.connect_by.is_empty(), "CONNECT BY"),
-        (
-            !select.cluster_by.is_empty() || !select.distribute_by.is_empty(),
-            "CLUSTER BY",
-        ),
-        (!select.sort_by.is_empty(), "SORT BY; there is ORDER BY ... LIMIT"),
-        (
-            select.qualify.is_some(),
-            "QUALIFY; the query around compares the number: WHERE n <= 10",
-        ),
-    ];
-    match strange.iter().find(|(there, _)| *there) {
-        Some((_, what)) => Err(Refusal::new(select.span(), format!("there is no {what}"))),
-        None => Ok(()),
-    }
-}
-
-/// Something that rows are grouped by: of the columns, or the name or number of what is selected.
-fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal> {
-    let place = match ast {
-        Ast::Value(value) => match &value.value {
-            SqlValue::Number(number, _) => number.parse::<usize>().ok().and_then(|number| number.checked_sub(1)),
-            _ => None,
-        },
-        Ast::Identifier(name) => {
-            if let Ok(column) = super::relation::column(&relation.columns, std::slice::from_ref(name)) {
-                return Ok(column.expr.clone());
-            }
-            select.projection.iter().position(|item| match item {
-                SelectItem::ExprWithAlias { alias, .. } => alias.value.eq_ignore_ascii_case(&name.value),
-                _ => false,
-            })
-        }
-        _ => None,
-    };
-    let selected = place.and_then(|place| select.projection.get(place));
-    let ast = match selected {
-        Some(SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) => expr,
-        _ => ast,
-    };
-    Binder::new(&relation.columns).bind(ast)
-}
-
-/// What a SELECT asks for, beside the rows that it looks at.
-struct Asked {
-    items: Vec<Item>,
-    having: Option<Expr>,
-    wanted: Vec<Wanted>,
-    ranking: Option<Ranking>,
-    overs: Vec<WantedOver>,
-}
-
-impl Asked {
-    /// `queries` takes the queries that are values and are not planned yet.
-    fn of(
-        select: &Select,
-        order: &[OrderByExpr],
-        relation: &Relation,
-        queries: Option<&mut Vec<Query>>,
-    ) -> Result<Asked, Refusal> {
-        let (mut wanted, mut ranking) = (Vec::new(), None);
-        let mut overs = Overs {
-            named: select.named_window.clone(),
-            wanted: Vec::new(),
-        };
-        let mut binder = Binder {
-            columns: &relation.columns,
-            aggregates: Some(&mut wanted),
-            ranking: Some(&mut ranking),
-            overs: Some(&mut overs),
-            queries,
-        };
-        let mut items = items(select, relation, &mut binder)?;
-        binder.ranking = None;
-        items.extend(ordered_by(select, order, &items, &mut binder));
-        binder.overs = None;
-        // A column of the result has a name here as well, if none of the rows has it.
-        let mut columns = relation.columns.clone();
-        for item in items.iter().filter(|item| !item.hidden) {
-            if columns
-                .iter()
-                .all(|column| !column.name.eq_ignore_ascii_case(&item.name))
-            {
-                columns.push(Column::new(&item.name, item.expr.clone()));
-            }
-        }
-        binder.columns = &columns;
-        let having = select
-            .having
-            .as_ref()
-            .map(|having| binder.condition(having))
-            .transpose()?;
-        Ok(Asked {
-            items,
-            having,
-            wanted,
-            ranking,
-            overs: overs.wanted,
-        })
-    }
-}
-
-/// What rows are told apart or ordered by that is no column of the result.
-fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &mut Binder<'_>) -> Vec<Item> {
-    let result: Vec<Column> = items
-        .iter()
-        .map(|item| Column::new(&item.name, item.expr.clone()))
-        .collect();
-    let first_of: &[Ast] = match &select.distinct {
-        None | Some(Distinct::All) => &[],
-        Some(Distinct::On(exprs)) => exprs,
-        // What is left of several rows has their common columns alone.
-        Some(Distinct::Distinct) => return Vec::new(),
-    };
-    let all = first_of.iter().chain(order.iter().map(|by| &by.expr));
-    // A name of the result comes before one of the rows that it is made of.
-    let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
-    let item = |ast: &Ast| {
-        Some(Item {
-            name: added(ast),
-            expr: binder.bind(ast).ok()?,
-            span: ast.span(),
-            hidden: true,
-        })
-    };
-    others.filter_map(item).collect()
-}
-
-fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Result<Vec<Item>, Refusal> {
-    let mut items: Vec<Item> = Vec::new();
-    let everything = |options: &WildcardAdditionalOptions, table: Option<&ObjectName>, items: &mut Vec<Item>| {
-        let span = options.wildcard_token.0.span;
-        let plain = options.opt_exclude.is_none()
-            && options.opt_except.is_none()
-            && options.opt_replace.is_none()
-            && options.opt_rename.is_none()
-            && options.opt_ilike.is_none();
-        if !plain {
-            return Err(Refusal::new(span, "* stands alone, without EXCEPT and its like"));
-        }
-        let of = |column: &&Column| match table {
-            None => true,
-            Some(table) => column
-                .table
-                .as_ref()
-                .is_some_and(|name| name.eq_ignore_ascii_case(&plain_text(table))),
-        };
-        let before = items.len();
-        items.extend(relation.shown().filter(of).map(|column| Item {
-            name: column.name.clone(),
-            expr: column.expr.clone(),
-            span,
-            hidden: false,
-        }));
-        match items.len() > before {
-            true => Ok(()),
-            false => Err(Refusal::new(span, "there is no such table here")),
-        }
-    };
-    for item in &select.projection {
-        let (ast, alias) = match item {
-            SelectItem::UnnamedExpr(expr) => (expr, None),
-            SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias)),
-            SelectItem::Wildcard(options) => {
-                everything(options, None, &mut items)?;
-                continue;
-            }
-            SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(table), options) => {
-                everything(options, Some(table), &mut items)?;
-                continue;
-            }
-            _ => {
-                return Err(Refusal::new(
-                    item.span(),
-                    "a column is an expression, with a name behind AS",
-                ));
-            }
-        };
-        let expr = binder.bind(ast)?;
-        let name = match (alias, ast) {
-            (Some(alias), _) => alias.value.clone(),
-            (None, Ast::Identifier(name)) => declared(relation, std::slice::from_ref(name)),
-            (None, Ast::CompoundIdentifier(path)) => declared(relation, path),
-            (None, Ast::Function(call)) => free(&plain_text(&call.name).to_lowercase(), &items),
-            (None, _) => free(&format!("column_{}", items.len() + 1), &items),
-        };
-        let span = ast.span();
-        let span = if span == Span::empty() { item.span() } else { span };
-        items.push(Item {
-            name,
-            expr,
-            span,
-            hidden: false,
-        });
-    }
-    Ok(items)
-}
-
-/// A name for a column that was given none, with a number if it is taken.
-fn free(name: &str, items: &[Item]) -> String {
-    let taken = |name: &str| items.iter().any(|item| item.name == name);
-    let numbered = (2..).map(|number| format!("{name}_{number}"));
-    let mut names = std::iter::once(name.to_owned()).chain(numbered);
-    names.find(|name| !taken(name)).unwrap_or_default()
-}
-
-/// A column's name as it was declared.
-fn declared(relation: &Relation, path: &[Ident]) -> String {
-    match super::relation::column(&relation.columns, path) {
-        Ok(column) => column.name.clone(),
-        Err(_) => path.last().map(|name| name.value.clone()).unwrap_or_default(),
-    }
+/// Whether a column was added for the order.
+pub(super) fn is_added(column: &Column) -> bool {
+    column.hidden && column.name.starts_with("ORDER BY ")
 }
 
 /// A name without quotes.
