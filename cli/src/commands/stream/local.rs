@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_proto::causes::with_causes;
+use proffer_stream_engine::dataflow::STALL_PREFIX;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::PeekError;
 use proffer_stream_engine::sql;
@@ -21,6 +22,8 @@ use crate::output::printable;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// For how long something may be wrong that keeps everything from moving.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7);
+/// A second SIGINT within this time is a duplicate: `timeout` and other wrappers signal both the process and its group.
+const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 
 type Ended = Result<Outcome, LocalError>;
 
@@ -141,6 +144,7 @@ impl<'a> Watch<'a> {
                 }
                 _ = interrupts.recv() => match self.interrupted {
                     None if !self.resumes => self.handle.drain(),
+                    Some(first) if first.elapsed() < DUPLICATE_SIGNAL_WITHIN => {}
                     _ => self.handle.stop(),
                 },
                 _ = look.tick() => {
@@ -157,6 +161,14 @@ impl<'a> Watch<'a> {
     fn tell(&mut self) {
         let troubles = self.handle.troubles();
         for (step, trouble) in &troubles[self.told..] {
+            // A stalled watermark is no reason to give up: rows are still read.
+            if step.starts_with(STALL_PREFIX) {
+                eprintln!(
+                    "{step}: {}",
+                    printable(trouble.as_deref().unwrap_or("no longer stalled"))
+                );
+                continue;
+            }
             let (known, text) = match trouble {
                 Some(trouble) => (self.troubles.insert(step.clone(), trouble.clone()), trouble.as_str()),
                 None => (self.troubles.remove(step), "is well again"),

@@ -24,7 +24,7 @@ pub use self::blackhole::Blackhole;
 pub(crate) use self::files::parquet_fields;
 pub use self::registry::{accepts, asks_for_changes, check_sink, check_source, has_end, open_sink, open_source};
 pub use self::sink::{Accepts, Sink, SinkContext};
-pub use self::source::{Discovered, Progress, Source, SourceContext, Split, Waker};
+pub use self::source::{Discovered, Outlook, Progress, Source, SourceContext, Split, Waker};
 pub(crate) use self::table::{ROWS, TABLE};
 pub use crate::changes::DELETES;
 pub use crate::intake::{Intake, Rejected};

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::{ConnectError, Intake};
 
@@ -81,8 +82,37 @@ pub trait Source: fmt::Debug + Send {
         None
     }
 
+    /// When the listing began that [`Source::discover`] returned last, for a source whose workers each list the splits themselves.
+    /// A worker does not follow the event time of others until it has listed the splits after them.
+    fn listed_at(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Whether a split is expected to give more rows once it is at its end. Asked after each [`Source::discover`].
+    fn outlook(&self, split: &str) -> Outlook {
+        let _ = split;
+        Outlook::Open
+    }
+
+    /// Names a split in messages: `file /srv/a.log`.
+    fn describe(&self, split: &str) -> String {
+        format!("split {split}")
+    }
+
     /// Begins to read a split: behind `position`, or where the source's options say for one that is new.
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError>;
+}
+
+/// Whether a split that is at its end is expected to give more rows. It is read on in any case.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outlook {
+    /// It may grow, so it holds back event time.
+    Open,
+    /// It appeared complete. It holds back event time until another split appears whose rows continue it.
+    Landed,
+    /// Its writer has moved on to another split. It does not hold back event time.
+    Rotated,
 }
 
 /// One split that is being read.

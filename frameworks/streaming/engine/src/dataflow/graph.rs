@@ -1,9 +1,10 @@
 //! The operators of a job and the edges between them, the same on every worker.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
+use super::watermark::Trigger;
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::connect::{ConnectError, Sink, SinkContext, Source, SourceContext};
 use crate::operator::{Fault, Operator, Output};
@@ -119,6 +120,8 @@ pub struct Graph {
     pub(crate) vertices: Vec<Vertex>,
     pub(crate) timeless: HashSet<String>,
     pub(crate) look_ups: HashSet<String>,
+    /// What waits for the watermark of each source. One without an entry has [`Trigger::ANY`].
+    pub(crate) triggers: HashMap<String, Vec<Trigger>>,
 }
 
 impl Graph {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::graph::{Body, Graph};
+use super::watermark::Trigger;
 
 /// What a source has to know of the others. Sources are numbered in the order of the graph, which is the same on every worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub(super) struct Relations {
     pub(super) is_awaited: bool,
     /// The sources that have event times and share an operator with this one that waits for them.
     pub(super) meets: BTreeSet<usize>,
+    /// What makes the operators behind it emit results.
+    pub(super) triggers: Vec<Trigger>,
 }
 
 /// The relations of each source.
@@ -28,9 +31,13 @@ pub(super) fn relations(graph: &Graph) -> Vec<Relations> {
             .filter_map(|source| numbers.binary_search(&source).ok())
             .collect()
     };
-    let name = |&vertex: &usize| Relations {
-        name: graph.vertices[vertex].name.clone(),
-        ..Relations::default()
+    let name = |&vertex: &usize| {
+        let name = graph.vertices[vertex].name.clone();
+        Relations {
+            triggers: graph.triggers.get(&name).map_or(vec![Trigger::ANY], Clone::clone),
+            name,
+            ..Relations::default()
+        }
     };
     let mut relations: Vec<Relations> = numbers.iter().map(name).collect();
     let has_times = |source: &usize| match &graph.vertices[numbers[*source]].body {

@@ -1,13 +1,11 @@
 //! A source in the dataflow: reads its splits in turn, stamps what they give with epoch and watermark, and remembers how far
 //! it has come at each epoch.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use proffer_proto::causes::with_causes;
 use timely::dataflow::operators::Capability;
@@ -16,19 +14,19 @@ use super::graph::{EventTimes, pass};
 use super::losses::Loss;
 use super::meter::{Meter, micros};
 use super::relations::Relations;
-use super::standings::{Activity, Standing};
+use super::split::{AGAIN_AFTER, Extent, Place, Reading};
+use super::standings::{Activity, Coverage, Standing};
 use super::time::Time;
+use super::watermark::{STALL_PREFIX, Watermark};
 use super::worker::{Reach, Shared};
-use crate::batch::{BEGINNING, DataType, END, EVENT_TIME, EventTime, Field, ROWS_MAX, Schema, SchemaRef, row_text};
-use crate::connect::{ConnectError, Intake, Progress, Rejected, Source, Split};
+use crate::batch::{BEGINNING, DataType, END, EVENT_TIME, EventTime, Field, Schema, SchemaRef, row_text};
+use crate::connect::{ConnectError, Intake, Progress, Rejected, Source};
 use crate::key;
 use crate::operator::{Operator, Output};
-use crate::state::codec::{Reader, put_bytes};
+use crate::state::codec::Reader;
 use crate::state::{LAST, Writer};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(5);
 /// How long a source may read before the others have their turn, and how soon it looks again when there was nothing.
 const TURN: Duration = Duration::from_millis(1);
 const IDLE: Duration = Duration::from_millis(1);
@@ -62,86 +60,12 @@ fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBat
     .expect("the columns are those of the schema")
 }
 
-/// How far a split has come.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
-    position: Vec<u8>,
-    latest: EventTime,
-    extent: Extent,
-}
-
-/// How much of a split was read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Extent {
-    Some,
-    /// All that it will ever have.
-    Ended,
-    /// All that it had when the job began.
-    Present,
-}
-
-impl Place {
-    fn put(&self, name: &str, bytes: &mut Vec<u8>) {
-        put_bytes(bytes, name.as_bytes());
-        put_bytes(bytes, &self.position);
-        bytes.extend_from_slice(&self.latest.to_le_bytes());
-        bytes.push(match self.extent {
-            Extent::Some => 0,
-            Extent::Ended => 1,
-            Extent::Present => 2,
-        });
-    }
-
-    fn get(reader: &mut Reader<'_>) -> Option<(String, Place)> {
-        let name = std::str::from_utf8(reader.bytes()?).ok()?.to_owned();
-        let position = reader.bytes()?.to_vec();
-        let latest = reader.i64()?;
-        let extent = match reader.u8()? {
-            1 => Extent::Ended,
-            2 => Extent::Present,
-            _ => Extent::Some,
-        };
-        Some((
-            name,
-            Place {
-                position,
-                latest,
-                extent,
-            },
-        ))
-    }
-}
-
-#[derive(Debug)]
-struct Reading {
-    name: String,
-    split: Option<Box<dyn Split>>,
-    latest: EventTime,
-    ended: bool,
-    /// The job drains, and this had been read to where it ended then.
-    drained: bool,
-    /// Everything was given that was there when it was opened.
-    caught_up: bool,
-    /// Since when there was nothing to read; none while it is in trouble.
-    idle_since: Option<Instant>,
-    again_at: Option<Instant>,
-    again_after: Duration,
-    /// It has moved since it was last written down.
-    moved: bool,
-    /// Where it is to be opened, until it is.
-    position: Option<Vec<u8>>,
-    /// The position that was written down last.
-    put: Vec<u8>,
-    /// The positions that were written down and do not count yet, with their epochs.
-    written: VecDeque<(u64, Vec<u8>)>,
-}
-
 /// The source of one vertex on this worker.
 pub(super) struct SourceVertex {
     pub(super) name: String,
     pub(super) source: Box<dyn Source>,
     pub(super) head: Vec<Box<dyn Operator>>,
-    pub(super) event_times: Option<EventTimes>,
+    event_time: Option<Watermark>,
     pub(super) tail: Vec<Box<dyn Operator>>,
     pub(super) participant: usize,
     pub(super) shared: Shared,
@@ -171,6 +95,9 @@ pub(super) struct SourceVertex {
     troubled: bool,
     /// What the source waits for, as it was told last.
     missing: Option<String>,
+    /// The stall that was reported last.
+    stall: Option<String>,
+    stall_check_at: Instant,
     draining: bool,
 }
 
@@ -220,13 +147,17 @@ impl SourceVertex {
             BEGINNING
         };
         let (number, relations) = shared.standings.find(&name).ok_or("it is not in the graph")?;
+        let mut event_time = event_times.map(|times| Watermark::new(times, relations.triggers.clone()));
+        if let Some(watermark) = &mut event_time {
+            restored.values().for_each(|place| watermark.restore(place.latest));
+        }
         let finished = shared.restore.is_finished();
         let waits = !finished && !relations.tables.is_empty();
         Ok(SourceVertex {
             name,
             source,
             head,
-            event_times,
+            event_time,
             tail,
             participant,
             meter,
@@ -248,6 +179,8 @@ impl SourceVertex {
             idle: IDLE,
             troubled: false,
             missing: None,
+            stall: None,
+            stall_check_at: Instant::now(),
             draining: false,
             shared,
         })
@@ -297,6 +230,7 @@ impl SourceVertex {
         let activity = self.advance_watermark();
         self.downgrade(capabilities);
         self.tell(activity);
+        self.report_stall(begun);
         self.meter.worked(begun);
         if self.complete && self.splits.iter().all(Reading::is_over) {
             self.finish();
@@ -372,6 +306,11 @@ impl SourceVertex {
             activity,
             watermark: self.watermark,
             present: self.present,
+            splits: self.splits.len(),
+            coverage: self
+                .event_time
+                .as_ref()
+                .map_or(Coverage::NONE, |watermark| watermark.coverage),
         };
         self.shared.standings.tell(self.number, standing);
     }
@@ -408,6 +347,8 @@ impl SourceVertex {
     }
 
     fn finish(&mut self) {
+        self.tell(Activity::Rests);
+        self.set_stall(None);
         self.write_down(self.epoch, LAST);
         self.meter.change(|measures| measures.watermark_ms = None);
     }
@@ -465,6 +406,7 @@ impl SourceVertex {
             return;
         }
         self.look_at = now + LOOK_EVERY;
+        let horizon = self.shared.standings.horizon(self.number);
         let discovered = match self.source.discover() {
             Ok(discovered) => discovered,
             Err(error) => {
@@ -489,6 +431,16 @@ impl SourceVertex {
             if owner(&name, self.shared.peers) == self.shared.index {
                 let restored = self.restored.remove(&name);
                 self.splits.push(Reading::new(name, restored));
+                self.shared.standings.discover(self.number);
+            }
+        }
+        if let Some(watermark) = &mut self.event_time {
+            // Where files land without a pause, no listing is later than all discoveries.
+            if self.source.listed_at().is_some_and(|listed_at| listed_at >= now) {
+                watermark.horizon = horizon;
+            }
+            for split in self.splits.iter_mut().filter(|split| !split.is_over()) {
+                split.outlook = self.source.outlook(&split.name);
             }
         }
     }
@@ -555,9 +507,9 @@ impl SourceVertex {
                 output.give_at(port, batch);
                 continue;
             }
-            if let Some(times) = &self.event_times {
-                let latest = latest(&batch, times.column);
-                let column = batch.column(times.column);
+            if let Some(watermark) = &mut self.event_time {
+                watermark.observe(&mut self.splits[place], &batch);
+                let column = batch.column(watermark.column());
                 if column.null_count() > 0 {
                     let first = || (0..column.len()).find(|row| column.is_null(*row)).unwrap_or(0);
                     let text = || row_text(&batch, 0..batch.num_columns(), first());
@@ -567,12 +519,13 @@ impl SourceVertex {
                         .borrow_mut()
                         .add(&self.name, Loss::TIMELESS, rows, text);
                 }
-                let split = &mut self.splits[place];
-                split.latest = split.latest.max(latest);
             }
             if let Err(fault) = pass(&mut self.tail, batch, output) {
                 self.shared.fail(&self.name, fault);
             }
+        }
+        if let Some(watermark) = &mut self.event_time {
+            watermark.observe_end(&mut self.splits[place]);
         }
         some
     }
@@ -586,28 +539,37 @@ impl SourceVertex {
         self.shared.error(&self.name, "", error);
     }
 
-    /// The least promise of all splits that still have a say; where there is none, what other workers and sources promise.
     fn advance_watermark(&mut self) -> Activity {
-        let Some(times) = &self.event_times else {
+        let Some(watermark) = &mut self.event_time else {
             return Activity::Reads;
         };
-        let is_long = |since: Instant| times.idle.is_some_and(|idle| since.elapsed() >= idle);
-        let promise = self
-            .splits
-            .iter()
-            .filter(|split| !split.is_over() && !split.idle_since.is_some_and(is_long))
-            .map(|split| split.latest.saturating_sub(times.delay_ms))
-            .min();
-        let (activity, promise) = match promise {
-            Some(promise) => (Activity::Reads, promise),
-            None => {
-                let rests = is_long(self.stirred);
-                let activity = if rests { Activity::Rests } else { Activity::Pauses };
-                (activity, self.shared.standings.followed(self.number))
-            }
-        };
-        self.watermark = self.watermark.max(promise);
+        let standings = &self.shared.standings;
+        let is_listed = |listed_at| listed_at > standings.discovered_at(self.number);
+        if self.found && (self.complete || self.source.listed_at().is_none_or(is_listed)) {
+            watermark.horizon = standings.horizon(self.number);
+        }
+        let activity = watermark.advance(&self.splits, self.stirred);
+        self.watermark = self.watermark.max(watermark.current);
         activity
+    }
+
+    /// Reports that the watermark has stalled, or moves again.
+    fn report_stall(&mut self, now: Instant) {
+        let Some(watermark) = self.event_time.as_mut().filter(|_| now >= self.stall_check_at) else {
+            return;
+        };
+        self.stall_check_at = now + LOOK_EVERY;
+        let lag = self.shared.standings.lag(self.number);
+        let stall = watermark.stall(&self.splits, lag, &*self.source, now);
+        self.set_stall(stall);
+    }
+
+    fn set_stall(&mut self, stall: Option<String>) {
+        if stall != self.stall {
+            self.shared
+                .trouble(&format!("{STALL_PREFIX}{}", self.name), stall.clone());
+            self.stall = stall;
+        }
     }
 
     fn downgrade(&self, capabilities: &mut [Capability<Time>; 2]) {
@@ -622,98 +584,6 @@ impl SourceVertex {
             let watermark = (time.watermark > BEGINNING && time.watermark < END - 1).then_some(time.watermark);
             self.meter.change(|measures| measures.watermark_ms = watermark);
         }
-    }
-}
-
-impl Reading {
-    fn new(name: String, restored: Option<Place>) -> Reading {
-        let place = restored.as_ref();
-        Reading {
-            name,
-            split: None,
-            latest: place.map_or(BEGINNING, |place| place.latest),
-            ended: place.is_some_and(|place| place.extent == Extent::Ended),
-            drained: false,
-            caught_up: place.is_some_and(|place| place.extent != Extent::Some),
-            idle_since: None,
-            again_at: None,
-            again_after: AGAIN_AFTER,
-            moved: false,
-            put: Vec::new(),
-            position: restored.map(|place| place.position),
-            written: VecDeque::new(),
-        }
-    }
-
-    fn place(&self) -> Place {
-        let opened = self.split.as_ref().map(|split| split.position());
-        Place {
-            position: opened.or_else(|| self.position.clone()).unwrap_or_default(),
-            latest: self.latest,
-            extent: match (self.ended, self.caught_up) {
-                (true, _) => Extent::Ended,
-                (false, true) => Extent::Present,
-                (false, false) => Extent::Some,
-            },
-        }
-    }
-
-    /// Whether nothing of it is left to read.
-    fn is_over(&self) -> bool {
-        self.ended || self.drained
-    }
-
-    fn may_have(&self, now: Instant) -> bool {
-        !self.is_over() && self.again_at.is_none_or(|at| now >= at)
-    }
-
-    fn open(&mut self, source: &mut dyn Source, draining: bool) -> Result<&mut dyn Split, ConnectError> {
-        if self.split.is_none() {
-            let position = self.position.as_deref().filter(|position| !position.is_empty());
-            let mut split = source.open(&self.name, position)?;
-            if draining {
-                split.drain();
-            }
-            self.split = Some(split);
-        }
-        Ok(&mut **self.split.as_mut().expect("it is open"))
-    }
-
-    fn read(&mut self, source: &mut dyn Source, draining: bool, intake: &mut Intake) -> Result<Progress, ConnectError> {
-        self.open(source, draining)?.read(ROWS_MAX, intake)
-    }
-
-    fn learn(&mut self, progress: Progress, intake: &Intake) {
-        let some = !intake.batches.is_empty() || !intake.rejected.is_empty();
-        self.again_after = AGAIN_AFTER;
-        self.moved |= some;
-        self.again_at = None;
-        let split = self.split.as_deref();
-        let is_at_end = progress == Progress::Waiting && split.is_some_and(Split::is_at_end);
-        if !self.caught_up && (is_at_end || split.is_some_and(Split::has_caught_up)) {
-            (self.caught_up, self.moved) = (true, true);
-        }
-        match progress {
-            Progress::Waiting if !is_at_end => self.idle_since = None,
-            Progress::More => self.idle_since = None,
-            Progress::Waiting if some => self.idle_since = Some(Instant::now()),
-            Progress::Waiting => {
-                self.idle_since.get_or_insert_with(Instant::now);
-            }
-            Progress::End => {
-                self.ended = true;
-                self.moved = true;
-            }
-        }
-    }
-
-    /// It failed, maybe behind rows that it gave.
-    fn later(&mut self, intake: &Intake) {
-        self.moved |= !intake.batches.is_empty() || !intake.rejected.is_empty();
-        self.again_at = Some(Instant::now() + self.again_after);
-        self.again_after = (self.again_after * 2).min(AGAIN_AFTER_MAX);
-        // Nobody knows what it has.
-        self.idle_since = None;
     }
 }
 
@@ -738,14 +608,6 @@ pub(super) fn owner(split: &str, peers: usize) -> usize {
     ((hash.wrapping_add(number)) % peers as u64) as usize
 }
 
-fn latest(batch: &RecordBatch, column: usize) -> EventTime {
-    let times = batch.column(column).as_primitive::<TimestampMillisecondType>();
-    if times.null_count() == 0 {
-        return times.values().iter().copied().max().unwrap_or(BEGINNING);
-    }
-    times.iter().flatten().max().unwrap_or(BEGINNING)
-}
-
 pub(super) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
@@ -764,36 +626,5 @@ mod tests {
             }
         }
         assert!(owner("ö7ö", 3) < 3 && owner("", 3) < 3 && owner("99999999999999999999999", 3) < 3);
-    }
-
-    #[test]
-    fn places_of_snapshots_without_extents_are_read() {
-        let old = |ended: u8| [&b"\x01\0\0\0a\x02\0\0\0xy"[..], &7_i64.to_le_bytes(), &[ended]].concat();
-        for (ended, extent) in [(0, Extent::Some), (1, Extent::Ended)] {
-            let place = Place {
-                position: b"xy".to_vec(),
-                latest: 7,
-                extent,
-            };
-            let old = old(ended);
-            let (name, read) = Place::get(&mut Reader(&old)).unwrap();
-            assert_eq!((&*name, &read), ("a", &place));
-            let mut bytes = Vec::new();
-            place.put("a", &mut bytes);
-            assert_eq!(bytes, old);
-        }
-    }
-
-    #[test]
-    fn a_place_is_read_as_it_was_written() {
-        let place = Place {
-            position: vec![1, 2],
-            latest: -5,
-            extent: Extent::Present,
-        };
-        let mut bytes = Vec::new();
-        place.put("a", &mut bytes);
-        assert_eq!(Place::get(&mut Reader(&bytes)), Some(("a".to_owned(), place)));
-        assert_eq!(Place::get(&mut Reader(&bytes[..bytes.len() - 1])), None);
     }
 }

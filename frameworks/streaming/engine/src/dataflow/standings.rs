@@ -1,8 +1,8 @@
 //! How far each source is on each worker, as the workers tell one another.
 //!
-//! A worker that reads nothing of a source must not hold back the event time of the others, and cannot know how far that is: it
-//! follows what they promise. Where nobody reads anything, event time stays where it is, so that nothing that comes later is
-//! late. Only a source that has paused for as long as it may (`idle_ms`) follows those sources that it meets.
+//! A worker that reads nothing of a source must not hold back the event time of the others, so it follows their watermarks. If no
+//! worker reads, event time goes to the furthest watermark that any split has reached. Only a source that has been idle for
+//! `idle_ms` follows the sources that it meets.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::relations::Relations;
-use crate::batch::{BEGINNING, EventTime};
+use crate::batch::{BEGINNING, END, EventTime};
 
 /// How often a worker says how far it is to those who only follow it.
 const TELL_EVERY: Duration = Duration::from_millis(5);
+/// How often it tells all others, who need that only to diagnose a stall.
+const TELL_ALL_EVERY: Duration = Duration::from_millis(500);
 
 /// What a worker does with a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,57 @@ pub(super) struct Standing {
     pub(super) watermark: EventTime,
     /// The epoch in which it had read all that was there when the job began.
     pub(super) present: Option<u64>,
+    /// How many splits it has found that it owns.
+    pub(super) splits: usize,
+    pub(super) coverage: Coverage,
+}
+
+/// The event times that the splits of a source have given on one worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Coverage {
+    /// The earliest time at which a split began.
+    pub(super) earliest: EventTime,
+    /// The furthest watermark of any split.
+    pub(super) reached: EventTime,
+    /// The latest time at which a split began that was read to its end.
+    pub(super) landed_start: EventTime,
+    /// The furthest watermark that a split had when it was first read to its end.
+    pub(super) landed: EventTime,
+}
+
+impl Coverage {
+    pub(super) const NONE: Coverage = Coverage {
+        earliest: END,
+        reached: BEGINNING,
+        landed_start: BEGINNING,
+        landed: BEGINNING,
+    };
+}
+
+/// The progress of a source on all workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Horizon {
+    /// How far a worker may go that reads nothing.
+    pub(super) followed: EventTime,
+    /// The maximum of [`Coverage::landed_start`].
+    pub(super) landed_start: EventTime,
+    /// The maximum of [`Coverage::landed`].
+    pub(super) landed: EventTime,
+}
+
+impl Horizon {
+    pub(super) const NONE: Horizon = Horizon {
+        followed: BEGINNING,
+        landed_start: BEGINNING,
+        landed: BEGINNING,
+    };
+}
+
+/// The range of event time that a source and those that it meets have read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Lag {
+    pub(super) earliest: EventTime,
+    pub(super) ahead: EventTime,
 }
 
 impl Standing {
@@ -41,6 +94,8 @@ impl Standing {
         activity: Activity::Reads,
         watermark: BEGINNING,
         present: None,
+        splits: 0,
+        coverage: Coverage::NONE,
     };
 }
 
@@ -71,9 +126,32 @@ struct Known {
     standings: Vec<Standing>,
     /// What each worker was told last of this one.
     told: Vec<Standing>,
-    told_at: Instant,
-    /// How far this worker may go while it reads nothing.
-    followed: EventTime,
+    told_at: Vec<Instant>,
+    horizon: Horizon,
+    /// When this worker last learned that some worker has a new split.
+    discovered_at: Instant,
+}
+
+impl Known {
+    /// The least watermark of the workers that read, with the first such worker.
+    fn slowest(&self) -> Option<(EventTime, usize)> {
+        let workers = self.standings.iter().enumerate();
+        let reading = workers.filter(|(_, standing)| standing.activity == Activity::Reads);
+        reading.map(|(worker, standing)| (standing.watermark, worker)).min()
+    }
+
+    /// The event time of the whole source.
+    fn watermark(&self) -> EventTime {
+        let reached = self.standings.iter().map(|standing| standing.coverage.reached);
+        let slowest = self.slowest().map(|(watermark, _)| watermark);
+        slowest.or_else(|| reached.max()).unwrap_or(BEGINNING)
+    }
+
+    fn rests(&self) -> bool {
+        self.standings
+            .iter()
+            .all(|standing| standing.activity == Activity::Rests)
+    }
 }
 
 impl Standings {
@@ -82,8 +160,9 @@ impl Standings {
             relations,
             standings: vec![Standing::UNKNOWN; peers],
             told: vec![Standing::UNKNOWN; peers],
-            told_at: Instant::now(),
-            followed: BEGINNING,
+            told_at: vec![Instant::now(); peers],
+            horizon: Horizon::NONE,
+            discovered_at: Instant::now(),
         };
         Standings {
             index,
@@ -111,9 +190,32 @@ impl Standings {
         self.changes.get()
     }
 
-    /// How far a worker may go that reads nothing of a source.
-    pub(super) fn followed(&self, source: usize) -> EventTime {
-        self.sources.borrow()[source].followed
+    /// The progress of a source on all workers.
+    pub(super) fn horizon(&self, source: usize) -> Horizon {
+        self.sources.borrow()[source].horizon
+    }
+
+    /// Records that this worker has found a new split.
+    pub(super) fn discover(&self, source: usize) {
+        self.sources.borrow_mut()[source].discovered_at = Instant::now();
+    }
+
+    /// When this worker last learned of a new split on any worker.
+    pub(super) fn discovered_at(&self, source: usize) -> Instant {
+        self.sources.borrow()[source].discovered_at
+    }
+
+    /// How far the input has come, if this worker is the one that holds back a source. Worker 0 stands for a source that nobody reads.
+    pub(super) fn lag(&self, source: usize) -> Option<Lag> {
+        let sources = self.sources.borrow();
+        let known = &sources[source];
+        let met = known.relations.meets.iter().map(|other| &sources[*other]);
+        let standings = met.chain([known]).flat_map(|known| &known.standings);
+        let lag = Lag {
+            earliest: standings.clone().map(|standing| standing.coverage.earliest).min()?,
+            ahead: standings.map(|standing| standing.coverage.reached).max()?,
+        };
+        (known.slowest().map_or(0, |(_, worker)| worker) == self.index).then_some(lag)
     }
 
     /// The last epoch in which any worker read what a source had when the job began; none while one of them still does.
@@ -125,10 +227,6 @@ impl Standings {
     /// This worker says how far a source is: to those who must know, or wait for it.
     pub(super) fn tell(&self, source: usize, standing: Standing) {
         let sources = &mut *self.sources.borrow_mut();
-        let relations = &sources[source].relations;
-        if self.peers == 1 && relations.meets.is_empty() && !relations.is_awaited {
-            return;
-        }
         if sources[source].standings[self.index] != standing {
             self.learn(sources, source, self.index, standing);
         }
@@ -136,13 +234,17 @@ impl Standings {
             return;
         }
         let now = Instant::now();
-        let is_time = now >= sources[source].told_at + TELL_EVERY;
         for worker in (0..self.peers).filter(|worker| *worker != self.index) {
             let told = sources[source].told[worker];
-            let is_new = (told.activity, told.present) != (standing.activity, standing.present);
-            if is_new || (is_time && told != standing && follows(sources, source, worker)) {
+            let urgent = |of: Standing| (of.activity, of.present, of.splits, of.coverage.landed_start);
+            let every = match follows(sources, source, worker) {
+                true => TELL_EVERY,
+                false => TELL_ALL_EVERY,
+            };
+            let is_time = now >= sources[source].told_at[worker] + every;
+            if urgent(told) != urgent(standing) || (is_time && told != standing) {
                 let known = &mut sources[source];
-                (known.told[worker], known.told_at) = (standing, now);
+                (known.told[worker], known.told_at[worker]) = (standing, now);
                 (self.post)(Note {
                     to: worker,
                     from: self.index,
@@ -167,9 +269,17 @@ impl Standings {
         if before.present != standing.present {
             self.changes.set(self.changes.get() + 1);
         }
+        let Known {
+            horizon, discovered_at, ..
+        } = &mut sources[source];
+        horizon.landed_start = horizon.landed_start.max(standing.coverage.landed_start);
+        horizon.landed = horizon.landed.max(standing.coverage.landed);
+        if before.splits != standing.splits && worker != self.index {
+            *discovered_at = Instant::now();
+        }
         if before.activity == Activity::Reads && standing.activity != Activity::Reads {
             // It had come so far while it still read.
-            known.activity = Activity::Reads;
+            sources[source].standings[worker].activity = Activity::Reads;
             self.follow(sources);
             sources[source].standings[worker].activity = standing.activity;
         }
@@ -181,10 +291,9 @@ impl Standings {
             if sources[source].standings[self.index].activity == Activity::Reads {
                 continue;
             }
-            if let Some(least) = least(sources, source)
-                && least > sources[source].followed
-            {
-                sources[source].followed = least;
+            let limit = limit(sources, source);
+            if limit > sources[source].horizon.followed {
+                sources[source].horizon.followed = limit;
                 self.changes.set(self.changes.get() + 1);
             }
         }
@@ -197,26 +306,14 @@ fn follows(sources: &[Known], source: usize, worker: usize) -> bool {
     pauses(source) || sources[source].relations.meets.iter().any(|other| pauses(*other))
 }
 
-/// The least watermark of those who read a source; where nobody has for long enough, of those who read the sources that it meets.
-fn least(sources: &[Known], source: usize) -> Option<EventTime> {
+/// How far a worker may go that reads nothing: to the watermark of the source, or, if that is idle, of the active ones that it meets.
+fn limit(sources: &[Known], source: usize) -> EventTime {
     let known = &sources[source];
-    let reads = |known: &Known| {
-        let reading = known
-            .standings
-            .iter()
-            .filter(|standing| standing.activity == Activity::Reads);
-        reading.map(|standing| standing.watermark).min()
-    };
-    let rests = || {
-        known
-            .standings
-            .iter()
-            .all(|standing| standing.activity == Activity::Rests)
-    };
-    reads(known).or_else(|| {
-        let met = known.relations.meets.iter().filter(|_| rests());
-        met.filter_map(|other| reads(&sources[*other])).min()
-    })
+    let met = known.relations.meets.iter().map(|other| &sources[*other]);
+    let active = met.filter(|other| known.rests() && !other.rests());
+    known
+        .watermark()
+        .max(active.map(Known::watermark).min().unwrap_or(BEGINNING))
 }
 
 #[cfg(test)]
@@ -247,12 +344,12 @@ mod tests {
 
         fn tell(&self, worker: usize, source: usize, activity: Activity, watermark: EventTime) {
             let mut sources = self.0[worker].sources.borrow_mut();
-            sources[source].told_at = Instant::now() - TELL_EVERY;
+            sources[source].told_at.fill(Instant::now() - TELL_EVERY);
             drop(sources);
             let standing = Standing {
                 activity,
                 watermark,
-                present: None,
+                ..Standing::UNKNOWN
             };
             self.0[worker].tell(source, standing);
             for note in self.1.take() {
@@ -264,7 +361,7 @@ mod tests {
     #[test]
     fn who_reads_nothing_follows_the_least_of_the_others_and_stays_where_nobody_reads() {
         let workers = Workers::new(3, &[&[]]);
-        let followed = || workers.0[2].followed(0);
+        let followed = || workers.0[2].horizon(0).followed;
         workers.tell(2, 0, Activity::Pauses, BEGINNING);
         workers.tell(0, 0, Activity::Reads, 100);
         assert_eq!(followed(), BEGINNING, "worker 1 has said nothing");
@@ -285,7 +382,7 @@ mod tests {
     #[test]
     fn a_source_that_rests_everywhere_follows_those_that_it_meets() {
         let workers = Workers::new(2, &[&[1], &[0], &[]]);
-        let followed = || workers.0[0].followed(0);
+        let followed = || workers.0[0].horizon(0).followed;
         for worker in 0..2 {
             workers.tell(worker, 1, Activity::Reads, 70);
             workers.tell(worker, 2, Activity::Reads, 90);

@@ -6,6 +6,7 @@ mod changing;
 mod endless;
 mod explain;
 mod over;
+mod triggers;
 
 use std::collections::BTreeMap;
 

@@ -50,6 +50,7 @@ pub(super) fn plan<T: Record>(name: &str, script: &str) -> Result<(Planned, Fit)
         mut vertices,
         timeless,
         look_ups,
+        triggers: _,
     } = plan.graph().map_err(|error| wrong(error.to_string()))?;
     let mut last = vertices.pop().expect("there is a sink");
     let rows = last.inputs.remove(0);

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -30,13 +30,29 @@ fn lines(times: impl IntoIterator<Item = u64>) -> String {
     })
 }
 
-/// Lets a file appear as a whole.
+/// Moves a complete file in, last written two seconds ago. It is compressed if its name ends with `.gz`.
 fn land(directory: &Path, name: &str, times: impl IntoIterator<Item = u64>) {
-    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(lines(times).as_bytes()).unwrap();
+    let mut bytes = lines(times).into_bytes();
+    if name.ends_with("gz") {
+        let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
+        packed.write_all(&bytes).unwrap();
+        bytes = packed.finish().unwrap();
+    }
     let hidden = directory.join(format!(".{name}"));
-    fs::write(&hidden, packed.finish().unwrap()).unwrap();
+    let mut file = fs::File::create(&hidden).unwrap();
+    file.write_all(&bytes).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_secs(2)).unwrap();
     fs::rename(hidden, directory.join(name)).unwrap();
+}
+
+fn append(path: &Path, times: impl IntoIterator<Item = u64>) {
+    let mut log = fs::File::options().create(true).append(true).open(path).unwrap();
+    log.write_all(lines(times).as_bytes()).unwrap();
+}
+
+/// The rows of one minute: six, the last of which closes the window before.
+fn minute(number: u64) -> impl Iterator<Item = u64> {
+    (0..6).map(move |row| number * MINUTE + row * 10_000)
 }
 
 #[test]
@@ -51,35 +67,76 @@ fn a_log_that_pauses_for_longer_than_it_may_loses_no_row() {
     running.wait("the end of the pause", |_| {
         since.elapsed() >= Duration::from_millis(100)
     });
-    let mut log = fs::File::options().append(true).open(&path).unwrap();
-    log.write_all(lines([3_000, MINUTE + 1, 2 * MINUTE + 1_001]).as_bytes())
-        .unwrap();
+    append(&path, [3_000, MINUTE + 1, 2 * MINUTE + 1_001]);
     running.wait_for("t", 5);
     assert_eq!(running.drain(), ["0 3", "120000 1", "60000 1"]);
 }
 
 #[test]
-fn files_that_land_one_after_the_other_lose_no_row() {
-    for workers in 1..=3 {
-        let dir = tempfile::tempdir().unwrap();
-        let pattern = dir.path().join("*.gz");
-        let running = start(&counts(pattern.to_str().unwrap(), ""), workers, None);
-        // The job is there before the first file.
-        running.wait("an epoch", |handle| handle.committed() > 1);
-        for file in 0..6 {
-            land(
-                dir.path(),
-                &format!("{file}.gz"),
-                (0..10).map(|row| (file * 10 + row) * 10_000),
-            );
-            running.wait_for("t", 10 * (file + 1));
+fn files_that_land_close_their_windows_and_those_that_land_together_lose_no_row() {
+    let cases = ["json", "json.gz"].into_iter().flat_map(|kind| [(kind, 1), (kind, 3)]);
+    std::thread::scope(|scope| {
+        for (kind, workers) in cases {
+            scope.spawn(move || {
+                let dir = tempfile::tempdir().unwrap();
+                let running = start(&counts(dir.path().join("*").to_str().unwrap(), ""), workers, None);
+                running.wait("an epoch", |handle| handle.committed() > 1);
+                for burst in [0..1, 1..2, 2..8, 8..12] {
+                    let windows = burst.end - 1;
+                    burst.for_each(|number| land(dir.path(), &format!("{number}.{kind}"), minute(number)));
+                    running.wait_for("t", 6 * (windows + 1));
+                    running.wait_for("out", windows);
+                }
+                let rows = running.drain();
+                let is_whole = rows.len() == 12 && rows.iter().all(|row| row.ends_with(" 6"));
+                assert!(is_whole, "{kind}, {workers} workers: {rows:?}");
+            });
         }
-        let expected = [
-            "0 6", "120000 6", "180000 6", "240000 6", "300000 6", "360000 6", "420000 6",
-        ];
-        let expected = [&expected[..], &["480000 6", "540000 6", "60000 6"]].concat();
-        assert_eq!(running.drain(), expected, "{workers} workers");
+    });
+}
+
+#[test]
+fn a_rotated_log_holds_back_no_window() {
+    for (old, new) in [("a.log.1", "a.log"), ("a-2026-03-01.log", "a-2026-03-02.log")] {
+        let dir = tempfile::tempdir().unwrap();
+        land(dir.path(), old, minute(0));
+        append(&dir.path().join(new), [5_000]);
+        let running = start(&counts(dir.path().join("*").to_str().unwrap(), ""), 2, None);
+        running.wait_for("t", 7);
+        append(&dir.path().join(new), minute(1));
+        running.wait_for("out", 1);
+        assert_eq!(running.drain(), ["0 7", "60000 6"]);
     }
+}
+
+#[test]
+fn a_slow_log_beside_others_is_named_and_loses_no_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    let running = start(&counts(path("*.log").to_str().unwrap(), ""), 3, None);
+    append(&path("web1.log"), [0, 5_000]);
+    running.wait_for("t", 2);
+    // One overlaps the slow log. The other continues it, but then grows.
+    append(&path("web2.log"), (0..4).flat_map(minute));
+    append(&path("web3.log"), [6_000]);
+    running.wait_for("t", 27);
+    append(&path("web3.log"), [3 * MINUTE + 50_000]);
+    append(&path("web1.log"), [20_000]);
+    let stalls = || {
+        let troubles = running.handle.troubles().into_iter();
+        let stalls = troubles.filter(|(step, _)| step == "event time of t");
+        stalls.map(|(_, text)| text).collect::<Vec<_>>()
+    };
+    running.wait("a stall", |_| !stalls().is_empty());
+    let expected = format!(
+        "stalled at 1970-01-01T00:00:19Z: file {} has no newer rows, while other input is ahead; \
+         set the source option idle_ms to stop waiting for it",
+        path("web1.log").display()
+    );
+    assert_eq!(stalls(), [Some(expected)]);
+    append(&path("web1.log"), [30_000, 3 * MINUTE + 50_000]);
+    running.wait("the end of the stall", |_| stalls().last() == Some(&None));
+    assert_eq!(running.drain(), ["0 11", "120000 6", "180000 8", "60000 6"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Files as a source and as a sink.
 
+mod arrivals;
 mod copies;
 mod fingerprint;
 mod identity;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use super::arrivals::Arrivals;
 use super::copies::Copies;
 use super::identity::Identity;
 use super::lines::{FileLines, fingerprint_of};
@@ -17,7 +18,7 @@ use super::located::Located;
 use super::packed::{Judgement, Packed, is_packed};
 use super::parquet::{self, ParquetRows};
 use super::pattern::{Found, Pattern};
-use crate::connect::{ConnectError, Discovered, Intake, OptionError, Options, Progress, Source, Split};
+use crate::connect::{ConnectError, Discovered, Intake, OptionError, Options, Outlook, Progress, Source, Split};
 use crate::format::{Columns, Decoding};
 
 /// Looking takes at most 2 % of the time.
@@ -60,6 +61,8 @@ impl SourceConfig {
             names: Names::default(),
             begun: Vec::new(),
             look_at: Instant::now(),
+            listed_at: Instant::now(),
+            arrivals: Arrivals::default(),
             discovered: Discovered::default(),
             missing: None,
             packed: Packed::default(),
@@ -97,6 +100,8 @@ pub(in crate::connect) struct Files {
     /// What earlier attempts have begun to read: it is read on, whatever it is called now.
     begun: Vec<String>,
     look_at: Instant,
+    listed_at: Instant,
+    arrivals: Arrivals,
     discovered: Discovered,
     missing: Option<String>,
     packed: Packed,
@@ -114,12 +119,15 @@ impl Source for Files {
         let read = positions.iter();
         let read = read.map(|(split, position)| ((*split).to_owned(), fingerprint_of(position)));
         self.copies.read_before(read.collect());
+        self.arrivals
+            .restore(positions.iter().map(|(split, _)| (*split).to_owned()).collect());
     }
 
     fn discover(&mut self) -> Result<Discovered, ConnectError> {
         let now = Instant::now();
         if now >= self.look_at {
             self.discovered = self.look()?;
+            self.listed_at = now;
             self.look_at = now + now.elapsed() * PAUSE;
         }
         Ok(self.discovered.clone())
@@ -132,6 +140,21 @@ impl Source for Files {
 
     fn missing(&self) -> Option<String> {
         self.missing.clone()
+    }
+
+    fn listed_at(&self) -> Option<Instant> {
+        Some(self.listed_at)
+    }
+
+    fn outlook(&self, split: &str) -> Outlook {
+        self.arrivals.outlook(split)
+    }
+
+    fn describe(&self, split: &str) -> String {
+        match self.names.get(split).or_else(|| Identity::parse(split)?.find()) {
+            Some(path) => format!("file {}", path.display()),
+            None => "a removed file".to_owned(),
+        }
     }
 
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
@@ -187,6 +210,7 @@ impl Files {
                 Err(other) => error = error.or(Some(other)),
             }
         }
+        self.arrivals.update(&plain);
         let may_be_copied = matches!(self.config.content, Content::Lines(_)) && self.config.pattern.may_match_copies();
         let waiting = match may_be_copied {
             true => self.copies.look(&plain),

@@ -141,6 +141,10 @@ impl Source for KafkaSource {
         self.feed.has_looked_again()
     }
 
+    fn describe(&self, split: &str) -> String {
+        format!("partition {split}")
+    }
+
     fn open(&mut self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
         let position = position.map(Position::from_bytes).transpose()?;
         // All of a partition is read that came after the job had begun.

@@ -1,0 +1,145 @@
+//! Classifies followed plain files as growing logs, rotated logs, or files that landed complete.
+//!
+//! A file system does not say whether a file will grow. A wrong guess makes rows late, so weak evidence needs a longer quiet period.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use regex::Regex;
+
+use super::packed::log_name;
+use crate::connect::Outlook;
+
+/// The quiet period of a file that was rotated or renamed after its last write.
+const QUIET_RENAMED: Duration = Duration::from_secs(1);
+/// The quiet period of other files, once a new file has appeared while the job runs.
+const QUIET_LANDING: Duration = Duration::from_secs(5);
+/// The quiet period without any evidence that files land.
+const QUIET: Duration = Duration::from_secs(60);
+
+/// A date in a file name, with the time of day that may follow it.
+static DATE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"20[0-9]{2}[-_.]?[01][0-9][-_.]?[0-3][0-9](T[0-9][-0-9:]*)?").expect("the pattern is valid")
+});
+
+/// The plain files of a source, by split.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    files: HashMap<String, Tracked>,
+    /// The splits of the previous listing, or of the snapshot; none before the first listing of a new job.
+    known: Option<HashSet<String>>,
+    has_new_files: bool,
+}
+
+#[derive(Debug)]
+struct Tracked {
+    /// The first size above zero that was seen.
+    size: u64,
+    has_grown: bool,
+    outlook: Outlook,
+}
+
+impl Arrivals {
+    /// Records the splits that earlier attempts have read.
+    pub(super) fn restore(&mut self, splits: HashSet<String>) {
+        self.known = Some(splits).filter(|splits| !splits.is_empty());
+    }
+
+    /// Classifies the files of a listing.
+    pub(super) fn update(&mut self, files: &[(String, PathBuf, Metadata)]) {
+        let splits = || files.iter().map(|(split, ..)| split);
+        match &self.known {
+            _ if self.has_new_files => {}
+            Some(known) => self.has_new_files = splits().any(|split| !known.contains(split)),
+            None => self.known = Some(splits().cloned().collect()),
+        }
+        let rotated = rotated(files.iter().map(|(_, path, _)| path.as_path()).collect());
+        let mut before = std::mem::take(&mut self.files);
+        for (split, path, metadata) in files {
+            let known = before.remove(split).filter(|known| known.size > 0);
+            let size = known.as_ref().map_or(metadata.len(), |known| known.size);
+            let has_grown = size != metadata.len() || known.is_some_and(|known| known.has_grown);
+            let age = metadata.modified().ok().and_then(|at| at.elapsed().ok());
+            let age = age.unwrap_or_default();
+            let outlook = match rotated.contains(path.as_path()) {
+                true if age >= QUIET_RENAMED => Outlook::Rotated,
+                false if !has_grown && age >= self.quiet_period(metadata) => Outlook::Landed,
+                _ => Outlook::Open,
+            };
+            let tracked = Tracked {
+                size,
+                has_grown,
+                outlook,
+            };
+            self.files.insert(split.clone(), tracked);
+        }
+    }
+
+    pub(super) fn outlook(&self, split: &str) -> Outlook {
+        self.files.get(split).map_or(Outlook::Open, |file| file.outlook)
+    }
+
+    fn quiet_period(&self, metadata: &Metadata) -> Duration {
+        // A rename updates ctime, but within one clock tick of the last write that does not show.
+        let was_renamed = (metadata.ctime(), metadata.ctime_nsec()) > (metadata.mtime(), metadata.mtime_nsec());
+        match (was_renamed, self.has_new_files) {
+            (true, _) => QUIET_RENAMED,
+            (false, true) => QUIET_LANDING,
+            (false, false) => QUIET,
+        }
+    }
+}
+
+/// The paths that have a successor: `a.log.1` beside `a.log`, and `a-2026-03-01.log` beside `a-2026-03-02.log`.
+fn rotated(paths: HashSet<&Path>) -> HashSet<&Path> {
+    let dated = paths.iter().filter_map(|path| {
+        let name = path.file_name()?.to_str()?;
+        let date = DATE.find(name)?;
+        let series = (path.parent(), &name[..date.start()], &name[date.end()..]);
+        Some((*path, series, date.as_str()))
+    });
+    let dated: Vec<_> = dated.collect();
+    let mut newest = HashMap::new();
+    for (_, series, date) in &dated {
+        let newest = newest.entry(series).or_insert(date);
+        *newest = date.max(newest);
+    }
+    let older = dated.iter().filter(|(_, series, date)| date < newest[series]);
+    let numbered = paths.iter().copied().filter(|path| {
+        let log = log_name(path);
+        log != *path && paths.contains(log.as_path())
+    });
+    numbered.chain(older.map(|(path, ..)| *path)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_with_a_successor_is_rotated() {
+        let older = [
+            "/a.log.1",
+            "/a.log-20260301",
+            "/web1-2026-03-01.log",
+            "/b-20260301T09.json",
+        ];
+        let current = [
+            "/a.log",
+            "/other/a.log.1",
+            "/web1.log",
+            "/web2.log",
+            "/web1-2026-03-02.log",
+            "/web2-2026-03-01.log",
+            "/b-20260301T10.json",
+            "/c-20260301-01.log",
+            "/c-20260301-02.log",
+        ];
+        let found = rotated(older.iter().chain(&current).map(Path::new).collect());
+        assert_eq!(found, older.iter().map(Path::new).collect());
+    }
+}

@@ -1,0 +1,287 @@
+//! The watermark of a source on one worker, and the diagnosis of a stalled one.
+//!
+//! The watermark is the minimum over the splits that can still give rows. A worker without such splits follows the others: see
+//! [`super::standings`]. It adopts their progress only after it has listed the splits later than anybody found a new one:
+//! 1. Files 1 and 2 land together. Worker B lists them, and reads file 2 to its end.
+//! 2. Worker A has not listed them yet. If it followed B now, all rows of file 1 would be late.
+
+use std::time::{Duration, Instant};
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::TimestampMillisecondType;
+use arrow_array::{Array, RecordBatch};
+
+use super::graph::EventTimes;
+use super::split::Reading;
+use super::standings::{Activity, Coverage, Horizon, Lag};
+use crate::batch::{BEGINNING, EventTime};
+use crate::connect::{Outlook, Source};
+
+/// The prefix of the vertex name under which a stalled watermark is reported. The name of the source follows.
+pub const STALL_PREFIX: &str = "event time of ";
+/// How long results must have waited for a watermark that does not move before that is reported.
+const STALL_AFTER: Duration = Duration::from_secs(10);
+/// A source with an idle timeout up to this reports no stall: the timeout ends it soon.
+const IDLE_UNREPORTED_MAX: Duration = Duration::from_secs(60);
+
+/// The advance of the watermark that makes an operator emit results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    /// The end of a window: a multiple of the period, plus the offset.
+    Boundary { period_ms: i64, offset_ms: i64 },
+    /// Any advance of at least this many milliseconds.
+    Advance(i64),
+}
+
+impl Trigger {
+    /// The trigger of operators that emit at any time. Splits that are closer together than this are not worth a report.
+    pub(crate) const ANY: Trigger = Trigger::Advance(10_000);
+
+    fn fires(self, from: EventTime, to: EventTime) -> bool {
+        match self {
+            Trigger::Boundary { period_ms, offset_ms } => {
+                let window = |time: EventTime| time.saturating_sub(offset_ms).div_euclid(period_ms.max(1));
+                window(to) > window(from)
+            }
+            Trigger::Advance(ms) => to.saturating_sub(from) >= ms,
+        }
+    }
+}
+
+/// The event time of one source on this worker.
+#[derive(Debug)]
+pub(super) struct Watermark {
+    times: EventTimes,
+    triggers: Vec<Trigger>,
+    pub(super) current: EventTime,
+    pub(super) coverage: Coverage,
+    /// The progress of all workers, as far as this one may adopt it.
+    pub(super) horizon: Horizon,
+    /// The watermark that results wait for, and since when.
+    stalled: Option<(EventTime, Instant)>,
+}
+
+impl Watermark {
+    pub(super) fn new(times: EventTimes, triggers: Vec<Trigger>) -> Watermark {
+        Watermark {
+            times,
+            triggers,
+            current: BEGINNING,
+            coverage: Coverage::NONE,
+            horizon: Horizon::NONE,
+            stalled: None,
+        }
+    }
+
+    /// The column with the event time.
+    pub(super) fn column(&self) -> usize {
+        self.times.column
+    }
+
+    /// Records the latest event time of a split that an earlier attempt read.
+    pub(super) fn restore(&mut self, latest: EventTime) {
+        if latest > BEGINNING {
+            self.coverage.earliest = self.coverage.earliest.min(latest);
+            self.coverage.reached = self.coverage.reached.max(self.of(latest));
+        }
+    }
+
+    /// Records the event times of a batch that a split gave.
+    pub(super) fn observe(&mut self, split: &mut Reading, batch: &RecordBatch) {
+        let times = batch
+            .column(self.times.column)
+            .as_primitive::<TimestampMillisecondType>();
+        if split.latest == BEGINNING
+            && let Some(start) = times.iter().flatten().min()
+        {
+            split.start = Some(start);
+            self.coverage.earliest = self.coverage.earliest.min(start);
+        }
+        let latest = match times.null_count() {
+            0 => times.values().iter().copied().max(),
+            _ => times.iter().flatten().max(),
+        };
+        split.latest = split.latest.max(latest.unwrap_or(BEGINNING));
+        self.coverage.reached = self.coverage.reached.max(self.of(split.latest));
+    }
+
+    /// Records the initial content of a split, when it is first read to its end.
+    pub(super) fn observe_end(&mut self, split: &mut Reading) {
+        if let Some(start) = split.start
+            && (split.ended || split.idle_since.is_some())
+            && !std::mem::replace(&mut split.has_landed, true)
+        {
+            self.coverage.landed_start = self.coverage.landed_start.max(start);
+            self.coverage.landed = self.coverage.landed.max(self.of(split.latest));
+        }
+    }
+
+    /// Advances the watermark. `active_at` is when the source last had rows or an error.
+    pub(super) fn advance(&mut self, splits: &[Reading], active_at: Instant) -> Activity {
+        let (activity, limit) = match self.slowest(splits) {
+            Some((limit, _)) => (Activity::Reads, limit),
+            None if self.is_idle(active_at) => (Activity::Rests, self.horizon.followed),
+            None => (Activity::Pauses, self.horizon.followed),
+        };
+        self.current = self.current.max(limit);
+        activity
+    }
+
+    /// Describes the stall, if results have waited for this worker's watermark for [`STALL_AFTER`].
+    pub(super) fn stall(
+        &mut self,
+        splits: &[Reading],
+        lag: Option<Lag>,
+        source: &dyn Source,
+        now: Instant,
+    ) -> Option<String> {
+        let slowest = self.slowest(splits).map(|(_, split)| split);
+        // A split that is still being read is slow, not stalled. One that fails reports its error.
+        let is_quiet = slowest.is_none_or(|split| split.idle_since.is_some());
+        let is_awaited = lag.is_some_and(|lag| {
+            let from = self.current.max(lag.earliest);
+            self.triggers.iter().any(|trigger| trigger.fires(from, lag.ahead))
+        });
+        if !is_quiet || !is_awaited || self.times.idle.is_some_and(|idle| idle <= IDLE_UNREPORTED_MAX) {
+            self.stalled = None;
+            return None;
+        }
+        let same = self.stalled.filter(|(watermark, _)| *watermark == self.current);
+        let (_, since) = *self.stalled.insert(same.unwrap_or((self.current, now)));
+        (now.duration_since(since) >= STALL_AFTER).then(|| self.describe(slowest, source))
+    }
+
+    fn describe(&self, slowest: Option<&Reading>, source: &dyn Source) -> String {
+        let holder = slowest.map_or_else(|| "the source".to_owned(), |split| source.describe(&split.name));
+        let (at, rows) = match jiff::Timestamp::from_millisecond(self.current) {
+            Ok(watermark) => (format!(" at {watermark}"), "newer rows"),
+            Err(_) => (String::new(), "rows"),
+        };
+        let remedy = match self.times.idle {
+            None => "set the source option idle_ms",
+            Some(_) => "lower the source option idle_ms",
+        };
+        format!("stalled{at}: {holder} has no {rows}, while other input is ahead; {remedy} to stop waiting for it")
+    }
+
+    fn of(&self, latest: EventTime) -> EventTime {
+        latest.saturating_sub(self.times.delay_ms)
+    }
+
+    fn is_idle(&self, since: Instant) -> bool {
+        self.times.idle.is_some_and(|idle| since.elapsed() >= idle)
+    }
+
+    /// The split that holds the watermark back most, with its limit.
+    fn slowest<'a>(&self, splits: &'a [Reading]) -> Option<(EventTime, &'a Reading)> {
+        let limits = splits.iter().filter_map(|split| Some((self.limit(split)?, split)));
+        limits.min_by_key(|(limit, _)| *limit)
+    }
+
+    /// How far a split lets the watermark go; none if it does not hold it back.
+    fn limit(&self, split: &Reading) -> Option<EventTime> {
+        if split.is_over() || split.idle_since.is_some_and(|since| self.is_idle(since)) {
+            return None;
+        }
+        let own = self.of(split.latest);
+        let next = self.horizon.landed_start;
+        match split.outlook {
+            _ if split.idle_since.is_none() => Some(own),
+            Outlook::Rotated => None,
+            // Only the initial content of other files counts. One that grows is a log, and this may be a slower one beside it.
+            Outlook::Landed if next >= own && next > split.start.unwrap_or(BEGINNING) => {
+                Some(own.max(self.horizon.landed))
+            }
+            Outlook::Landed | Outlook::Open => Some(own),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::{ConnectError, Discovered, Split};
+
+    const MINUTE: i64 = 60_000;
+
+    #[derive(Debug)]
+    struct Named;
+
+    impl Source for Named {
+        fn discover(&mut self) -> Result<Discovered, ConnectError> {
+            Err(ConnectError::Busy)
+        }
+
+        fn open(&mut self, _: &str, _: Option<&[u8]>) -> Result<Box<dyn Split>, ConnectError> {
+            Err(ConnectError::Busy)
+        }
+    }
+
+    fn watermark(idle_s: Option<u64>) -> Watermark {
+        let times = EventTimes {
+            column: 0,
+            delay_ms: 1_000,
+            idle: idle_s.map(Duration::from_secs),
+        };
+        let minutes = Trigger::Boundary {
+            period_ms: MINUTE,
+            offset_ms: 0,
+        };
+        Watermark::new(times, vec![minutes])
+    }
+
+    fn quiet(start: EventTime, latest: EventTime, outlook: Outlook) -> Reading {
+        let mut split = Reading::new("a".to_owned(), None);
+        (split.start, split.latest) = ((latest > BEGINNING).then_some(start), latest);
+        (split.idle_since, split.outlook) = (Some(Instant::now()), outlook);
+        split
+    }
+
+    #[test]
+    fn a_landed_file_yields_only_to_one_that_continues_it() {
+        for (outlook, next, expected) in [
+            (Outlook::Landed, MINUTE, Some(5 * MINUTE)),
+            (Outlook::Landed, 49_000, Some(5 * MINUTE)),
+            (Outlook::Landed, 48_999, Some(49_000)),
+            (Outlook::Open, MINUTE, Some(49_000)),
+            (Outlook::Rotated, 0, None),
+        ] {
+            let mut watermark = watermark(None);
+            (watermark.horizon.landed_start, watermark.horizon.landed) = (next, 5 * MINUTE);
+            let mut split = quiet(0, 50_000, outlook);
+            assert_eq!(watermark.limit(&split), expected, "{outlook:?} {next}");
+            split.idle_since = None;
+            assert_eq!(watermark.limit(&split), Some(49_000), "it is still being read");
+        }
+    }
+
+    #[test]
+    fn a_stall_is_reported_only_when_a_window_has_waited() {
+        let stall = |latest, ahead, idle_s, after| {
+            let (mut watermark, splits) = (watermark(idle_s), [quiet(0, latest, Outlook::Open)]);
+            let (lag, now) = (Some(Lag { earliest: 0, ahead }), Instant::now());
+            watermark.advance(&splits, now);
+            assert_eq!(watermark.stall(&splits, lag, &Named, now), None);
+            watermark.stall(&splits, lag, &Named, now + after)
+        };
+        assert_eq!(
+            stall(5_000, MINUTE, None, STALL_AFTER).unwrap(),
+            "stalled at 1970-01-01T00:00:04Z: split a has no newer rows, while other input is ahead; \
+             set the source option idle_ms to stop waiting for it"
+        );
+        let empty = stall(BEGINNING, MINUTE, Some(3_600), STALL_AFTER).unwrap();
+        assert!(
+            empty.starts_with("stalled: split a has no rows") && empty.contains("lower"),
+            "{empty}"
+        );
+        assert_eq!(stall(5_000, MINUTE, None, STALL_AFTER / 2), None);
+        assert_eq!(stall(5_000, MINUTE, Some(30), STALL_AFTER), None);
+        for latest in [BEGINNING, 0, 5_000] {
+            assert_eq!(
+                stall(latest, MINUTE - 1, None, STALL_AFTER),
+                None,
+                "no window would close"
+            );
+        }
+    }
+}
