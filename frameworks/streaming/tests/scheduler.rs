@@ -13,7 +13,9 @@ use proffer_sdk::program;
 use proffer_sdk::proto::v1::scheduler::call;
 use proffer_sdk::proto::v1::{Offer, TaskInfo, TaskState};
 use proffer_sdk::testing::{self, FakeMaster};
-use proffer_streaming::assignment::{ASSIGNMENT_VARIABLE, Assignment, Current, Ended, Savepoint, Total, snapshot_key};
+use proffer_streaming::assignment::{
+    ASSIGNMENT_VARIABLE, Assignment, Current, Ended, Program, Savepoint, Total, snapshot_key,
+};
 use proffer_streaming::report::{LastWords, Phase, Status, Stop, StopRequest, last_words_key};
 use proffer_streaming::scheduler::{
     self, Change, ChangeError, Config, Handle, JobPhase, JobSpec, JobStatus, Outcome, Remote,
@@ -658,6 +660,36 @@ async fn a_job_of_the_release_keeps_its_id_and_a_later_one_of_its_name_shares_no
     cluster.write(|current| current.epoch = 3).await;
     let job = cluster.wait("its own snapshot", |job| job.committed == 3).await;
     assert_eq!((job.phase, job.savepoints.len()), (JobPhase::Running, 0));
+}
+
+#[tokio::test]
+async fn a_job_keeps_the_planner_version_of_its_state() {
+    const SCRIPT: &str = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
+                          CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
+    let mut cluster = Cluster::start().await;
+    for (key, value) in RELEASED_JOB {
+        cluster.state().put(key, value.to_owned()).await.unwrap();
+    }
+    cluster.fail_over().await;
+    cluster.wait("its savepoint", |job| !job.savepoints.is_empty()).await;
+    let spec = |script: &str| Box::new(JobSpec::sql("clicks", script));
+    let pinned = format!("{SCRIPT}\n;SET planner_version = 2;");
+    let refusal = cluster.change(Change::Update(spec(&pinned))).await.unwrap_err();
+    assert!(refusal.to_string().contains("state has planner version 1"), "{refusal}");
+    let changes = [
+        (Change::Update(spec(SCRIPT)), SCRIPT),
+        (Change::Run(spec(SCRIPT)), &pinned),
+        (Change::Update(spec(SCRIPT)), &pinned),
+        (Change::Restart(Some(9)), SCRIPT),
+    ];
+    for (change, script) in changes {
+        cluster.change(change).await.unwrap();
+        cluster.offer(1).await;
+        let program = assignment(&cluster.launched().await[0]).program;
+        assert_eq!(program, Program::UpdatingSql(script.to_owned()));
+        cluster.change(Change::Cancel).await.unwrap();
+        cluster.master.call(call::Type::Suppress).await;
+    }
 }
 
 #[tokio::test]

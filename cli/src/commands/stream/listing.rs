@@ -1,6 +1,7 @@
 //! What the scheduler says, as tables for people and as JSON for programs.
 
 use proffer_proto::utc;
+use proffer_stream_engine::sql::PlannerVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
@@ -150,6 +151,10 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     };
     line("role", job.versions.spec.role.clone());
     line("user", job.versions.spec.user.clone());
+    let planner = job.versions.planner_version;
+    let is_outdated = job.versions.spec.sql.is_some() && planner < PlannerVersion::CURRENT.number();
+    let outdated = format!("version {planner}, as its state; `run` without state gets the corrections of the newest");
+    line("planner", is_outdated.then_some(outdated));
     line("waits for", job.waits_for.clone());
     line("missing", job.shortfall.clone());
     line("restarts", (job.restarts > 0).then(|| job.restarts.to_string()));

@@ -15,6 +15,7 @@ use timely::CommunicationConfig;
 use crate::dataflow::{self, End, Event, Graph, Loss, Losses, Measures, Order, Restore, Settings, WrittenEpoch};
 use crate::key;
 use crate::modes::PRIVATE;
+use crate::sql::{self, PlannerVersion};
 use crate::state::manifest::{Gathering, Manifest, Report};
 use crate::state::store::{Store, StoreError};
 
@@ -150,6 +151,8 @@ impl Seen {
 }
 
 enum Told {
+    /// The planner version of the graph; before any other message of that worker.
+    Planned(PlannerVersion),
     Event(usize, Event),
     Report(Result<Report, StoreError>),
     Ended(End),
@@ -172,7 +175,8 @@ impl Local {
         }
     }
 
-    /// Runs the job until it has finished or is stopped. `graph` makes the same graph for every worker.
+    /// Runs the job until it has finished or is stopped. `graph` makes the same graph for every worker; its scripts get the
+    /// [planner version of the snapshot](sql::for_state).
     ///
     /// # Errors
     /// A worker failed, or a snapshot could not be written.
@@ -187,10 +191,12 @@ impl Local {
             .map(|path| Store::open(&path.to_string_lossy()))
             .transpose()?;
         store.iter().try_for_each(|store| store.protect(&self.job))?;
-        let begun = match (&store, self.current()?) {
-            (Some(store), Some(path)) => Some(store.read_manifest(&path)?),
+        let (begun, version) = match (&store, self.current()?) {
+            (Some(store), Some(path)) => Some(store.read_snapshot(&path)?),
             _ => None,
-        };
+        }
+        .unzip();
+        let graph = move || sql::for_state(version, &graph);
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
         let restores = self.restores(store.as_ref(), begun.as_ref())?;
@@ -216,7 +222,7 @@ impl Local {
 
     fn start(
         &self,
-        graph: impl Fn() -> Graph + Send + Sync + 'static,
+        graph: impl Fn() -> Result<(Graph, PlannerVersion), sql::VersionMismatch> + Send + Sync + 'static,
         settings: &Settings,
         restores: Vec<Restore>,
         handle: &Handle,
@@ -258,7 +264,13 @@ impl Local {
                 handle.0.lock().unwrap_or_else(PoisonError::into_inner).workers[index].1 = Some(thread::current());
                 let events = tell.clone();
                 let tell_event = move |event| drop(events.send(Told::Event(index, event)));
-                let run = || dataflow::run(worker, graph(), &settings, restore, &orders, tell_event);
+                let run = || match graph() {
+                    Ok((graph, version)) => {
+                        let _ = tell.send(Told::Planned(version));
+                        dataflow::run(worker, graph, &settings, restore, &orders, tell_event)
+                    }
+                    Err(mismatch) => End::Fault(mismatch.to_string()),
+                };
                 let ended = panic::catch_unwind(AssertUnwindSafe(run));
                 let end = ended.as_ref().map_or_else(|_| panicked(), Clone::clone);
                 let _ = tell.send(Told::Ended(end));
@@ -286,11 +298,13 @@ impl Local {
         let writer = self.writer(writing, tell.clone(), settings)?;
         let mut running = self.workers;
         let mut outcome = Outcome::Finished;
+        let mut version = PlannerVersion::CURRENT;
         let ended = loop {
             if running == 0 {
                 break Ok(outcome);
             }
             match told.recv_timeout(Duration::from_secs(3_600)) {
+                Ok(Told::Planned(planned)) => version = planned,
                 Ok(Told::Event(worker, Event::Snapshot(written))) => drop(write.send((worker, written))),
                 Ok(Told::Event(worker, Event::Measures { measures, .. })) => {
                     handle.0.lock().unwrap_or_else(PoisonError::into_inner).measures[worker] = measures;
@@ -314,7 +328,7 @@ impl Local {
                 }
                 Ok(Told::Report(report)) => {
                     if let Some(manifest) = gathering.report(report?) {
-                        self.commit(handle, &manifest, store.as_ref())?;
+                        self.commit(handle, &manifest, version, store.as_ref())?;
                     }
                 }
                 Ok(Told::Ended(End::Fault(fault))) => break Err(LocalError::Fault(fault)),
@@ -360,9 +374,15 @@ impl Local {
         }))
     }
 
-    fn commit(&self, handle: &Handle, manifest: &Manifest, store: Option<&Store>) -> Result<(), LocalError> {
+    fn commit(
+        &self,
+        handle: &Handle,
+        manifest: &Manifest,
+        version: PlannerVersion,
+        store: Option<&Store>,
+    ) -> Result<(), LocalError> {
         if let Some(store) = store {
-            let path = store.write_manifest(manifest)?;
+            let path = store.write_snapshot(manifest, version)?;
             self.set_current(&path)?;
             store.sweep(manifest, &[])?;
         }

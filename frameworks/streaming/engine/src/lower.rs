@@ -38,6 +38,9 @@ impl Plan {
     /// # Errors
     /// A connector refuses its options, or a step is not there yet. Nothing outside is looked at.
     pub fn graph(&self) -> Result<Graph, LowerError> {
+        if let Some(plan) = crate::sql::replanned(self) {
+            return plan.graph();
+        }
         let mut lowering = Lowering {
             plan: self,
             vertices: Vec::new(),

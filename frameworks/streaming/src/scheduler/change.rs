@@ -5,7 +5,7 @@ use proffer_sdk::proto::Rejection;
 use serde::{Deserialize, Serialize};
 
 use super::framework::{Message, Streaming};
-use super::record::{Begin, Outcome, Record, Wish};
+use super::record::{Outcome, Record, Wish};
 use super::spec::{JobSpec, WORKERS_MAX};
 use super::{StoreError, script};
 
@@ -62,9 +62,6 @@ impl Streaming {
         name: &str,
         change: Change,
     ) -> Result<Accepted, ChangeError> {
-        if let Change::Run(spec) | Change::Update(spec) = &change {
-            script::check(spec)?;
-        }
         let now = self.now();
         let known = self.jobs.get(name).map(|job| job.record().clone());
         let version = known.as_ref().map_or(1, |known| known.versions.version + 1);
@@ -72,8 +69,9 @@ impl Streaming {
         let Some(mut record) = known else {
             return match change {
                 Change::Run(spec) | Change::Update(spec) => {
+                    let planner_version = script::check_for(&spec, None)?;
                     let mut record = Record::new(*spec, version, now);
-                    record.begin = Some(Begin::Anew);
+                    record.begin_anew(planner_version);
                     self.store.create(&record).await?;
                     tracing::info!(job = name, version, "job wanted");
                     self.jobs.insert(name.to_owned(), super::job::Job::new(record, now));
@@ -101,14 +99,19 @@ impl Streaming {
                 return Err(ChangeError::Conflict(text));
             }
             Change::Run(spec) => {
-                let attempt = record.attempt.take();
-                let mut history = record.versions;
-                history.changed(*spec, version, now);
-                record = Record::new(history.spec.clone(), version, now);
-                record.versions.history = history.history;
-                (record.attempt, record.begin) = (attempt, Some(Begin::Anew));
+                let planner_version = script::check_for(&spec, None)?;
+                let mut former = std::mem::replace(&mut record, Record::new((*spec).clone(), version, now));
+                former.versions.changed(*spec, version, now);
+                former.begin_anew(planner_version);
+                record.versions.history = former.versions.history;
+                record.versions.planner_version = planner_version;
+                (record.attempt, record.begin) = (former.attempt, former.begin);
+                record.former_planners = former.former_planners;
             }
             Change::Update(spec) => {
+                // The job may have failed because its snapshot has another version than its record. Its workers check that.
+                let has_failed = matches!(record.outcome, Some(Outcome::Failed(_)));
+                script::check_for(&spec, Some(record.versions.planner_version).filter(|_| !has_failed))?;
                 record.workers = record.workers.clamp(spec.least(), spec.most());
                 if spec.workers != record.spec().workers {
                     record.workers = spec.workers;
@@ -130,7 +133,7 @@ impl Streaming {
             }
             Change::Restart(epoch) => {
                 if let Some(epoch) = epoch {
-                    record.begin = Some(Begin::Savepoint(self.savepoint(name, epoch)?));
+                    record.begin_at(self.savepoint(name, epoch)?);
                 }
                 let spec = record.spec().clone();
                 record.versions.changed(spec, version, now);

@@ -16,8 +16,8 @@ use super::framework::{Message, Streaming};
 use super::job::{Need, Outlook};
 use super::record::{Attempt, Millis, Worker};
 use super::shortfall::{Search, Shortfall};
-use super::{StoreError, worker};
-use crate::assignment::{Assignment, Program, snapshot_key};
+use super::{StoreError, script, worker};
+use crate::assignment::{Assignment, snapshot_key};
 use crate::report::last_words_key;
 
 /// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
@@ -243,11 +243,7 @@ impl Streaming {
             index: 0,
             peers: attempt.workers.iter().map(Worker::address).collect(),
             token: attempt.token.clone(),
-            program: match spec.sql.clone() {
-                Some(sql) if record.versions.updates => Program::UpdatingSql(sql),
-                Some(sql) => Program::Sql(sql),
-                None => Program::Own,
-            },
+            program: script::program(&record.versions),
             epoch_ms: spec.epoch_ms,
             store: spec.store.clone().unwrap_or_else(|| self.config.store.clone()),
             masters: self.config.masters.to_string(),

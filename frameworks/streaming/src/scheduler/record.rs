@@ -1,5 +1,7 @@
 //! What is kept of a job, so that the next scheduler goes on where this one ended.
 
+use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::state::manifest::attempt_of;
 use serde::{Deserialize, Serialize};
 
 use super::spec::JobSpec;
@@ -42,6 +44,9 @@ pub struct Record {
     /// When it ended.
     #[serde(default)]
     pub ended_ms: Option<Millis>,
+    /// Earlier planner versions, oldest first, each after the last attempt that had it. Savepoints outlive a change of the version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_planners: Vec<(u64, u32)>,
 }
 
 /// What is wanted of a job, and what was before.
@@ -57,11 +62,18 @@ pub struct Versions {
     /// so until their program is changed.
     #[serde(default)]
     pub updates: bool,
+    /// The [planner version](PlannerVersion) of its state. An update keeps it.
+    #[serde(default = "first_planner")]
+    pub planner_version: u32,
     /// The specification.
     pub spec: JobSpec,
     /// Former versions, the oldest first.
     #[serde(default)]
     pub history: Vec<Version>,
+}
+
+fn first_planner() -> u32 {
+    PlannerVersion::V1.number()
 }
 
 /// A former version of a job.
@@ -157,6 +169,7 @@ impl Versions {
             at_ms,
             program_version: version,
             updates: true,
+            planner_version: PlannerVersion::CURRENT.number(),
             spec,
             history: Vec::new(),
         }
@@ -194,6 +207,29 @@ impl Record {
             last_gap_ms: None,
             outcome: None,
             ended_ms: None,
+            former_planners: Vec::new(),
+        }
+    }
+
+    /// Makes the next attempt begin without state, and with this planner version.
+    pub(super) fn begin_anew(&mut self, planner_version: u32) {
+        self.set_planner(planner_version);
+        self.begin = Some(Begin::Anew);
+    }
+
+    /// Makes the next attempt begin at a savepoint, with the planner version that wrote it.
+    pub(super) fn begin_at(&mut self, savepoint: Savepoint) {
+        let attempt = attempt_of(&savepoint.manifest).unwrap_or(u64::MAX);
+        if let Some(&(_, version)) = self.former_planners.iter().find(|(last, _)| attempt <= *last) {
+            self.set_planner(version);
+        }
+        self.begin = Some(Begin::Savepoint(savepoint));
+    }
+
+    fn set_planner(&mut self, version: u32) {
+        let former = std::mem::replace(&mut self.versions.planner_version, version);
+        if let Some(attempt) = self.attempt.as_ref().filter(|_| former != version) {
+            self.former_planners.push((attempt.number, former));
         }
     }
 

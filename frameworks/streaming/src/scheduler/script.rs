@@ -1,9 +1,11 @@
-//! Whether the script of a job can be carried out: found out before it is launched.
+//! The script of a job: its validation before a launch, and its planner version.
 
 use proffer_sdk::proto::Rejection;
-use proffer_stream_engine::sql;
+use proffer_stream_engine::sql::{self, PlannerVersion};
 
+use super::record::Versions;
 use super::spec::JobSpec;
+use crate::assignment::Program;
 
 /// Plans the script of a job, where it has one, and looks at the options of its sources and sinks. Nothing outside is touched.
 ///
@@ -17,10 +19,38 @@ use super::spec::JobSpec;
 /// # Errors
 /// What is wrong with it, and where.
 pub fn check(spec: &JobSpec) -> Result<(), Rejection> {
-    let Some(script) = &spec.sql else { return Ok(()) };
+    check_for(spec, None).map(drop)
+}
+
+/// As [`check`], for a job whose state has this planner version. Returns the version that the job gets.
+pub(super) fn check_for(spec: &JobSpec, state: Option<u32>) -> Result<u32, Rejection> {
     let accepted = "a script of SQL that `proffer stream plan` can show";
     let rejected =
         |error: &dyn std::fmt::Display| Rejection::new("sql", format!("cannot be planned: {error}"), accepted);
-    let plan = sql::plan(script).map_err(|error| rejected(&error))?;
-    plan.graph().map(drop).map_err(|error| rejected(&error))
+    let check = || {
+        let Some(script) = &spec.sql else { return Ok(()) };
+        let plan = sql::plan(script).map_err(|error| rejected(&error))?;
+        plan.graph().map(drop).map_err(|error| rejected(&error))
+    };
+    if state.is_some_and(|state| state != PlannerVersion::CURRENT.number()) {
+        // An earlier version lacks the checks for clauses that it ignores.
+        check()?;
+    }
+    let checked = sql::for_state(state.and_then(PlannerVersion::from_number), check);
+    let (checked, version) = checked.map_err(|mismatch| rejected(&mismatch))?;
+    checked.map(|()| version.number())
+}
+
+/// The program for the workers of a job. A script of version 1 is not pinned, so that workers of older releases can run it. They
+/// refuse all others.
+pub(super) fn program(versions: &Versions) -> Program {
+    let Some(script) = &versions.spec.sql else {
+        return Program::Own;
+    };
+    match PlannerVersion::from_number(versions.planner_version) {
+        _ if !versions.updates => Program::Sql(script.clone()),
+        // Workers read a version that this scheduler does not know from the snapshot.
+        Some(PlannerVersion::V1) | None => Program::UpdatingSql(script.clone()),
+        Some(version) => Program::UpdatingSql(sql::pin_version(script, version)),
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::mpsc as blocking;
 use std::time::Duration;
 
 use proffer_sdk::state::{Entry, Outcome, State};
+use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::Manifest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -23,7 +24,11 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) enum Wish {
     /// This snapshot counts, and is kept if it is a savepoint.
-    Count { manifest: Manifest, savepoint: bool },
+    Count {
+        manifest: Manifest,
+        planner: PlannerVersion,
+        savepoint: bool,
+    },
     /// The job has ended, and its steps had done this.
     End(Ended, Vec<Total>),
 }
@@ -78,7 +83,11 @@ impl Committer {
     pub(super) async fn serve(mut self, mut wishes: mpsc::UnboundedReceiver<Wish>) {
         while let Some(wish) = wishes.recv().await {
             let done = match wish {
-                Wish::Count { manifest, savepoint } => self.count(manifest, savepoint).await,
+                Wish::Count {
+                    manifest,
+                    planner,
+                    savepoint,
+                } => self.count(manifest, planner, savepoint).await,
                 Wish::End(ended, totals) => {
                     let end = |current: &mut Current| {
                         current.ended = Some(ended);
@@ -101,9 +110,9 @@ impl Committer {
         }
     }
 
-    async fn count(&mut self, manifest: Manifest, is_savepoint: bool) -> Result<Input, Stuck> {
+    async fn count(&mut self, manifest: Manifest, planner: PlannerVersion, is_savepoint: bool) -> Result<Input, Stuck> {
         let (tell, kept) = oneshot::channel();
-        let _ = self.chores.send(Chore::Keep(manifest.clone(), tell));
+        let _ = self.chores.send(Chore::Keep(manifest.clone(), planner, tell));
         let path = match kept.await {
             Ok(path) => path.map_err(Stuck::Unshared)?,
             Err(_) => return Err(Stuck::Fenced("the thread that writes manifests has ended".to_owned())),

@@ -65,7 +65,7 @@ use proffer_sdk::proto::causes::with_causes;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
 use proffer_stream_engine::dataflow::{self, End, Event, Graph, Order, Restore, Settings, WrittenEpoch};
-use proffer_stream_engine::sql;
+use proffer_stream_engine::sql::{self, PlannerVersion};
 use timely::CommunicationConfig;
 use timely::communication::Hooks;
 use timely::communication::allocator::zero_copy::initialize::initialize_networking_from_sockets;
@@ -147,8 +147,8 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
     Exit::Usage.into()
 }
 
-/// Runs a worker of the job whose graph `build` makes, until it ends. All workers of a job must get the same graph. Blocks, and
-/// takes over the panic hook of the process, which is expected to end with the code that is returned.
+/// Runs a worker of the job whose graph `build` makes, until it ends. All workers of a job must get the same graph. Its
+/// scripts get the [planner version of the snapshot](sql::for_state). Blocks, and takes over the panic hook of the process, which is expected to end with the code that is returned.
 ///
 /// Logs to stderr as `PROFFER_STREAM_LOG_LEVEL` says (`info`), unless the process has set up logging before.
 pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph, E> + Send + Sync + 'static) -> Exit {
@@ -211,8 +211,7 @@ async fn start(
     orders: blocking::Receiver<Order>,
 ) -> Result<(), Over> {
     // A mistake in the program is told before anybody waits for peers.
-    let graph = build().map_err(|error| Over::because(Exit::Program, error))?;
-    shell.computes(&graph);
+    build().map_err(|error| Over::because(Exit::Program, error))?;
     sharing::check_outlives_task(&assignment.store).map_err(|why| Over::because(Exit::Usage, why))?;
     let begun = Instant::now();
     let deadline = begun + Duration::from_millis(assignment.tuning.connect_ms);
@@ -237,12 +236,22 @@ async fn start(
     shell.connect(mesh.control);
     let restored = shell.during(restored).await?;
     let restored = restored.unwrap_or_else(|_| Err("the thread that reads it has ended".to_owned()));
-    let restore = restored.map_err(|error| Over::because(Exit::Restore, error))?;
+    let (restore, state_version) = restored.map_err(|error| Over::because(Exit::Restore, error))?;
+    let build = move || {
+        let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
+        Ok((graph?, version))
+    };
+    let (graph, planner) = build().map_err(|error: String| Over::because(Exit::Program, error))?;
+    shell.computes(&graph, planner);
+    let build = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "begins");
     compute(assignment, mesh.data, restore, build, tell, orders)
 }
 
-fn restore(assignment: Assignment, deadline: Instant) -> oneshot::Receiver<Result<Restore, String>> {
+fn restore(
+    assignment: Assignment,
+    deadline: Instant,
+) -> oneshot::Receiver<Result<(Restore, Option<PlannerVersion>), String>> {
     let (done, restored) = oneshot::channel();
     let read = move || {
         let restore = snapshots::restore(&assignment, deadline.into_std());

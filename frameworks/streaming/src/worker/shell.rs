@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use proffer_sdk::state::State;
 use proffer_stream_engine::dataflow::{End, Event, Graph, Order};
 use proffer_stream_engine::job_id;
+use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::Report;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
@@ -118,8 +119,9 @@ pub(super) struct Shell {
     heard: BTreeMap<usize, Instant>,
     looked: Instant,
     gauge: Gauge,
-    /// What each vertex reads, in the order of the graph.
-    edges: Vec<Vec<String>>,
+    /// The inputs of each vertex of the graph, by name.
+    edges: BTreeMap<String, Vec<String>>,
+    planner: PlannerVersion,
     tally: Tally,
     troubles: BTreeMap<String, Trouble>,
     committed: u64,
@@ -150,7 +152,8 @@ impl Shell {
             heard: BTreeMap::new(),
             looked: now,
             gauge: Gauge::new(now),
-            edges: Vec::new(),
+            edges: BTreeMap::new(),
+            planner: PlannerVersion::CURRENT,
             tally: Tally::default(),
             troubles: BTreeMap::new(),
             committed: assignment.begin.epoch,
@@ -160,8 +163,9 @@ impl Shell {
     }
 
     /// Hears what the job is made of.
-    pub(super) fn computes(&mut self, graph: &Graph) {
-        self.edges = graph.inputs();
+    pub(super) fn computes(&mut self, graph: &Graph, planner: PlannerVersion) {
+        self.edges = graph.names().map(str::to_owned).zip(graph.inputs()).collect();
+        self.planner = planner;
     }
 
     /// Goes on until `starting` is done.
@@ -367,7 +371,11 @@ impl Shell {
                     self.tell_workers(down);
                     self.obey(down)?;
                 }
-                Effect::Commit { manifest, savepoint } => self.wish(Wish::Count { manifest, savepoint }),
+                Effect::Commit { manifest, savepoint } => self.wish(Wish::Count {
+                    manifest,
+                    planner: self.planner,
+                    savepoint,
+                }),
                 Effect::End(ended) => self.wish(Wish::End(ended, self.totals())),
             }
         }
@@ -494,15 +502,27 @@ impl Shell {
         }
     }
 
+    /// Sets the inputs of vertices. A combiner is not in the graph: it lies between its vertex and that one's input.
+    fn connect_vertices(&self, vertices: &mut [Vertex]) {
+        let mut edges = self.edges.clone();
+        for vertex in vertices {
+            vertex.inputs = edges.remove(&vertex.name).unwrap_or_else(|| {
+                let combined = vertex
+                    .name
+                    .strip_suffix("/combined")
+                    .and_then(|name| edges.get_mut(name));
+                combined.map_or_else(Vec::new, |inputs| std::mem::replace(inputs, vec![vertex.name.clone()]))
+            });
+        }
+    }
+
     fn status(&self) -> Status {
         let own = std::slice::from_ref(&self.tally);
         let tallies = self.lead.as_ref().map_or(own, |lead| &lead.tallies);
         let clock = i64::try_from(now_ms()).unwrap_or(i64::MAX);
         let troubles = tallies.iter().flat_map(|tally| tally.troubles.iter().cloned());
         let mut vertices = rates::sum(tallies.iter().map(|tally| &*tally.vertices), clock);
-        for (vertex, inputs) in vertices.iter_mut().zip(&self.edges) {
-            vertex.inputs.clone_from(inputs);
-        }
+        self.connect_vertices(&mut vertices);
         Status {
             job: job_id::name(&self.assignment.job).to_owned(),
             attempt: self.assignment.attempt,

@@ -12,6 +12,7 @@ use proffer_faults::Place;
 use proffer_sdk::proto::causes::with_causes;
 use proffer_stream_engine::dataflow::{Restore, WrittenEpoch};
 use proffer_stream_engine::key;
+use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report};
 use proffer_stream_engine::state::store::{Store, StoreError};
 use tokio::sync::oneshot;
@@ -30,18 +31,21 @@ const SWEEP_EVERY: Duration = Duration::from_secs(5);
 pub const SNAPSHOT_WRITE: Place = Place("streaming-snapshot-before-write");
 
 /// Reads what this worker needs of the snapshot from which the attempt begins. Tries again until `deadline`.
-pub(super) fn restore(assignment: &Assignment, deadline: Instant) -> Result<Restore, StoreError> {
+pub(super) fn restore(
+    assignment: &Assignment,
+    deadline: Instant,
+) -> Result<(Restore, Option<PlannerVersion>), StoreError> {
     let (index, peers) = (assignment.index, assignment.peers.len());
     if index == 0 {
         protect(assignment)?;
     }
     let Some(path) = &assignment.begin.manifest else {
-        return Ok(Restore::new(0, key::owned(index, peers)));
+        return Ok((Restore::new(0, key::owned(index, peers)), None));
     };
     loop {
         let restored = Store::open(&assignment.store).and_then(|store| {
-            let manifest = store.read_manifest(path)?;
-            store.restore(&manifest, index, peers)
+            let (manifest, version) = store.read_snapshot(path)?;
+            Ok((store.restore(&manifest, index, peers)?, Some(version)))
         });
         match restored {
             Err(error) if Instant::now() < deadline && !matches!(error, StoreError::Place { .. }) => {
@@ -118,7 +122,7 @@ fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a Store, Stor
 #[derive(Debug)]
 pub(super) enum Chore {
     /// Writes a manifest, and says where it is; or why it would be of no use.
-    Keep(Manifest, oneshot::Sender<Result<String, String>>),
+    Keep(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
     /// Removes what neither this snapshot needs nor those whose manifests are at these paths.
     Sweep(Manifest, Vec<String>),
 }
@@ -138,12 +142,12 @@ pub(super) fn keeper(
         let mut swept: Option<Instant> = None;
         for chore in chores {
             match chore {
-                Chore::Keep(manifest, tell) => {
+                Chore::Keep(manifest, version, tell) => {
                     let looking = watchdog.begin();
                     let shared = witness.look(&manifest);
                     drop(looking);
                     let _ = tell.send(shared.map(|()| {
-                        let write = || open(&mut store, &place)?.write_manifest(&manifest);
+                        let write = || open(&mut store, &place)?.write_snapshot(&manifest, version);
                         insist(&watchdog, write)
                     }));
                 }

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ impl Job {
     }
 
     fn spawn(&self, index: usize, begin: &Current, version: u64) -> Child {
-        let own = || (self.dir.path().join("store").display().to_string(), Vec::new());
+        let own = || (self.store_directory().display().to_string(), Vec::new());
         let (mut store, environment) = self.store.clone().unwrap_or_else(own);
         if self.stores_apart {
             store.push_str(&format!("-{index}"));
@@ -232,9 +233,13 @@ impl Job {
         bids::rows(&self.bids.out)
     }
 
+    pub(crate) fn store_directory(&self) -> PathBuf {
+        self.dir.path().join("store")
+    }
+
     /// The names of all objects in the store.
     pub(crate) fn objects(&self) -> Vec<String> {
-        let store = self.dir.path().join("store");
+        let store = self.store_directory();
         let mut directories = vec![store.clone()];
         let mut objects = Vec::new();
         while let Some(directory) = directories.pop() {

@@ -5,13 +5,14 @@ mod bids;
 mod bucket;
 mod relay;
 mod secrecy;
+mod upgrades;
 
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use proffer_stream_engine::key::mix;
 use proffer_streaming::assignment::Ended;
-use proffer_streaming::report::{Exit, Phase};
+use proffer_streaming::report::{Exit, Phase, Vertex};
 use proffer_streaming::worker;
 use rustix::process::Signal;
 
@@ -266,8 +267,17 @@ fn everybody_may_look_and_who_knows_the_token_may_stop() {
     });
     let status = job.status(0).unwrap();
     assert_eq!((status.phase, status.workers, status.alive), (Phase::Running, 2, 2));
-    let names: Vec<_> = status.vertices.iter().map(|vertex| &*vertex.name).collect();
-    assert_eq!(names, ["bid", "window/combined", "window", "files"]);
+    let edges = |vertex: &Vertex| format!("{} > {}", vertex.inputs.join(","), vertex.name);
+    let edges: Vec<_> = status.vertices.iter().map(edges).collect();
+    assert_eq!(
+        edges,
+        [
+            " > bid",
+            "bid > window/combined",
+            "window/combined > window",
+            "window > files"
+        ]
+    );
     assert!(status.vertices[0].rows_in > 0 && status.snapshot.unwrap().bytes > 0);
     // An idle worker of a debug build, with its test harness.
     assert!(status.memory_bytes < 120 << 20, "{} bytes", status.memory_bytes);

@@ -1,7 +1,7 @@
 //! Compatibility with stored jobs: they start again after an upgrade, and find their state.
 //!
-//! Planning runs on a thread of its own, so both settings are thread-local and hold until that thread ends. Operators must not read
-//! them: whatever differs between planner versions is written into the plan.
+//! Planning runs on a thread of its own, so the version is thread-local and holds until that thread ends. Operators must not read
+//! it: whatever differs between planner versions is written into the plan.
 
 use std::cell::Cell;
 
@@ -31,23 +31,25 @@ impl PlannerVersion {
 }
 
 thread_local! {
-    static ACCEPTED: Cell<bool> = const { Cell::new(false) };
     static VERSION: Cell<PlannerVersion> = const { Cell::new(PlannerVersion::CURRENT) };
 }
 
 /// Marks the script as that of a stored job. Unless it names a planner version, it is older than version 2.
 pub(crate) fn begin() {
-    ACCEPTED.set(true);
     VERSION.set(PlannerVersion::V1);
 }
 
-/// Whether the script is that of a stored job. Checks that were added later do not refuse it.
+/// Whether the script has planner version 1. Checks that were added later do not refuse it.
 pub(crate) fn is_accepted() -> bool {
-    ACCEPTED.get()
+    is_version_1()
 }
 
 pub(crate) fn set_planner_version(version: PlannerVersion) {
     VERSION.set(version);
+}
+
+pub(crate) fn planner_version() -> PlannerVersion {
+    VERSION.get()
 }
 
 /// Whether steps with state must keep the names, inputs and layouts of planner version 1.

@@ -42,7 +42,9 @@ use self::error::Refusal;
 pub use self::error::SqlError;
 use self::planner::{Loose, Planner};
 pub use self::substitute::substitute;
-pub use self::version::pin_version;
+pub(crate) use self::version::replanned;
+use self::version::{Origin, SCOPE};
+pub use self::version::{VersionMismatch, for_state, pin_version};
 use crate::expr::accepted;
 pub use crate::expr::accepted::PlannerVersion;
 use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
@@ -56,7 +58,7 @@ const STACK_BYTES: usize = 64 << 20;
 /// # Errors
 /// Something is wrong with the script: what, where, and what would be accepted.
 pub fn plan(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Refused, true, || {})
+    plan_all(script, Mode::New)
 }
 
 /// As [`plan`], of a script that somebody looks at: the rows of queries that go nowhere are printed as tables.
@@ -64,16 +66,16 @@ pub fn plan(script: &str) -> Result<Plan, SqlError> {
 /// # Errors
 /// Those of [`plan`].
 pub fn plan_printed(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Printed, true, || {})
+    plan_all(script, Mode::Printed)
 }
 
-/// As [`plan`], for the script of a stored job, which must start again: checks that were added later do not refuse it. It gets
+/// As [`plan`], for the script of a stored job, which must start again: limits that were added later do not refuse it. It gets
 /// [`PlannerVersion::V1`] unless it names a version, as [`pin_version`] makes it do.
 ///
 /// # Errors
 /// Those of [`plan`].
 pub fn plan_accepted(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Refused, true, as_accepted)
+    plan_all(script, Mode::Accepted)
 }
 
 /// As [`plan_accepted`], of a script that was accepted by a version whose queries without windows answered at the end of their input:
@@ -82,18 +84,25 @@ pub fn plan_accepted(script: &str) -> Result<Plan, SqlError> {
 /// # Errors
 /// Those of [`plan`].
 pub fn plan_at_end(script: &str) -> Result<Plan, SqlError> {
-    plan_all(script, Loose::Refused, false, as_accepted)
+    plan_all(script, Mode::AtEnd)
 }
 
-/// A stored job must start again, so the budget does not apply to it.
-fn as_accepted() {
-    accepted::begin();
-    budget::lift();
+/// Which of the functions above plans a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+enum Mode {
+    New,
+    Printed,
+    Accepted,
+    AtEnd,
 }
 
-fn plan_all(script: &str, loose: Loose, updates: bool, prepare: impl FnOnce() + Send) -> Result<Plan, SqlError> {
-    on_large_stack(|| {
-        prepare();
+fn plan_all(script: &str, mode: Mode) -> Result<Plan, SqlError> {
+    let planned = on_large_stack(|| {
+        if matches!(mode, Mode::Accepted | Mode::AtEnd) {
+            // A stored job must start again, so the budget does not apply to it.
+            accepted::begin();
+            budget::lift();
+        }
         let script = parse::parse(script)?;
         if let Some(at) = script.explain {
             return Err(Refusal::new(
@@ -101,9 +110,18 @@ fn plan_all(script: &str, loose: Loose, updates: bool, prepare: impl FnOnce() + 
                 "EXPLAIN shows a plan and runs nothing: leave it out to run the job",
             ));
         }
-        Ok(Planner::new(updates).plan(&script.statements, loose)?.0)
-    })
-    .map_err(|refusal| refusal.shown(script))
+        let loose = if mode == Mode::Printed {
+            Loose::Printed
+        } else {
+            Loose::Refused
+        };
+        let (plan, _) = Planner::new(mode != Mode::AtEnd).plan(&script.statements, loose)?;
+        Ok((plan, accepted::planner_version().number()))
+    });
+    let (mut plan, version) = planned.map_err(|refusal| refusal.shown(script))?;
+    let script = script.to_owned();
+    Origin { script, mode, version }.attach(&mut plan);
+    Ok(plan)
 }
 
 /// Plans a script that ends with a query. Returns the plan, and which node gives the rows of the query.
@@ -157,11 +175,18 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> 
         let start = sqlparser::tokenizer::Location::new(1, 1);
         Refusal::new(start, "no thread can be started to read this: the machine has too many")
     };
-    let work = || budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
+    let versions = SCOPE.get();
+    let work = move || {
+        SCOPE.set(versions);
+        let done = budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
+        (done, SCOPE.get())
+    };
     thread::scope(|scope| {
         let reader = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
         let reader = reader.spawn_scoped(scope, work).map_err(busy)?;
-        reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let (done, versions) = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        SCOPE.set(versions);
+        done
     })
 }
 

@@ -70,6 +70,12 @@ impl Manifest {
     }
 }
 
+/// The attempt that wrote an object of a store, such as a manifest.
+pub fn attempt_of(path: &str) -> Option<u64> {
+    let directory = path.split('/').nth(1)?;
+    directory.strip_prefix("attempt-")?.parse().ok()
+}
+
 /// Gathers the reports of the workers of one attempt.
 #[derive(Debug)]
 pub struct Gathering {

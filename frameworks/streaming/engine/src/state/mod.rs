@@ -13,6 +13,7 @@ mod ca_bundle;
 pub mod codec;
 mod directory;
 pub mod manifest;
+mod manifest_file;
 pub mod place;
 mod restore;
 pub mod store;

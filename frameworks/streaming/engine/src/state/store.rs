@@ -16,7 +16,8 @@ use tokio::runtime::Runtime;
 
 use super::manifest::{Manifest, PartPlace, Report};
 use super::place::Place;
-use super::{Restore, WrittenEpoch, concerns, directory};
+use super::{Restore, WrittenEpoch, concerns, directory, manifest_file};
+use crate::expr::accepted::PlannerVersion;
 use crate::key;
 use crate::modes::PRIVATE;
 
@@ -137,30 +138,45 @@ impl Store {
         })
     }
 
-    /// Writes a manifest. Returns the object that it is in.
+    /// As [`Store::write_snapshot`], for planner version 1.
     ///
     /// # Errors
     /// It could not be written.
     pub fn write_manifest(&self, manifest: &Manifest) -> Result<String, StoreError> {
+        self.write_snapshot(manifest, PlannerVersion::V1)
+    }
+
+    /// Writes a manifest with the planner version of its state. Returns its path.
+    ///
+    /// # Errors
+    /// It could not be written.
+    pub fn write_snapshot(&self, manifest: &Manifest, version: PlannerVersion) -> Result<String, StoreError> {
         let path = manifest.path();
-        let bytes = serde_json::to_vec(manifest).expect("a manifest can be written as JSON");
-        self.put(&path, bytes.into())?;
+        self.put(&path, manifest_file::encode(manifest, version).into())?;
         Ok(path)
     }
 
     /// Reads a manifest.
     ///
     /// # Errors
-    /// It could not be read, or is none.
+    /// It could not be read, or is invalid.
     pub fn read_manifest(&self, path: &str) -> Result<Manifest, StoreError> {
+        self.read_snapshot(path).map(|(manifest, _)| manifest)
+    }
+
+    /// Reads a manifest with the planner version of its state.
+    ///
+    /// # Errors
+    /// It could not be read, or is invalid.
+    pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
         let object = Path::from(path);
         let bytes = self
             .runtime
             .block_on(async { self.objects.get(&object).await?.bytes().await })
             .map_err(|source| failed("read", path, source))?;
-        serde_json::from_slice(&bytes).map_err(|error| StoreError::Broken {
+        manifest_file::decode(&bytes).map_err(|why| StoreError::Broken {
             path: path.to_owned(),
-            why: error.to_string(),
+            why,
         })
     }
 

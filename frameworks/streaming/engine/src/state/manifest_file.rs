@@ -1,0 +1,78 @@
+//! The formats of a manifest in a store.
+//!
+//! | format | JSON | state of |
+//! |---|---|---|
+//! | 1 | the fields of a [`Manifest`] | planner version 1 |
+//! | 2 | `planner_version` and `manifest` | later versions |
+//!
+//! Releases that know only format 1 would open any state with their own plans. So format 2 has a text as its `attempt`, which they
+//! fail to parse and quote in their error.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::manifest::Manifest;
+use crate::expr::accepted::PlannerVersion;
+
+#[derive(Deserialize)]
+struct Versioned {
+    planner_version: Option<u32>,
+    manifest: Option<Manifest>,
+}
+
+pub(super) fn encode(manifest: &Manifest, version: PlannerVersion) -> Vec<u8> {
+    let encoded = match version {
+        PlannerVersion::V1 => serde_json::to_vec(manifest),
+        _ => serde_json::to_vec(&json!({
+            "attempt": "this snapshot needs a newer release",
+            "planner_version": version.number(),
+            "manifest": manifest,
+        })),
+    };
+    encoded.expect("a manifest can be written as JSON")
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlannerVersion), String> {
+    let invalid = |error: serde_json::Error| error.to_string();
+    let versioned: Versioned = serde_json::from_slice(bytes).map_err(invalid)?;
+    let (Some(number), Some(manifest)) = (versioned.planner_version, versioned.manifest) else {
+        return Ok((serde_json::from_slice(bytes).map_err(invalid)?, PlannerVersion::V1));
+    };
+    let version = PlannerVersion::from_number(number);
+    let version = version.ok_or_else(|| format!("it has planner version {number}, which needs a newer release"))?;
+    Ok((manifest, version))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT_1: &str = include_str!("../../tests/fixtures/state/manifest-1.json");
+    const FORMAT_2: &str = include_str!("../../tests/fixtures/state/manifest-2.json");
+
+    #[test]
+    fn recorded_manifests_are_read_and_written_alike() {
+        for (text, version) in [(FORMAT_1, PlannerVersion::V1), (FORMAT_2, PlannerVersion::V2)] {
+            let (manifest, read) = decode(text.as_bytes()).unwrap();
+            assert_eq!(
+                (read, &*manifest.path(), manifest.bytes()),
+                (version, "job/attempt-1/3.json", 48)
+            );
+            let value = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+            assert_eq!(value(&encode(&manifest, version)), value(text.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn a_release_refuses_the_state_of_a_later_planner() {
+        let older = serde_json::from_str::<Manifest>(FORMAT_2).unwrap_err().to_string();
+        let this = decode(
+            FORMAT_2
+                .replace(r#""planner_version":2"#, r#""planner_version":9"#)
+                .as_bytes(),
+        );
+        for error in [older, this.unwrap_err()] {
+            assert!(error.contains("needs a newer release"), "{error}");
+        }
+    }
+}
