@@ -149,6 +149,16 @@ impl Expr {
         }
     }
 
+    /// The same function of other arguments. An expression that is no call stays as it is.
+    pub(crate) fn with_arguments(&self, arguments: Vec<Expr>) -> Expr {
+        match &self.kind {
+            Kind::Call { function, .. } => {
+                Expr::typed(function.clone(), arguments, self.data_type.clone(), self.nullable)
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Calls `each` with every column that is used, as often as it is.
     pub(crate) fn each_column(&self, each: &mut impl FnMut(usize)) {
         match &self.kind {
@@ -216,6 +226,11 @@ impl Expr {
                 _ => Operand::one(new_null_array(&self.data_type, 1)),
             },
             Kind::Literal(value) => Operand::one(value.to_array(&self.data_type)),
+            // NOW(column) is a reading of the clock that an earlier step has stored.
+            Kind::Call {
+                function: Function::Now,
+                arguments,
+            } if let [stored] = &arguments[..] => stored.operand(batch),
             Kind::Call { function, arguments } => {
                 let operands: Vec<Operand> = arguments.iter().map(|argument| argument.operand(batch)).collect();
                 let one = operands.iter().all(|operand| operand.one) && !function.is_random();

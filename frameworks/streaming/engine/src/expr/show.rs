@@ -46,6 +46,9 @@ impl Expr {
                 }
                 Ok(())
             }
+            // The planner's arguments of volatile functions are no SQL.
+            (Function::Random | Function::Uuid, _) => write!(f, "{}()", function.sign()),
+            (Function::Now, [stored]) => write!(f, "{stored}"),
             (Function::IsNull, [of]) => write!(f, "{} IS NULL", Inner(of)),
             (Function::Is(truth), [of]) => write!(f, "{} IS {}", Inner(of), if *truth { "TRUE" } else { "FALSE" }),
             (Function::Not, [of]) => match of.as_call() {

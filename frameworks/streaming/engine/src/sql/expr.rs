@@ -575,7 +575,8 @@ impl<'a> Binder<'a> {
                 _ => self.bind(argument)?,
             });
         }
-        Expr::call(&name, values).map_err(|error| {
+        let made = Expr::call(&name, values).map(|expr| super::volatile::identified(expr, span));
+        made.map_err(|error| {
             let place = error
                 .argument
                 .and_then(|place| arguments.get(place))

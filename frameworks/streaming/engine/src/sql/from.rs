@@ -1,33 +1,28 @@
 //! FROM and WHERE: tables, windows over them, subqueries, and what joins them.
 
-use sqlparser::ast::{
-    Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Join, JoinConstraint, JoinOperator, Select,
-    Spanned, TableAlias, TableFactor, TableVersion,
-};
+use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
 
 use super::error::Refusal;
 use super::expr::Binder;
+use super::factor::{Alias, Factor, Rows, join_of};
+use super::join_order::{Constraint, Part};
 use super::planner::{Planner, conjuncts};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
 use super::select::{Near, plain_text, rows_wanted};
 use super::single::queries_in;
-use super::unnest::{Unnested, unnested};
+use super::unnest::Unnested;
+use super::volatile::is_volatile;
 use super::{relation, window, within};
 use crate::expr::{Expr, Function, Value, accepted};
 use crate::plan::{Descending, JoinKind, Kind};
 
-/// A table, and how it is joined to those before it.
-struct Part<'a> {
-    relation: Relation,
-    outer: JoinKind,
-    on: Option<&'a Ast>,
-    using: Vec<Ident>,
-    /// The event time at which the table is looked at, over the columns before it.
-    versions: Option<Expr>,
-    /// What the last columns are compared with, over the columns before them, where a query behind LATERAL names these.
-    sought: Vec<Expr>,
-    span: Span,
+/// The tables of one FROM that are planned so far.
+#[derive(Default)]
+struct Tables<'a> {
+    parts: Vec<Part<'a>>,
+    /// The part of WHERE that may be applied as soon as its columns are there.
+    early: Option<&'a Ast>,
 }
 
 impl Planner {
@@ -37,39 +32,8 @@ impl Planner {
             Some(condition) => within::taken_apart(condition),
             None => (Vec::new(), None),
         };
-        let mut parts: Vec<Part<'_>> = Vec::new();
-        for table in &select.from {
-            let span = table.relation.span();
-            if let Some(array) = unnested(&table.relation) {
-                self.beside(&mut parts, &array, false, span, scope)?;
-            } else {
-                let (relation, sought) = self.beside_rows(&table.relation, &parts, near, scope)?;
-                as_of(&table.relation, &[], &relation)?;
-                parts.push(Part {
-                    relation,
-                    outer: JoinKind::Inner,
-                    on: None,
-                    using: Vec::new(),
-                    versions: None,
-                    sought,
-                    span,
-                });
-            }
-            for join in &table.joins {
-                if let Some(array) = unnested(&join.relation) {
-                    self.join_elements(&mut parts, &array, join, scope)?;
-                    continue;
-                }
-                let (relation, sought) = self.beside_rows(&join.relation, &parts, near, scope)?;
-                let versions = as_of(&join.relation, &columns_of(&parts), &relation)?;
-                parts.push(Part {
-                    versions,
-                    sought,
-                    ..part(relation, join)?
-                });
-            }
-        }
-        let (selection, asking) = without_queries(selection, &parts);
+        let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
+        let (selection, asking) = without_queries(selection.clone(), &parts);
         let mut relation = match parts.len() {
             0 => {
                 let relation = self.one_row(scope)?;
@@ -90,101 +54,160 @@ impl Planner {
         Ok(relation)
     }
 
-    /// `JOIN UNNEST(...) ON ...`
-    fn join_elements(
+    /// Plans the tables of a comma list, and how each is joined.
+    fn parts_of<'a>(
         &mut self,
-        parts: &mut Vec<Part<'_>>,
-        array: &Unnested<'_>,
-        join: &Join,
+        list: &'a [TableWithJoins],
+        selection: Option<&'a Ast>,
+        near: &Near,
         scope: &str,
-    ) -> Result<(), Refusal> {
-        let span = join.relation.span();
-        let (outer, constraint) = kind_of(join)?;
-        self.beside(parts, array, outer == JoinKind::Left, span, scope)?;
-        let Some(Part { relation, .. }) = parts.last_mut() else {
-            return Ok(());
+    ) -> Result<Vec<Part<'a>>, Refusal> {
+        let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
+        let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
+        let mut tables = Tables {
+            parts: Vec::new(),
+            early: selection.filter(|_| !is_padded && !accepted::is_version_1()),
         };
-        let condition = match constraint {
-            JoinConstraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
-            _ => None,
-        };
-        let condition = condition.filter(|condition| condition.as_literal() != Some(&Value::Boolean(true)));
-        let is_on = matches!(constraint, JoinConstraint::On(_) | JoinConstraint::None);
-        match (outer, condition) {
-            (JoinKind::Inner, condition) if is_on => {
-                relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
-                Ok(())
+        for item in list {
+            let TableWithJoins { relation, joins } = item;
+            // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
+            if !tables.parts.is_empty() && joins.iter().any(pads_left) && !accepted::is_version_1() {
+                let joined = self.nested(item, near, scope)?;
+                tables.parts.push(Part::listed(joined, relation.span()));
+                continue;
             }
-            (JoinKind::Left, None) if is_on => Ok(()),
-            _ if accepted::is_accepted() => Ok(()),
-            _ => Err(Refusal::new(
-                span,
-                "UNNEST is joined by CROSS JOIN, JOIN ... ON a condition, or LEFT JOIN ... ON TRUE",
-            )),
+            self.add_part(&mut tables, &Factor::of(relation)?, None, near, scope)?;
+            for join in joins {
+                let factor = Factor::of(&join.relation)?;
+                self.add_part(&mut tables, &factor, Some(join_of(join)?), near, scope)?;
+            }
         }
+        Ok(tables.parts)
     }
 
-    /// Puts the elements of an array beside the rows of the tables before it.
-    fn beside(
+    /// Joins in parentheses.
+    fn nested(&mut self, joins: &TableWithJoins, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+        let parts = self.parts_of(std::slice::from_ref(joins), None, near, scope)?;
+        self.joined(parts, None, scope)
+    }
+
+    /// Adds an item that stands behind a JOIN, or else behind FROM or a comma.
+    fn add_part<'a>(
         &mut self,
-        parts: &mut Vec<Part<'_>>,
-        array: &Unnested<'_>,
-        outer: bool,
-        span: Span,
+        tables: &mut Tables<'a>,
+        factor: &Factor<'_>,
+        join: Option<(JoinKind, Constraint<'a>)>,
+        near: &Near,
         scope: &str,
     ) -> Result<(), Refusal> {
-        let before = match parts.len() {
-            0 => {
-                return Err(Refusal::new(
-                    span,
-                    "UNNEST stands behind the table whose array it takes apart",
-                ));
+        let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
+        let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
+        let (mut versions, mut sought) = (None, Vec::new());
+        let relation = match factor.rows {
+            Rows::Unnest { array, number } => {
+                let array = Unnested { array, alias, number };
+                return self.join_elements(tables, &array, (outer, constraint), span, scope);
             }
-            1 => parts.remove(0).relation,
-            _ => self.joined(std::mem::take(parts), None, scope)?,
+            Rows::Named { name, as_of: time } => {
+                let relation = self.table(name, near)?;
+                if let Some(time) = time {
+                    let before = if is_listed {
+                        Vec::new()
+                    } else {
+                        columns_of(&tables.parts)
+                    };
+                    versions = as_of(time, &before, &relation)?;
+                }
+                relation
+            }
+            Rows::Function { name, arguments } => {
+                self.windows(&plain_text(name), arguments, name.span(), near, scope)?
+            }
+            Rows::Joins(joins) => self.nested(joins, near, scope)?,
+            Rows::Query { query, lateral: false } => {
+                let inner = alias.map_or_else(|| scope.to_owned(), |alias| format!("{scope}.{}", alias.name));
+                self.query(query, near, &inner)?.named("")
+            }
+            Rows::Query { query, lateral: true } => {
+                let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
+                let relation;
+                (relation, sought) = self.lateral(query, &tables.parts, near, &inner)?;
+                relation.named("")
+            }
         };
-        let before = self.settled(before, scope).map_err(|refusal| refusal.or_at(span))?;
-        parts.push(Part {
-            relation: self.unnest(before, array, outer, scope)?,
-            outer: JoinKind::Inner,
-            on: None,
-            using: Vec::new(),
-            versions: None,
-            sought: Vec::new(),
+        tables.parts.push(Part {
+            relation: self.aliased(relation, alias)?,
+            outer,
+            constraint,
+            is_listed,
+            versions,
+            sought,
             span,
         });
         Ok(())
     }
 
-    /// A table, or a query behind LATERAL that names the tables before it: then its last columns say for which of their rows it is.
-    fn beside_rows(
+    /// Puts the elements of an array beside the rows of the tables before it.
+    fn join_elements(
         &mut self,
-        factor: &TableFactor,
+        tables: &mut Tables<'_>,
+        array: &Unnested<'_>,
+        (outer, constraint): (JoinKind, Constraint<'_>),
+        span: Span,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let mut parts = std::mem::take(&mut tables.parts);
+        let before = match parts.len() {
+            0 => {
+                let message = "UNNEST stands behind the table whose array it takes apart";
+                return Err(Refusal::new(span, message));
+            }
+            1 => parts.remove(0).relation,
+            _ => {
+                let early = tables.early.and_then(|condition| known_part(condition, &parts));
+                self.joined(parts, early.as_ref(), scope)?
+            }
+        };
+        let before = self.settled(before, scope).map_err(|refusal| refusal.or_at(span))?;
+        let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
+        let condition = match constraint {
+            Constraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
+            _ => None,
+        };
+        let condition = condition.filter(|condition| condition.as_literal() != Some(&Value::Boolean(true)));
+        let is_on = matches!(constraint, Constraint::On(_) | Constraint::None);
+        match (outer, condition) {
+            (JoinKind::Inner, condition) if is_on => {
+                relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
+            }
+            (JoinKind::Left, None) if is_on => {}
+            _ if accepted::is_accepted() => {}
+            _ => {
+                let message = "UNNEST is joined by CROSS JOIN, JOIN ... ON a condition, or LEFT JOIN ... ON TRUE";
+                return Err(Refusal::new(span, message));
+            }
+        }
+        tables.parts.push(Part::listed(relation, span));
+        Ok(())
+    }
+
+    /// A query behind LATERAL. If it names the tables before it, its last columns say for which of their rows it is.
+    fn lateral(
+        &mut self,
+        query: &Query,
         parts: &[Part<'_>],
         near: &Near,
         scope: &str,
     ) -> Result<(Relation, Vec<Expr>), Refusal> {
-        let TableFactor::Derived {
-            lateral: true,
-            subquery,
-            alias,
-            sample: None,
-        } = factor
-        else {
-            return Ok((self.factor(factor, near, scope)?, Vec::new()));
-        };
         let around = within::numbered(&columns_of(parts), 0);
-        let inner = alias.as_ref().map_or("lateral", |alias| &alias.name.value);
-        let Some(mut found) = self.correlated(subquery, &around, near, &format!("{scope}.{inner}"))? else {
-            let relation = self.query(subquery, near, &format!("{scope}.{inner}"))?;
-            return Ok((self.aliased(relation, alias.as_ref(), Some(""))?, Vec::new()));
+        let Some(mut found) = self.correlated(query, &around, near, scope)? else {
+            return Ok((self.query(query, near, scope)?, Vec::new()));
         };
         let own = found.relation.columns.len() - found.sought.len();
         found.relation.columns[own..]
             .iter_mut()
             .for_each(|key| key.hidden = true);
-        let relation = self.aliased(found.relation, alias.as_ref(), Some(""))?;
-        Ok((relation, found.sought))
+        Ok((found.relation, found.sought))
     }
 
     /// The rows of one relation for which the condition is TRUE.
@@ -333,93 +356,12 @@ impl Planner {
         Ok((node, places[0]))
     }
 
-    fn factor(&mut self, factor: &TableFactor, near: &Near, scope: &str) -> Result<Relation, Refusal> {
-        match factor {
-            TableFactor::Table {
-                name,
-                alias,
-                args,
-                version,
-                with_hints,
-                with_ordinality: false,
-                partitions,
-                json_path: None,
-                sample: None,
-                ..
-            } if with_hints.is_empty() && partitions.is_empty() => {
-                match version {
-                    None | Some(TableVersion::ForSystemTimeAsOf(_)) => {}
-                    Some(_) => {
-                        return Err(Refusal::new(
-                            factor.span(),
-                            "a table is read FOR SYSTEM_TIME AS OF ..., or as it is",
-                        ));
-                    }
-                }
-                let text = plain_text(name);
-                let relation = match args {
-                    Some(args) => self.windows(&text, &args.args, name.span(), near, scope)?,
-                    None => {
-                        let ident = name
-                            .0
-                            .first()
-                            .and_then(|part| part.as_ident())
-                            .filter(|_| name.0.len() == 1);
-                        let ident =
-                            ident.ok_or_else(|| Refusal::new(name.span(), "a table has a name without dots"))?;
-                        self.table(ident, near)?
-                    }
-                };
-                self.aliased(relation, alias.as_ref(), None)
-            }
-            TableFactor::TableFunction {
-                expr: Ast::Function(call),
-                alias,
-            } => {
-                let FunctionArguments::List(list) = &call.args else {
-                    return Err(Refusal::new(
-                        factor.span(),
-                        "TABLE(...) is around TUMBLE, HOP or SESSION",
-                    ));
-                };
-                let relation = self.windows(&plain_text(&call.name), &list.args, call.name.span(), near, scope)?;
-                self.aliased(relation, alias.as_ref(), None)
-            }
-            TableFactor::Derived {
-                lateral: false,
-                subquery,
-                alias,
-                sample: None,
-            } => {
-                let inner = match alias {
-                    Some(alias) => format!("{scope}.{}", alias.name.value),
-                    None => scope.to_owned(),
-                };
-                let relation = self.query(subquery, near, &inner)?;
-                self.aliased(relation, alias.as_ref(), Some(""))
-            }
-            _ => Err(Refusal::new(
-                factor.span(),
-                "rows come FROM a source, a table, a view, a query in parentheses, TUMBLE, HOP or SESSION",
-            )),
-        }
-    }
-
-    fn aliased(
-        &mut self,
-        mut relation: Relation,
-        alias: Option<&TableAlias>,
-        none: Option<&str>,
-    ) -> Result<Relation, Refusal> {
-        match (alias, none) {
-            (Some(alias), _) => {
-                let names: Vec<Ident> = alias.columns.iter().map(|column| column.name.clone()).collect();
-                self.rename(&mut relation, &names)?;
-                Ok(relation.named(&alias.name.value))
-            }
-            (None, Some(name)) => Ok(relation.named(name)),
-            (None, None) => Ok(relation),
-        }
+    fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, Refusal> {
+        let Some(Alias { name, columns }) = alias else {
+            return Ok(relation);
+        };
+        self.rename(&mut relation, columns)?;
+        Ok(relation.named(name))
     }
 
     /// `TUMBLE(table, ts, INTERVAL '10' SECOND)` and its like.
@@ -494,101 +436,25 @@ impl Planner {
         }));
         Ok(relation)
     }
-
-    fn joined(&mut self, parts: Vec<Part<'_>>, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
-        // All columns of all tables are numbered through, whatever becomes of the tables.
-        let mut columns: Vec<Column> = Vec::new();
-        let mut firsts = Vec::with_capacity(parts.len());
-        for (place, part) in parts.iter().enumerate() {
-            firsts.push(columns.len());
-            let later = &parts[place + 1..];
-            let may_miss = matches!(part.outer, JoinKind::Left | JoinKind::Full)
-                || later
-                    .iter()
-                    .any(|later| matches!(later.outer, JoinKind::Right | JoinKind::Full));
-            for column in &part.relation.columns {
-                let (expr, number) = (&column.expr, columns.len());
-                let nullable = may_miss || expr.nullable();
-                columns.push(Column {
-                    expr: Expr::column_of(number, &column.name, expr.data_type().clone(), nullable),
-                    ..column.clone()
-                });
-            }
-        }
-        firsts.push(columns.len());
-        let mut filters = Vec::new();
-        if let Some(ast) = condition {
-            conjuncts(Binder::new(&columns).condition(ast)?, &mut filters);
-        }
-        let inner = parts.iter().all(|part| part.outer == JoinKind::Inner);
-        let mut parts = parts.into_iter();
-        let first = parts.next().expect("there are several");
-        let first = self
-            .settled(first.relation, scope)
-            .map_err(|refusal| refusal.or_at(first.span))?;
-        let mut left = super::join::Joined::new(first);
-        for (place, part) in parts.enumerate() {
-            let (begin, end) = (firsts[place + 1], firsts[place + 2]);
-            let mut on = Vec::new();
-            if let Some(ast) = part.on {
-                conjuncts(Binder::new(&columns[..end]).condition(ast)?, &mut on);
-            }
-            for name in &part.using {
-                let one = relation::column(&columns[..begin], std::slice::from_ref(name))?
-                    .expr
-                    .clone();
-                let other = relation::column(&columns[begin..end], std::slice::from_ref(name))?
-                    .expr
-                    .clone();
-                // One of the two goes by the name alone: that which is there for all rows.
-                let second = match part.outer {
-                    JoinKind::Inner | JoinKind::Left => other.as_column(),
-                    JoinKind::Right => one.as_column(),
-                    JoinKind::Full => None,
-                };
-                if let Some(column) = second.and_then(|second| columns.get_mut(second)) {
-                    column.hidden = true;
-                }
-                let equal = Expr::compare(crate::expr::Comparison::Equal, one, other);
-                on.push(equal.map_err(|error| Refusal::new(name.span, error.message))?);
-            }
-            let keys = columns[end - part.sought.len()..end].iter().map(|key| key.expr.clone());
-            for (value, key) in part.sought.into_iter().zip(keys) {
-                on.push(within::equal(value, key, part.span)?);
-            }
-            if inner {
-                let known = |filter: &Expr| !uses(filter, |column| column >= end);
-                let (now, later): (Vec<Expr>, Vec<Expr>) = filters.into_iter().partition(known);
-                on.extend(now);
-                filters = later;
-            }
-            let right = self
-                .settled(part.relation, scope)
-                .map_err(|refusal| refusal.or_at(part.span))?;
-            left = match &part.versions {
-                None => self.join(left, right, part.outer, on, part.span, scope)?,
-                Some(time) => self.version_join(left, right, part.outer, on, (time, part.span), scope)?,
-            };
-        }
-        let filters = filters.iter().map(|filter| left.over(filter)).collect();
-        let node = self.filter(left.node, filters, scope)?;
-        for (column, expr) in columns.iter_mut().zip(left.exprs) {
-            column.expr = expr;
-        }
-        Ok(Relation {
-            node,
-            columns,
-            windows: left.windows,
-            ranking: None,
-            table: Vec::new(),
-        })
-    }
 }
 
 /// The columns of all tables.
 fn columns_of(parts: &[Part<'_>]) -> Vec<Column> {
     let columns = parts.iter().flat_map(|part| part.relation.columns.iter().cloned());
     columns.collect()
+}
+
+/// The conjuncts of a condition that name only some tables, and can be evaluated twice.
+fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
+    let columns = within::numbered(&columns_of(parts), 0);
+    let mut conditions = Vec::new();
+    within::conjuncts(condition, &mut conditions);
+    let is_known = |part: &&Ast| {
+        Binder::new(&columns)
+            .condition(part)
+            .is_ok_and(|expr| !is_volatile(&expr))
+    };
+    within::all_of(conditions.into_iter().filter(is_known).cloned())
 }
 
 /// Takes the parts of a condition out of it that have queries as values.
@@ -608,14 +474,7 @@ fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, 
 }
 
 /// The event time at which a table is looked at; none for the present one. `before` are the columns that can be named.
-fn as_of(factor: &TableFactor, before: &[Column], table: &Relation) -> Result<Option<Expr>, Refusal> {
-    let TableFactor::Table {
-        version: Some(TableVersion::ForSystemTimeAsOf(moment)),
-        ..
-    } = factor
-    else {
-        return Ok(None);
-    };
+fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, Refusal> {
     // The tables before are numbered through, as they are joined.
     let numbered = before.iter().enumerate().map(|(place, column)| Column {
         expr: Expr::column_of(
@@ -631,7 +490,7 @@ fn as_of(factor: &TableFactor, before: &[Column], table: &Relation) -> Result<Op
     let meant = time.as_column().and_then(|place| before.get(place));
     match meant.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
-        _ if accepted::is_accepted() => Ok(None),
+        _ if accepted::is_accepted() && accepted::is_version_1() => Ok(None),
         _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
         _ => Err(Refusal::new(
             moment.span(),
@@ -653,56 +512,4 @@ pub(super) fn along(
     change(relation)?;
     exprs.extend(relation.columns.drain(count..).map(|column| column.expr));
     Ok(())
-}
-
-fn kind_of(join: &Join) -> Result<(JoinKind, &JoinConstraint), Refusal> {
-    // GLOBAL only says where another engine runs the join.
-    let Join {
-        relation,
-        global: _,
-        join_operator,
-    } = join;
-    Ok(match join_operator {
-        JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
-            (JoinKind::Inner, constraint)
-        }
-        JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => (JoinKind::Left, constraint),
-        JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => (JoinKind::Right, constraint),
-        JoinOperator::FullOuter(constraint) => (JoinKind::Full, constraint),
-        _ => {
-            return Err(Refusal::new(
-                relation.span(),
-                "this kind of join is not supported; there is JOIN, LEFT, RIGHT and FULL JOIN",
-            ));
-        }
-    })
-}
-
-fn part(relation: Relation, join: &Join) -> Result<Part<'_>, Refusal> {
-    let span = join.relation.span();
-    let (outer, constraint) = kind_of(join)?;
-    let mut part = Part {
-        relation,
-        outer,
-        on: None,
-        using: Vec::new(),
-        versions: None,
-        sought: Vec::new(),
-        span,
-    };
-    match constraint {
-        JoinConstraint::On(on) => part.on = Some(on),
-        JoinConstraint::Using(names) => {
-            let idents = names.iter().filter_map(|name| name.0.first()?.as_ident().cloned());
-            part.using = idents.collect();
-        }
-        JoinConstraint::None => {}
-        _ => {
-            return Err(Refusal::new(
-                span,
-                "a join says what is equal: ON a.id = b.id, or USING (id)",
-            ));
-        }
-    }
-    Ok(part)
 }

@@ -13,6 +13,7 @@ use super::relation::{
     window_start,
 };
 use super::select::is_added;
+use super::volatile::is_written_alike;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
 use crate::expr::{Expr, Function, Value};
 use crate::plan::{Aggregate, Kind, Window};
@@ -40,7 +41,7 @@ impl Grouped {
     pub(super) fn rewritten(&self, expr: &Expr) -> Result<Expr, String> {
         let (mut unknown, mut has_absent_key) = (None, false);
         let expr = expr.replaced(&mut |part| {
-            if let Some((_, key)) = self.keys.iter().find(|(before, _)| before == part) {
+            if let Some((_, key)) = self.keys.iter().find(|(before, _)| is_written_alike(before, part)) {
                 has_absent_key |= key.as_literal() == Some(&Value::Null);
                 return Some(key.clone());
             }

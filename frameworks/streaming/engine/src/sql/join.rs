@@ -5,12 +5,15 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use super::error::{Refusal, listed};
-use super::join_keys;
+use super::{disjunction, join_keys, volatile};
 use super::planner::{Planner, all};
 use super::relation::{Bounds, Relation, Windows, uses};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, accepted};
 use crate::plan::{JoinKind, Kind};
+
+/// An OR with more branches is not split into one join for each, since each of them keeps both sides.
+const KEYED_BRANCHES_MAX: usize = 8;
 
 /// Tables that were joined, whose columns are numbered through.
 #[derive(Debug)]
@@ -91,6 +94,10 @@ impl Planner {
             self.computed(&mut left, scope)?;
         }
         let mut condition = self.condition(&mut left, &mut right, outer, on, scope)?;
+        if let Some(call) = volatile::copied(&condition.rest).first() {
+            let message = format!("{call} would be evaluated twice in this join condition: select it in a subquery");
+            return Err(Refusal::new(span, message));
+        }
         let joined = if right.table.is_empty() {
             let windows = self.same_window(&left, &right, &mut condition);
             match windows {
@@ -174,7 +181,7 @@ impl Planner {
 
     fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), Refusal> {
         let (node, places) = self.as_columns(side.node, &side.exprs, scope)?;
-        if node != side.node && !side.table.is_empty() {
+        if node != side.node && accepted::is_version_1() {
             side.table.clear();
         }
         let schema = self.schema(node);
@@ -200,28 +207,15 @@ impl Planner {
         let (mut of_left, mut of_right) = (Vec::new(), Vec::new());
         condition.never_holds = on.iter().any(join_keys::never_holds);
         for part in on {
-            if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
+            // A random condition is evaluated for each pair.
+            if volatile::is_random(&part) && join_keys::equated(&part).is_none() && !accepted::is_version_1() {
+                rest.push(part);
+            } else if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
                 of_left.push(left.over(&part));
             } else if is_right(&part) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty() {
                 of_right.push(over_right(right, &part));
             } else {
-                let sides = |one: &Expr, other: &Expr| {
-                    let mut orders = [(one, other), (other, one)].into_iter();
-                    let (one, other) = orders.find(|(one, other)| is_left(one) && is_right(other))?;
-                    Some((left.over(one), over_right(right, other)))
-                };
-                let keys = match part.as_call() {
-                    Some((Function::Compare(Comparison::Equal), [one, other])) => {
-                        sides(one, other).map(|pair| vec![pair])
-                    }
-                    Some((Function::Distinct { not: true }, [one, other]))
-                        if right.table.is_empty() && !accepted::is_version_1() =>
-                    {
-                        sides(one, other).and_then(|(one, other)| join_keys::null_safe(one, other))
-                    }
-                    _ => None,
-                };
-                match keys {
+                match keys_of(left, right, &part) {
                     Some(keys) => condition.keys.extend(keys),
                     None => rest.push(part),
                 }
@@ -402,7 +396,7 @@ impl Planner {
     /// Joins a table as it was at an event time of the stream.
     pub(super) fn version_join(
         &mut self,
-        left: Joined,
+        mut left: Joined,
         right: Relation,
         outer: JoinKind,
         on: Vec<Expr>,
@@ -420,28 +414,60 @@ impl Planner {
             let message = "the rows of this TABLE have no times: WATERMARK FOR ts AS ts says from when on each counts";
             return Err(Refusal::new(span, message));
         };
-        let (left_time, table) = (event_time.unwrap_or_default(), right.node);
+        let left_time = event_time.unwrap_or_default();
+        if !accepted::is_version_1() {
+            // Every row of a TABLE on the left is an event of its time.
+            left.table.clear();
+        }
         let joined = self.join(left, right, outer, on, span, scope)?;
-        let name = self.nodes[joined.node].name.clone();
-        if let Kind::TableJoin {
+        let Kind::TableJoin {
             left_keys,
             right_keys,
             outer,
             condition,
         } = self.nodes[joined.node].kind.clone()
-        {
-            // A step before the join may have added columns to the table, but always behind its own.
-            debug_assert!(from < self.schema(table).fields().len(), "{name}");
-            self.nodes[joined.node].kind = Kind::VersionJoin {
-                left_keys,
-                right_keys,
-                left_time,
-                right_time: from,
-                outer,
-                condition,
-            };
-        }
+        else {
+            if accepted::is_accepted() {
+                return Ok(joined);
+            }
+            let message = "FOR SYSTEM_TIME AS OF needs JOIN or LEFT JOIN, with an equality for each column of the primary key";
+            return Err(Refusal::new(span, message));
+        };
+        // A step before the join may have added columns to the table, but always behind its own.
+        self.nodes[joined.node].kind = Kind::VersionJoin {
+            left_keys,
+            right_keys,
+            left_time,
+            right_time: from,
+            outer,
+            condition,
+        };
         Ok(joined)
+    }
+
+    /// The union of one inner join for each condition.
+    fn union_join(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        branches: &[Condition],
+        scope: &str,
+    ) -> Result<usize, Refusal> {
+        let keys: Vec<(Expr, Expr)> = branches.iter().flat_map(|branch| branch.keys.clone()).collect();
+        let (mut left_keys, mut right_keys) = self.keys(left, right, &keys, scope)?;
+        let schema = self.both(left, right, JoinKind::Inner);
+        let mut joins = Vec::with_capacity(branches.len());
+        for branch in branches {
+            let kind = Kind::Join {
+                left_keys: left_keys.drain(..branch.keys.len()).collect(),
+                right_keys: right_keys.drain(..branch.keys.len()).collect(),
+                outer: JoinKind::Inner,
+                condition: all(self.rest(left, right, &branch.rest)),
+            };
+            let inputs = vec![left.node, right.node];
+            joins.push(self.push(&format!("{scope}.join"), inputs, Arc::clone(&schema), None, kind)?);
+        }
+        self.push(&format!("{scope}.union"), joins, schema, None, Kind::Union)
     }
 
     /// Whether the conditions bound the distance of both event times in both directions.
@@ -492,6 +518,11 @@ impl Planner {
         }
         let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, near, &condition.rest));
         if condition.keys.is_empty() && !is_interval {
+            if outer == JoinKind::Inner
+                && let Some(branches) = keyed_branches(left, right, &condition.rest)
+            {
+                return Ok((self.union_join(left, right, &branches, scope)?, Windows::None));
+            }
             self.check_keyless(left, right, &condition, span)?;
             condition.keys.push(join_keys::constant(!condition.never_holds));
         }
@@ -544,6 +575,50 @@ impl Planner {
         };
         Ok((self.push(&name, inputs, schema, None, kind)?, Windows::None))
     }
+}
+
+/// The key pairs that stand for a condition over the numbered columns, if it equates something of each side.
+fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
+    let count = left.exprs.len();
+    let (one, other) = join_keys::equated(condition)?;
+    let is_split = |(one, other): &(&Expr, &Expr)| {
+        !uses(one, |column| column >= count) && !uses(other, |column| column < count)
+    };
+    let (one, other) = [(one, other), (other, one)].into_iter().find(is_split)?;
+    let (one, other) = (left.over(one), right.over(&other.moved(&|column| column - count)));
+    match condition.as_call()? {
+        (Function::Compare(_), _) => Some(vec![(one, other)]),
+        _ if right.table.is_empty() && !accepted::is_version_1() => join_keys::null_safe(one, other),
+        _ => None,
+    }
+}
+
+/// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
+fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Condition>> {
+    if accepted::is_version_1() || rest.iter().any(volatile::is_volatile) {
+        return None;
+    }
+    let has_key = |branch: &Vec<Expr>| branch.iter().any(|part| keys_of(left, right, part).is_some());
+    let (place, branches) = (rest.iter().map(disjunction::branches).enumerate())
+        .find(|(_, branches)| branches.len() <= KEYED_BRANCHES_MAX && branches.iter().all(has_key))?;
+    let mut others = rest.to_vec();
+    others.remove(place);
+    let mut conditions = Vec::with_capacity(branches.len());
+    for branch in branches {
+        let mut condition = Condition {
+            rest: others.clone(),
+            ..Condition::default()
+        };
+        for part in &branch {
+            match keys_of(left, right, part) {
+                Some(keys) => condition.keys.extend(keys),
+                None => condition.rest.push(part.clone()),
+            }
+        }
+        conditions.push(condition);
+        others.push(all(branch)?.is(true).and_then(Expr::opposite).ok()?);
+    }
+    Some(conditions)
 }
 
 /// Whether the rows of a stream are looked up in a table: by the whole of its primary key.

@@ -3,8 +3,16 @@
 use super::planner::Planner;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::connect;
-use crate::expr::{Expr, Value};
+use crate::expr::{Comparison, Expr, Function, Value};
 use crate::plan::{Kind, Window};
+
+/// The two sides of `=` or IS NOT DISTINCT FROM.
+pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
+    match condition.as_call()? {
+        (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [one, other]) => Some((one, other)),
+        _ => None,
+    }
+}
 
 /// The key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`. None if the type has no value to replace NULL with.
 pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {

@@ -14,7 +14,7 @@ use super::relation::{Bounds, Column, Relation, Shape, WINDOW_END, WINDOW_START,
 use super::select::{limit, offset};
 use super::trim::trim;
 use super::updates::{self, Wishes, time_to_live};
-use super::version;
+use super::{version, volatile};
 use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use crate::connect::{self, OptionError};
 use crate::dataflow::rejected_schema;
@@ -404,7 +404,8 @@ impl Planner {
     }
 
     /// Lets through the rows for which all conditions are TRUE.
-    pub(super) fn filter(&mut self, node: usize, conditions: Vec<Expr>, scope: &str) -> Result<usize, Refusal> {
+    pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, Refusal> {
+        let node = self.store_copied(node, &mut conditions, scope)?;
         let Some(condition) = all(conditions) else {
             return Ok(node);
         };
@@ -470,8 +471,9 @@ impl Planner {
         Ok(())
     }
 
-    /// Computes what is large once, instead of wherever it is used.
+    /// Computes what is large or volatile once, instead of wherever it is used.
     pub(super) fn small(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+        self.store_volatile(&mut relation, scope)?;
         let large =
             |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);
         let exprs: Vec<Expr> = relation
@@ -608,6 +610,7 @@ impl Planner {
             });
             spec.watermark = Some(Watermark { column, delay_ms });
         }
+        volatile::store_at_source(&mut spec, &mut output, &mut all);
         for key in &declaration.primary_key {
             let columns = all.iter().map(|column| (column.name.as_str(), column.expr.as_column()));
             let column = find(key, "column", columns.collect::<Vec<_>>())?;

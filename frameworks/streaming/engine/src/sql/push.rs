@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::planner::{all, conjuncts};
 use super::relation::uses;
-use crate::expr::Expr;
+use super::volatile::{is_random, is_volatile};
+use crate::expr::{Expr, accepted};
 use crate::plan::{JoinKind, Kind, Node, Plan};
 
 /// Inlining a projection can double a condition. It stops moving before it grows past this many nodes.
@@ -104,6 +105,11 @@ impl Pushing {
         let node = &self.nodes[place];
         let only = |columns: &dyn Fn(usize) -> bool| !uses(condition, |column| !columns(column));
         let width = |port: usize| self.nodes[node.inputs[port]].schema.fields().len();
+        // A random condition stays with the rows that it samples, and a volatile column is computed once.
+        let is_volatile = |column: usize| matches!(&node.kind, Kind::Project(exprs) if is_volatile(&exprs[column]));
+        if (is_random(condition) || uses(condition, is_volatile)) && !accepted::is_version_1() {
+            return Vec::new();
+        }
         let outer = match &node.kind {
             Kind::Project(exprs) => {
                 let over = condition.replaced(&mut |expr| exprs.get(expr.as_column()?).cloned());

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned, TableAlias, TableFactor};
+use sqlparser::ast::{Expr as Ast, Spanned};
 
 use super::error::Refusal;
 use super::expr::Binder;
+use super::factor::Alias;
 use super::planner::Planner;
 use super::relation::{Column, Relation};
-use super::select::plain_text;
 use crate::batch::{DataType, Field, Schema};
 use crate::expr::{Expr, type_name};
 use crate::plan::Kind;
@@ -16,43 +16,10 @@ use crate::plan::Kind;
 /// An UNNEST in FROM.
 #[derive(Debug)]
 pub(super) struct Unnested<'a> {
-    array: &'a Ast,
-    alias: Option<&'a TableAlias>,
-    number: bool,
-}
-
-/// The UNNEST that stands in FROM, if it is one.
-pub(super) fn unnested(factor: &TableFactor) -> Option<Unnested<'_>> {
-    match factor {
-        TableFactor::UNNEST {
-            alias,
-            array_exprs,
-            with_ordinality,
-            ..
-        } => match &array_exprs[..] {
-            [array] => Some(Unnested {
-                array,
-                alias: alias.as_ref(),
-                number: *with_ordinality,
-            }),
-            _ => None,
-        },
-        TableFactor::Table {
-            name,
-            alias,
-            args: Some(args),
-            with_ordinality,
-            ..
-        } if plain_text(name).eq_ignore_ascii_case("UNNEST") => match &args.args[..] {
-            [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] => Some(Unnested {
-                array,
-                alias: alias.as_ref(),
-                number: *with_ordinality,
-            }),
-            _ => None,
-        },
-        _ => None,
-    }
+    pub(super) array: &'a Ast,
+    pub(super) alias: Option<&'a Alias<'a>>,
+    /// WITH ORDINALITY
+    pub(super) number: bool,
 }
 
 impl Planner {
@@ -78,18 +45,14 @@ impl Planner {
         let mut fields: Vec<Field> = match item.data_type() {
             DataType::Struct(fields) => fields.iter().map(|field| field.as_ref().clone()).collect(),
             other => {
-                let name = unnested.alias.map_or("element", |alias| &alias.name.value);
+                let name = unnested.alias.map_or("element", |alias| alias.name);
                 vec![Field::new(name, other.clone(), true)]
             }
         };
         if unnested.number {
             fields.push(Field::new("ordinality", DataType::Int64, true));
         }
-        let names: Vec<Ident> = unnested
-            .alias
-            .iter()
-            .flat_map(|alias| alias.columns.iter().map(|column| column.name.clone()))
-            .collect();
+        let names = unnested.alias.map_or(&[][..], |alias| &alias.columns);
         if let (Some(first), true) = (names.first(), names.len() != fields.len()) {
             let message = format!("there are {} names for {} columns", names.len(), fields.len());
             return Err(Refusal::new(first.span, message));
@@ -118,7 +81,7 @@ impl Planner {
             kind,
         )?;
         relation.table.clear();
-        let table = unnested.alias.map(|alias| alias.name.value.clone());
+        let table = unnested.alias.map(|alias| alias.name.to_owned());
         relation
             .columns
             .extend((begin..schema.fields().len()).map(|place| Column {

@@ -1,0 +1,275 @@
+//! The items of FROM as the parser gives them. Each field is obeyed or refused: no pattern here has `..`, except for a whole kind of
+//! item that is refused.
+
+use sqlparser::ast::{
+    Expr as Ast, FunctionArguments, Ident, Join, JoinConstraint, JoinOperator, Query, Spanned, TableAlias,
+    TableAliasColumnDef, TableFactor, TableFunctionArgs, TableVersion, TableWithJoins,
+};
+use sqlparser::ast::{FunctionArg, FunctionArgExpr, ObjectName};
+use sqlparser::tokenizer::Span;
+
+use super::error::Refusal;
+use super::join_order::Constraint;
+use super::modifiers;
+use super::select::plain_text;
+use crate::expr::accepted;
+use crate::plan::JoinKind;
+
+/// An item of FROM.
+pub(super) struct Factor<'a> {
+    pub(super) rows: Rows<'a>,
+    pub(super) alias: Option<Alias<'a>>,
+    pub(super) span: Span,
+}
+
+/// Where the rows of an item come from.
+pub(super) enum Rows<'a> {
+    /// A source, table or view, with the time behind FOR SYSTEM_TIME AS OF.
+    Named { name: &'a Ident, as_of: Option<&'a Ast> },
+    /// A table function, such as TUMBLE.
+    Function {
+        name: &'a ObjectName,
+        arguments: &'a [FunctionArg],
+    },
+    Query { query: &'a Query, lateral: bool },
+    /// The elements of an array; with `number`, WITH ORDINALITY.
+    Unnest { array: &'a Ast, number: bool },
+    /// Joins in parentheses.
+    Joins(&'a TableWithJoins),
+}
+
+/// `AS name (columns)`
+#[derive(Debug)]
+pub(super) struct Alias<'a> {
+    pub(super) name: &'a str,
+    pub(super) columns: Vec<Ident>,
+}
+
+/// Refuses the first of some clauses that is there. Stored jobs may have those that earlier releases ignored.
+fn unsupported(span: Span, clauses: &[(bool, &str)]) -> Result<(), Refusal> {
+    match clauses.iter().find(|(is_there, _)| *is_there) {
+        Some((_, what)) if !accepted::is_accepted() => Err(Refusal::new(span, format!("FROM does not support {what}"))),
+        _ => Ok(()),
+    }
+}
+
+const SAMPLE: &str = "TABLESAMPLE; WHERE RAND() < 0.1 draws a sample";
+
+impl<'a> Factor<'a> {
+    pub(super) fn of(factor: &'a TableFactor) -> Result<Factor<'a>, Refusal> {
+        let span = factor.span();
+        let (rows, alias) = match factor {
+            TableFactor::Table {
+                name,
+                alias,
+                args,
+                with_hints,
+                version,
+                with_ordinality,
+                partitions,
+                json_path,
+                sample,
+                index_directives,
+                inheritance,
+            } => {
+                let clauses = [
+                    (!with_hints.is_empty(), "table hints"),
+                    (!partitions.is_empty(), "PARTITION; filter with WHERE"),
+                    (json_path.is_some(), "a path behind a table; use UNNEST"),
+                    (sample.is_some(), SAMPLE),
+                    (!index_directives.is_empty(), "index hints"),
+                    (inheritance.is_some(), "ONLY or * with a table"),
+                ];
+                unsupported(span, &clauses)?;
+                let rows = table(name, args.as_ref(), version.as_ref(), *with_ordinality, span)?;
+                (rows, alias)
+            }
+            TableFactor::Derived {
+                lateral,
+                subquery,
+                alias,
+                sample,
+            } => {
+                unsupported(span, &[(sample.is_some(), SAMPLE)])?;
+                let (query, lateral) = (&**subquery, *lateral);
+                (Rows::Query { query, lateral }, alias)
+            }
+            TableFactor::TableFunction { expr, alias } => (wrapped_function(expr, span)?, alias),
+            // The arguments of UNNEST may name the tables before it with and without LATERAL.
+            TableFactor::Function {
+                lateral: _,
+                name,
+                args,
+                with_ordinality,
+                alias,
+            } => (function(name, args, *with_ordinality, span)?, alias),
+            TableFactor::UNNEST {
+                alias,
+                array_exprs,
+                with_offset,
+                with_offset_alias,
+                with_ordinality,
+            } => {
+                let has_offset = *with_offset || with_offset_alias.is_some();
+                unsupported(span, &[(has_offset, "WITH OFFSET; WITH ORDINALITY counts from 1")])?;
+                let [array] = &array_exprs[..] else {
+                    return Err(Refusal::new(span, ONE_ARRAY));
+                };
+                let number = *with_ordinality;
+                (Rows::Unnest { array, number }, alias)
+            }
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias,
+            } => (Rows::Joins(table_with_joins), alias),
+            TableFactor::MatchRecognize { .. } => {
+                let message = "there is no MATCH_RECOGNIZE; LAG(...) OVER (...) finds patterns of a fixed length";
+                return Err(Refusal::new(span, message));
+            }
+            TableFactor::Pivot { .. } | TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
+                let message = "there is no PIVOT or UNPIVOT; use aggregates with FILTER (WHERE ...), or UNION ALL";
+                return Err(Refusal::new(span, message));
+            }
+            TableFactor::JsonTable { .. }
+            | TableFactor::OpenJsonTable { .. }
+            | TableFactor::XmlTable { .. }
+            | TableFactor::SemanticView { .. } => {
+                let message = "rows come FROM a source, a table, a view, a query in parentheses, TUMBLE, HOP or SESSION";
+                return Err(Refusal::new(span, message));
+            }
+        };
+        let alias = alias.as_ref().map(Alias::of).transpose()?;
+        Ok(Factor { rows, alias, span })
+    }
+}
+
+const ONE_ARRAY: &str = "UNNEST takes one array";
+
+/// A name, with or without arguments.
+fn table<'a>(
+    name: &'a ObjectName,
+    args: Option<&'a TableFunctionArgs>,
+    version: Option<&'a TableVersion>,
+    with_ordinality: bool,
+    span: Span,
+) -> Result<Rows<'a>, Refusal> {
+    let as_of = match version {
+        None => None,
+        Some(TableVersion::ForSystemTimeAsOf(time)) => Some(time),
+        Some(_) => {
+            let message = "a table is read FOR SYSTEM_TIME AS OF ..., or as it is";
+            return Err(Refusal::new(span, message));
+        }
+    };
+    if let Some(TableFunctionArgs { args, settings }) = args {
+        let clauses = [
+            (settings.is_some(), "SETTINGS"),
+            (as_of.is_some(), "FOR SYSTEM_TIME AS OF behind a table function"),
+        ];
+        unsupported(span, &clauses)?;
+        return function(name, args, with_ordinality, span);
+    }
+    unsupported(span, &[(with_ordinality, ORDINALITY)])?;
+    match &name.0[..] {
+        [part] if let Some(name) = part.as_ident() => Ok(Rows::Named { name, as_of }),
+        _ => Err(Refusal::new(name.span(), "a table has a name without dots")),
+    }
+}
+
+const ORDINALITY: &str = "WITH ORDINALITY, except behind UNNEST";
+
+fn function<'a>(
+    name: &'a ObjectName,
+    arguments: &'a [FunctionArg],
+    number: bool,
+    span: Span,
+) -> Result<Rows<'a>, Refusal> {
+    if !plain_text(name).eq_ignore_ascii_case("UNNEST") {
+        unsupported(span, &[(number, ORDINALITY)])?;
+        return Ok(Rows::Function { name, arguments });
+    }
+    match arguments {
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] => Ok(Rows::Unnest { array, number }),
+        _ => Err(Refusal::new(span, ONE_ARRAY)),
+    }
+}
+
+/// `TABLE(TUMBLE(...))`
+fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, Refusal> {
+    if let Ast::Function(call) = expr
+        && let FunctionArguments::List(list) = &call.args
+    {
+        modifiers::check(&plain_text(&call.name).to_ascii_uppercase(), call)?;
+        unsupported(span, &[(call.over.is_some(), "OVER behind a table function")])?;
+        return function(&call.name, &list.args, false, span);
+    }
+    Err(Refusal::new(span, "TABLE(...) is around TUMBLE, HOP or SESSION"))
+}
+
+impl<'a> Alias<'a> {
+    pub(super) fn of(alias: &'a TableAlias) -> Result<Alias<'a>, Refusal> {
+        let TableAlias {
+            explicit: _,
+            name,
+            columns,
+            at,
+        } = alias;
+        unsupported(name.span, &[(at.is_some(), "AT behind an alias; use WITH ORDINALITY")])?;
+        let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
+            let typed = (data_type.is_some(), "types in a list of column names; use CAST");
+            unsupported(name.span, &[typed]).map(|()| name.clone())
+        };
+        Ok(Alias {
+            name: &name.value,
+            columns: columns.iter().map(column).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+/// The kind and the condition of a join.
+pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal> {
+    // GLOBAL only says where another engine runs the join.
+    let Join {
+        relation,
+        global: _,
+        join_operator,
+    } = join;
+    let refused = |message: &str| Err(Refusal::new(relation.span(), message));
+    let (kind, constraint) = match join_operator {
+        JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) | JoinOperator::CrossJoin(constraint) => {
+            (JoinKind::Inner, constraint)
+        }
+        JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => (JoinKind::Left, constraint),
+        JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => (JoinKind::Right, constraint),
+        JoinOperator::FullOuter(constraint) => (JoinKind::Full, constraint),
+        JoinOperator::Semi(_)
+        | JoinOperator::LeftSemi(_)
+        | JoinOperator::RightSemi(_)
+        | JoinOperator::Anti(_)
+        | JoinOperator::LeftAnti(_)
+        | JoinOperator::RightAnti(_) => {
+            return refused("there is no SEMI or ANTI JOIN; use WHERE EXISTS (...) or WHERE NOT EXISTS (...)");
+        }
+        JoinOperator::CrossApply | JoinOperator::OuterApply => {
+            return refused("there is no APPLY; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
+        }
+        JoinOperator::AsOf { .. } => return refused("there is no ASOF JOIN; join a TABLE FOR SYSTEM_TIME AS OF a time"),
+        JoinOperator::ArrayJoin | JoinOperator::LeftArrayJoin | JoinOperator::InnerArrayJoin => {
+            return refused("there is no ARRAY JOIN; use CROSS JOIN UNNEST(...)");
+        }
+        JoinOperator::StraightJoin(_) => return refused("there is no STRAIGHT_JOIN; use JOIN"),
+    };
+    let constraint = match constraint {
+        JoinConstraint::None => Constraint::None,
+        JoinConstraint::On(on) => Constraint::On(on),
+        JoinConstraint::Natural => Constraint::Natural,
+        JoinConstraint::Using(names) => {
+            let is_qualified = names.iter().any(|name| name.0.len() > 1);
+            unsupported(relation.span(), &[(is_qualified, "names with dots in USING")])?;
+            let idents = names.iter().filter_map(|name| name.0.first()?.as_ident().cloned());
+            Constraint::Using(idents.collect())
+        }
+        JoinConstraint::UsingAlias(..) => return refused("USING (...) takes no alias"),
+    };
+    Ok((kind, constraint))
+}
