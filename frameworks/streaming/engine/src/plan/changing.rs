@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::explain::{Line, duration, list, on};
-use super::{Aggregate, Descending, Function, JoinKind, Node, Window};
+use super::{Aggregate, Descending, JoinKind, Node, Window};
 use crate::changes;
 use crate::expr::Expr;
 
@@ -82,22 +82,6 @@ impl Node {
     /// Whether its rows may be taken back.
     pub fn gives_changes(&self) -> bool {
         changes::are_in(&self.schema)
-    }
-}
-
-impl Function {
-    /// Whether a row can be taken out of what is computed.
-    pub(crate) fn takes_back(self) -> bool {
-        matches!(
-            self,
-            Function::Count
-                | Function::Sum
-                | Function::Min
-                | Function::Max
-                | Function::Avg
-                | Function::StddevSample
-                | Function::StddevPopulation
-        )
     }
 }
 

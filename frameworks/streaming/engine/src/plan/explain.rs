@@ -121,7 +121,7 @@ impl Line<'_> {
         let distinct = if aggregate.distinct { "DISTINCT " } else { "" };
         let argument = aggregate.argument.map_or("*", |column| self.column(0, column));
         let more = match aggregate.function {
-            Function::ApproximatePercentile(fraction) => format!(", {fraction}"),
+            Function::ApproximatePercentile(fraction) | Function::Percentile(fraction) => format!(", {fraction}"),
             _ => String::new(),
         };
         let filter = match aggregate.filter {
@@ -403,25 +403,6 @@ impl JoinKind {
             JoinKind::Left => "left ",
             JoinKind::Right => "right ",
             JoinKind::Full => "full ",
-        }
-    }
-}
-
-impl Function {
-    /// What it is called in SQL.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Function::Count => "COUNT",
-            Function::Sum => "SUM",
-            Function::Min => "MIN",
-            Function::Max => "MAX",
-            Function::Avg => "AVG",
-            Function::FirstValue => "FIRST_VALUE",
-            Function::LastValue => "LAST_VALUE",
-            Function::StddevSample => "STDDEV_SAMP",
-            Function::StddevPopulation => "STDDEV_POP",
-            Function::ApproximatePercentile(_) => "APPROX_PERCENTILE",
-            Function::Collect(_) => "ARRAY_AGG",
         }
     }
 }

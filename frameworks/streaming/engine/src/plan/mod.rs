@@ -2,6 +2,7 @@
 //!
 //! A column number refers to the schema of the node's input, unless it says otherwise.
 
+mod aggregate;
 mod changing;
 mod endless;
 mod explain;
@@ -10,10 +11,11 @@ mod triggers;
 
 use std::collections::BTreeMap;
 
+pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub use self::changing::{Changing, Step};
 pub use self::endless::Endless;
 pub use self::over::{Due, Frame, OverCall, OverFunction};
-use crate::batch::{DataType, SchemaRef};
+use crate::batch::SchemaRef;
 use crate::connect;
 use crate::expr::Expr;
 use crate::options::OptionError;
@@ -345,64 +347,6 @@ impl Window {
             Window::Tumble { time, .. } | Window::Hop { time, .. } | Window::Session { time, .. } => Some(time),
             Window::Processing { .. } | Window::Global | Window::All => None,
         }
-    }
-}
-
-/// Something computed for a group of rows.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Aggregate {
-    /// What is computed.
-    pub function: Function,
-    /// The column over which it is computed; none for COUNT(*). Rows where it is NULL do not count.
-    pub argument: Option<usize>,
-    /// Whether equal values count once.
-    pub distinct: bool,
-    /// A column of booleans: rows where it is not TRUE do not count.
-    pub filter: Option<usize>,
-    /// The type of the result.
-    pub data_type: DataType,
-}
-
-/// What is computed for a group of rows. But for COUNT, the result is NULL where no row counts.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Function {
-    /// How many rows: BIGINT.
-    Count,
-    /// The sum: of integers a BIGINT, of DECIMALs one of 38 digits, NULL where it does not fit; of DOUBLE a DOUBLE.
-    Sum,
-    /// The least value.
-    Min,
-    /// The greatest value.
-    Max,
-    /// The mean: DOUBLE.
-    Avg,
-    /// The value of the row with the least event time, or of the first row where there is no event time.
-    FirstValue,
-    /// The value of the row with the greatest event time, or of the last row where there is no event time.
-    LastValue,
-    /// The standard deviation of a sample, NULL for a single value: DOUBLE.
-    StddevSample,
-    /// The standard deviation of all there is: DOUBLE.
-    StddevPopulation,
-    /// The value below which a fraction (0 to 1) of the values lies, about: DOUBLE.
-    ApproximatePercentile(f64),
-    /// All values as an ARRAY. The argument is a ROW of what they are ordered by, and of the value.
-    Collect(Order),
-}
-
-/// By how many columns values are ordered, and how.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Order {
-    /// How many columns there are.
-    pub columns: u8,
-    /// Those by which the greatest value comes first, as bits.
-    pub descending: u32,
-}
-
-impl Order {
-    /// Whether the greatest value of a column comes first.
-    pub fn is_descending(self, column: u32) -> bool {
-        self.descending.checked_shr(column).is_some_and(|bits| bits & 1 == 1)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::types::{Date32Type, Float64Type, Int32Type, Int64Type, TimestampMillisecondType};
+use arrow_array::types::{Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, TimestampMillisecondType};
 use arrow_array::{
     Array, ArrayRef, BooleanArray, Date32Array, Float64Array, Int32Array, Int64Array, StringArray,
     TimestampMillisecondArray,
@@ -13,10 +13,12 @@ use arrow_array::{
 use super::average::Average;
 use super::collect::{Collect, Foremost};
 use super::decimal::Decimals;
-use super::sketch::Sketch;
+use super::multiset::{Choice, Multiset};
+use super::pick::{Nth, Pick};
+use super::sketch::Percentile;
+use super::statistic::{Exact, Moments};
 use crate::batch::{DataType, TimeUnit};
-use crate::operators::groups::RowFormat;
-use crate::plan::{Aggregate, Function};
+use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
 
 /// One aggregate of many groups.
@@ -56,7 +58,17 @@ pub(crate) struct Rows<'a> {
     pub(crate) operations: &'a [i8],
 }
 
-impl Rows<'_> {
+impl<'a> Rows<'a> {
+    /// Rows that all count, in the order in which they came.
+    pub(crate) fn of(argument: Option<&'a ArrayRef>) -> Rows<'a> {
+        Rows {
+            argument,
+            filter: None,
+            times: &[],
+            operations: &[],
+        }
+    }
+
     fn counts(&self, row: usize) -> bool {
         self.filter
             .is_none_or(|filter| filter.is_valid(row) && filter.value(row))
@@ -104,6 +116,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
         (Function::Count, _) if aggregate.distinct => super::distinct::new(argument),
         (Function::Count, _) => Box::<Count>::default(),
+        (Function::Sum | Function::Statistic(_), _) if aggregate.distinct => super::retract::new(aggregate, argument),
         (Function::Sum | Function::Min | Function::Max, Some(DataType::Decimal128(..))) => {
             Box::new(Decimals::new(aggregate.function, &aggregate.data_type))
         }
@@ -113,12 +126,23 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (Function::Max, Some(DataType::Utf8)) => Box::new(TextExtreme::new(true)),
         (Function::Min, Some(argument)) => Box::new(Extreme::new(argument, false)),
         (Function::Max, Some(argument)) => Box::new(Extreme::new(argument, true)),
-        (Function::FirstValue, Some(argument)) => Box::new(Pick::new(argument, false)),
-        (Function::LastValue, Some(argument)) => Box::new(Pick::new(argument, true)),
-        (Function::Avg, _) => Box::new(Average::default()),
-        (Function::StddevSample | Function::StddevPopulation, _) => Box::new(Moments::new(aggregate.function)),
+        (
+            Function::FirstValue
+            | Function::LastValue
+            | Function::FirstByTime
+            | Function::LastByTime
+            | Function::AnyValue,
+            _,
+        ) => Box::new(Pick::new(aggregate.function, &aggregate.data_type)),
+        (Function::NthValue(n), _) => Box::new(Nth::new(n, &aggregate.data_type)),
+        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(Exact::new(statistic, argument)),
+        (Function::Avg | Function::Statistic(Statistic::Mean), _) => Box::new(Average::default()),
+        (Function::StddevSample, _) => Box::new(Moments::new(Statistic::StddevSample)),
+        (Function::StddevPopulation, _) => Box::new(Moments::new(Statistic::StddevPopulation)),
+        (Function::Statistic(statistic), _) => Box::new(Moments::new(statistic)),
+        (Function::Percentile(fraction), _) => Box::new(Multiset::new(Choice::Percentile(fraction), argument)),
         (Function::ApproximatePercentile(fraction), _) => Box::new(Percentile::new(fraction)),
-        (Function::Min | Function::Max | Function::FirstValue | Function::LastValue, None) => {
+        (Function::Min | Function::Max, None) => {
             unreachable!("the planner gives {} an argument", aggregate.function.name())
         }
     }
@@ -172,6 +196,15 @@ pub(super) fn integers<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i64 + 'a
     }
 }
 
+/// The digits of whole numbers or DECIMALs.
+pub(crate) fn digits<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i128 + 'a> {
+    if let Some(values) = array.as_primitive_opt::<Decimal128Type>() {
+        return Box::new(|row| values.value(row));
+    }
+    let values = integers(array);
+    Box::new(move |row| values(row).into())
+}
+
 /// 64 bits as values of a type.
 fn column(data_type: &DataType, values: impl Iterator<Item = Option<i64>>) -> ArrayRef {
     match data_type {
@@ -207,6 +240,7 @@ macro_rules! any {
         }
     };
 }
+pub(super) use any;
 
 /// How many rows.
 #[derive(Debug, Default)]
@@ -454,12 +488,12 @@ impl Accumulator for Extreme {
     }
 }
 
-fn put_option(value: Option<i64>, bytes: &mut Vec<u8>) {
+pub(super) fn put_option(value: Option<i64>, bytes: &mut Vec<u8>) {
     bytes.push(u8::from(value.is_some()));
     bytes.extend_from_slice(&value.unwrap_or(0).to_le_bytes());
 }
 
-fn get_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
+pub(super) fn get_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
     let (some, value) = (reader.u8()? == 1, reader.i64()?);
     Some(some.then_some(value))
 }
@@ -529,222 +563,5 @@ impl Accumulator for TextExtreme {
     fn bytes(&self) -> usize {
         let texts = self.values.iter().flatten().map(|text| text.len());
         self.values.capacity() * 16 + texts.sum::<usize>()
-    }
-}
-
-/// The value with the least or the greatest time; of equal times the first that came, or the last.
-#[derive(Debug)]
-struct Pick {
-    last: bool,
-    format: RowFormat,
-    values: Vec<Option<(i64, Box<[u8]>)>>,
-}
-
-impl Pick {
-    fn new(data_type: &DataType, last: bool) -> Pick {
-        Pick {
-            last,
-            format: RowFormat::new([(data_type.clone(), false)]),
-            values: Vec::new(),
-        }
-    }
-
-    fn take(&mut self, slot: usize, time: i64, value: &[u8]) {
-        let better = self.values[slot]
-            .as_ref()
-            .is_none_or(|(known, _)| if self.last { time >= *known } else { time < *known });
-        if better {
-            self.values[slot] = Some((time, value.into()));
-        }
-    }
-}
-
-impl Accumulator for Pick {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, None);
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = self.format.rows(std::slice::from_ref(argument));
-        rows.each(slots, |row, slot| {
-            let time = rows.times.get(row).copied().unwrap_or(0);
-            self.take(slot, time, values.row(row).as_ref());
-        });
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some((time, value)) = &other::<Pick>(accumulator).values[from] {
-            self.take(slot, *time, value);
-        }
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        // A row of the format that stands for NULL begins with a byte of its own.
-        let null = self.format.null();
-        let values = slots.iter().map(|&slot| match &self.values[slot as usize] {
-            Some((_, value)) => &**value,
-            None => &*null,
-        });
-        self.format.columns(values).remove(0)
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let (time, value) = match &self.values[slot] {
-            Some((time, value)) => (Some(*time), &**value),
-            None => (None, &[][..]),
-        };
-        put_option(time, bytes);
-        put_bytes(bytes, value);
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let time = get_option(reader)?;
-        let value = reader.bytes()?;
-        self.values[slot] = time.map(|time| (time, value.into()));
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        let values = self.values.iter().flatten().map(|(_, value)| value.len());
-        self.values.capacity() * 32 + values.sum::<usize>()
-    }
-}
-
-/// Count, mean and squared deviations (Welford; merged as by Chan, Golub and LeVeque).
-#[derive(Debug)]
-struct Moments {
-    function: Function,
-    values: Vec<(u64, f64, f64)>,
-}
-
-impl Moments {
-    fn new(function: Function) -> Moments {
-        Moments {
-            function,
-            values: Vec::new(),
-        }
-    }
-
-    fn result(&self, slot: usize) -> Option<f64> {
-        let (count, _, squares) = self.values[slot];
-        match self.function {
-            _ if count == 0 => None,
-            Function::StddevSample => (count > 1).then(|| (squares / (count - 1) as f64).sqrt()),
-            _ => Some((squares / count as f64).sqrt()),
-        }
-    }
-}
-
-impl Accumulator for Moments {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, (0, 0.0, 0.0));
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = floats(argument);
-        rows.each(slots, |row, slot| {
-            let value = values(row);
-            let (count, mean, squares) = &mut self.values[slot];
-            *count += 1;
-            let before = value - *mean;
-            *mean += before / *count as f64;
-            *squares += before * (value - *mean);
-        });
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let (more, their_mean, their_squares) = other::<Moments>(accumulator).values[from];
-        let (count, mean, squares) = &mut self.values[slot];
-        let all = *count + more;
-        if more == 0 {
-            return;
-        }
-        let apart = their_mean - *mean;
-        *squares += their_squares + apart * apart * (*count as f64 * more as f64 / all as f64);
-        *mean += apart * (more as f64 / all as f64);
-        *count = all;
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let results = slots.iter().map(|&slot| self.result(slot as usize));
-        Arc::new(results.collect::<Float64Array>())
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let (count, mean, squares) = self.values[slot];
-        for number in [count, mean.to_bits(), squares.to_bits()] {
-            bytes.extend_from_slice(&number.to_le_bytes());
-        }
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let count = reader.u64()?;
-        let (mean, squares) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
-        self.values[slot] = (count, mean, squares);
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        self.values.capacity() * 24
-    }
-}
-
-/// About the value below which a fraction of the values lies.
-#[derive(Debug)]
-struct Percentile {
-    fraction: f64,
-    sketches: Vec<Sketch>,
-}
-
-impl Percentile {
-    fn new(fraction: f64) -> Percentile {
-        Percentile {
-            fraction,
-            sketches: Vec::new(),
-        }
-    }
-}
-
-impl Accumulator for Percentile {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.sketches.resize_with(groups, Sketch::default);
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = floats(argument);
-        rows.each(slots, |row, slot| self.sketches[slot].add(values(row)));
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        self.sketches[slot].merge(&other::<Percentile>(accumulator).sketches[from]);
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let values = slots
-            .iter()
-            .map(|&slot| self.sketches[slot as usize].value_at(self.fraction));
-        Arc::new(values.collect::<Float64Array>())
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        self.sketches[slot].put(bytes);
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        self.sketches[slot] = Sketch::get(reader)?;
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        self.sketches.iter().map(Sketch::bytes).sum()
     }
 }

@@ -60,11 +60,18 @@ struct Collected {
 fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
     match aggregate.function {
         Function::Count | Function::Min | Function::Max | Function::ApproximatePercentile(_) => true,
-        Function::Sum => *argument != Some(DataType::Float64),
+        // These keep all their values, so combining saves little.
+        Function::Sum | Function::Statistic(_) if aggregate.distinct => false,
+        Function::Sum | Function::Statistic(_) => *argument != Some(DataType::Float64),
         Function::Avg
         | Function::StddevSample
         | Function::StddevPopulation
         | Function::Collect(_)
+        | Function::Percentile(_)
+        | Function::AnyValue
+        | Function::NthValue(_)
+        | Function::FirstByTime
+        | Function::LastByTime
         | Function::FirstValue
         | Function::LastValue => false,
     }

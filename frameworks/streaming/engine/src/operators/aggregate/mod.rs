@@ -14,10 +14,13 @@ mod combine;
 mod decimal;
 mod distinct;
 pub(crate) mod floors;
+mod multiset;
 pub(super) mod pane;
+mod pick;
 mod retract;
 mod sketch;
 pub(crate) mod slices;
+mod statistic;
 #[cfg(test)]
 mod tests;
 pub mod updating;

@@ -2,44 +2,56 @@
 //!
 //! Within an epoch a row may go before it has come, so that counts may be negative; at its end none is.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow_array::cast::AsArray;
-use arrow_array::types::Decimal128Type;
 use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
 
-use super::accumulator::{Accumulator, Rows, floats, integers, other};
+use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
+use super::multiset::{Choice, Multiset};
+use super::sketch::Percentile;
+use super::statistic::Exact;
 use crate::batch::DataType;
-use crate::operators::groups::{RowFormat, canonical_doubles};
-use crate::plan::{Aggregate, Function};
-use crate::state::codec::{Reader, put_bytes};
+use crate::plan::{Aggregate, Function, Statistic};
+use crate::state::codec::Reader;
 
 /// An accumulator for an aggregate whose argument has this type: one of those that [`Function::takes_back`] names.
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let float = argument == Some(&DataType::Float64);
-    match aggregate.function {
-        Function::Count if aggregate.distinct => Box::new(Values::new(Choice::Count, argument)),
-        Function::Min => Box::new(Values::new(Choice::Least, argument)),
-        Function::Max => Box::new(Values::new(Choice::Greatest, argument)),
-        Function::Sum if !float => Box::new(ExactSum {
+    let all_values = |choice| Box::new(Multiset::new(choice, argument));
+    match (aggregate.function, argument) {
+        (Function::Count, _) if aggregate.distinct => all_values(Choice::Count),
+        (Function::Count, _) => Box::<Count>::default(),
+        (Function::Min, _) => all_values(Choice::Least),
+        (Function::Max, _) => all_values(Choice::Greatest),
+        (Function::AnyValue, _) => all_values(Choice::Any),
+        (Function::FirstByTime, _) => all_values(Choice::ByTime { last: false }),
+        (Function::LastByTime, _) => all_values(Choice::ByTime { last: true }),
+        (Function::Percentile(fraction), _) => all_values(Choice::Percentile(fraction)),
+        (Function::ApproximatePercentile(fraction), _) => Box::new(Percentile::new(fraction)),
+        (Function::Collect(_), _) => all_values(Choice::Recomputed(aggregate.clone())),
+        (Function::Sum | Function::Statistic(_), _) if aggregate.distinct => {
+            all_values(Choice::Recomputed(aggregate.clone()))
+        }
+        (Function::Sum, _) if !float => Box::new(ExactSum {
             data_type: aggregate.data_type.clone(),
             sums: Vec::new(),
         }),
-        Function::Sum | Function::Avg | Function::StddevSample | Function::StddevPopulation => Box::new(Moments {
-            function: aggregate.function,
+        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(Exact::new(statistic, argument)),
+        (
+            Function::Sum
+            | Function::Avg
+            | Function::StddevSample
+            | Function::StddevPopulation
+            | Function::Statistic(_),
+            _,
+        ) => Box::new(Moments {
+            statistic: aggregate.function.statistic(),
             values: Vec::new(),
         }),
-        _ => Box::<Count>::default(),
-    }
-}
-
-macro_rules! any {
-    () => {
-        fn as_any(&self) -> &dyn std::any::Any {
-            self
+        (Function::FirstValue | Function::LastValue | Function::NthValue(_), _) => {
+            unreachable!("the planner refuses {} over retractions", aggregate.function.name())
         }
-    };
+    }
 }
 
 /// How many rows.
@@ -107,13 +119,8 @@ impl Accumulator for ExactSum {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
-        if let Some(values) = argument.as_primitive_opt::<Decimal128Type>() {
-            return rows.each(slots, |row, slot| self.take(slot, rows.sign(row), values.value(row)));
-        }
-        let values = integers(argument);
-        rows.each(slots, |row, slot| {
-            self.take(slot, rows.sign(row), i128::from(values(row)));
-        });
+        let values = digits(argument);
+        rows.each(slots, |row, slot| self.take(slot, rows.sign(row), values(row)));
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
@@ -203,16 +210,15 @@ impl Known {
         self.squares += sign as f64 * before * (value - self.mean);
     }
 
-    fn result(&self, function: Function) -> Option<f64> {
+    /// A statistic, or without one the sum.
+    fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
         let [nans, infinite, small] = self.strange;
         let all = self.count + nans + infinite + small;
-        if all == 0 {
+        let divisor = statistic.map_or(all, |statistic| statistic.divisor(all));
+        if divisor <= 0 {
             return None;
         }
-        let spread = matches!(function, Function::StddevSample | Function::StddevPopulation);
-        if function == Function::StddevSample && all == 1 {
-            return None;
-        }
+        let spread = !matches!(statistic, None | Some(Statistic::Mean));
         if nans != 0 || (infinite != 0 && small != 0) || (spread && all != self.count) {
             return Some(f64::NAN);
         }
@@ -221,19 +227,18 @@ impl Known {
             (0, _) => f64::NEG_INFINITY,
             _ => f64::INFINITY,
         };
-        Some(match function {
-            Function::Sum => sum,
-            Function::Avg => sum / all as f64,
-            Function::StddevSample => (self.squares.max(0.0) / (all - 1) as f64).sqrt(),
-            _ => (self.squares.max(0.0) / all as f64).sqrt(),
+        Some(match statistic {
+            None => sum,
+            Some(Statistic::Mean) => sum / all as f64,
+            Some(spread) => spread.of_variance(self.squares.max(0.0) / divisor as f64),
         })
     }
 }
 
-/// Sum, mean or standard deviation of DOUBLEs.
+/// The sum or a statistic of DOUBLEs.
 #[derive(Debug)]
 struct Moments {
-    function: Function,
+    statistic: Option<Statistic>,
     values: Vec<Known>,
 }
 
@@ -271,7 +276,7 @@ impl Accumulator for Moments {
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         let results = slots
             .iter()
-            .map(|&slot| self.values[slot as usize].result(self.function));
+            .map(|&slot| self.values[slot as usize].result(self.statistic));
         Arc::new(results.collect::<Float64Array>())
     }
 
@@ -306,117 +311,9 @@ impl Accumulator for Moments {
     }
 }
 
-/// What is wanted of all values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Choice {
-    Count,
-    Least,
-    Greatest,
-}
-
-/// All values of a group, in order, each with how often it is there.
-#[derive(Debug)]
-struct Values {
-    choice: Choice,
-    format: RowFormat,
-    values: Vec<BTreeMap<Box<[u8]>, i64>>,
-    size: usize,
-}
-
-impl Values {
-    fn new(choice: Choice, argument: Option<&DataType>) -> Values {
-        Values {
-            choice,
-            format: RowFormat::new(argument.cloned().map(|argument| (argument, false))),
-            values: Vec::new(),
-            size: 0,
-        }
-    }
-
-    fn take(&mut self, slot: usize, value: &[u8], more: i64) {
-        let values = &mut self.values[slot];
-        match values.get_mut(value) {
-            Some(count) => {
-                *count += more;
-                if *count == 0 {
-                    values.remove(value);
-                    self.size -= value.len();
-                }
-            }
-            None if more == 0 => {}
-            None => {
-                self.size += value.len();
-                values.insert(value.into(), more);
-            }
-        }
-    }
-}
-
-impl Accumulator for Values {
-    any!();
-
-    fn resize(&mut self, groups: usize) {
-        self.values.resize_with(groups, BTreeMap::new);
-    }
-
-    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
-        let Some(argument) = rows.argument else { return };
-        let values = self.format.rows(&[canonical_doubles(argument)]);
-        rows.each(slots, |row, slot| {
-            self.take(slot, values.row(row).as_ref(), rows.sign(row));
-        });
-    }
-
-    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        for (value, count) in &other::<Values>(accumulator).values[from] {
-            self.take(slot, value, *count);
-        }
-    }
-
-    fn finish(&self, slots: &[u32]) -> ArrayRef {
-        let there = |slot: u32| self.values[slot as usize].iter().filter(|(_, count)| **count > 0);
-        if self.choice == Choice::Count {
-            let counts = slots.iter().map(|&slot| there(slot).count() as i64);
-            return Arc::new(Int64Array::from_iter_values(counts));
-        }
-        let null = self.format.null();
-        let values = slots.iter().map(|&slot| {
-            let found = match self.choice {
-                Choice::Least => there(slot).next(),
-                _ => there(slot).next_back(),
-            };
-            found.map_or(&*null, |(value, _)| &**value)
-        });
-        self.format.columns(values).remove(0)
-    }
-
-    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
-        let values = &self.values[slot];
-        bytes.extend_from_slice(&(values.len() as u32).to_le_bytes());
-        for (value, count) in values {
-            put_bytes(bytes, value);
-            bytes.extend_from_slice(&count.to_le_bytes());
-        }
-    }
-
-    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
-        let before = std::mem::take(&mut self.values[slot]);
-        self.size -= before.keys().map(|value| value.len()).sum::<usize>();
-        for _ in 0..reader.u32()? {
-            let (value, count) = (reader.bytes()?, reader.i64()?);
-            self.take(slot, value, count);
-        }
-        Some(())
-    }
-
-    fn bytes(&self) -> usize {
-        let count: usize = self.values.iter().map(BTreeMap::len).sum();
-        self.values.capacity() * 24 + count * 32 + self.size
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use arrow_array::cast::AsArray;
     use arrow_array::types::Float64Type;
 
     use super::*;

@@ -4,7 +4,11 @@
 //! Guarantees", VLDB 2019): sketches of parts merge to the sketch of the whole, whatever the order.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use arrow_array::{ArrayRef, Float64Array};
+
+use super::accumulator::{Accumulator, Rows, any, floats, other};
 use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
@@ -21,13 +25,19 @@ pub(super) struct Sketch {
 }
 
 impl Sketch {
-    /// Adds a value. One that is no number does not count.
-    pub(super) fn add(&mut self, value: f64) {
+    /// Adds a value, or with a negative sign retracts it. NaN does not count.
+    pub(super) fn add(&mut self, value: f64, sign: i64) {
         if value.is_nan() {
             return;
         }
-        *self.buckets.entry(bucket(value)).or_default() += 1;
-        self.count += 1;
+        // Within an epoch a retraction may come before its row, so counts wrap.
+        let bucket = bucket(value);
+        let count = self.buckets.entry(bucket).or_default();
+        *count = count.wrapping_add_signed(sign);
+        if *count == 0 {
+            self.buckets.remove(&bucket);
+        }
+        self.count = self.count.wrapping_add_signed(sign);
     }
 
     pub(super) fn merge(&mut self, other: &Sketch) {
@@ -90,6 +100,60 @@ fn middle((sign, index): (i8, i32)) -> f64 {
     f64::from(sign) * 2.0 * RATIO.powi(index) / (1.0 + RATIO)
 }
 
+/// About the value below which a fraction of the values lies.
+#[derive(Debug)]
+pub(super) struct Percentile {
+    fraction: f64,
+    sketches: Vec<Sketch>,
+}
+
+impl Percentile {
+    pub(super) fn new(fraction: f64) -> Percentile {
+        Percentile {
+            fraction,
+            sketches: Vec::new(),
+        }
+    }
+}
+
+impl Accumulator for Percentile {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.sketches.resize_with(groups, Sketch::default);
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let values = floats(argument);
+        rows.each(slots, |row, slot| self.sketches[slot].add(values(row), rows.sign(row)));
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        self.sketches[slot].merge(&other::<Percentile>(accumulator).sketches[from]);
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        let values = slots
+            .iter()
+            .map(|&slot| self.sketches[slot as usize].value_at(self.fraction));
+        Arc::new(values.collect::<Float64Array>())
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        self.sketches[slot].put(bytes);
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        self.sketches[slot] = Sketch::get(reader)?;
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.sketches.iter().map(Sketch::bytes).sum()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -105,8 +169,8 @@ mod tests {
         ) {
             let cut = cut.min(values.len());
             let (mut sketch, mut other) = (Sketch::default(), Sketch::default());
-            values[..cut].iter().for_each(|&value| sketch.add(value));
-            values[cut..].iter().for_each(|&value| other.add(value));
+            values[..cut].iter().for_each(|&value| sketch.add(value, 1));
+            values[cut..].iter().for_each(|&value| other.add(value, 1));
             sketch.merge(&other);
             let mut bytes = Vec::new();
             sketch.put(&mut bytes);
@@ -124,9 +188,9 @@ mod tests {
     #[test]
     fn without_values_there_is_no_percentile() {
         let mut sketch = Sketch::default();
-        sketch.add(f64::NAN);
+        sketch.add(f64::NAN, 1);
         assert_eq!(sketch.value_at(0.5), None);
-        sketch.add(f64::INFINITY);
+        sketch.add(f64::INFINITY, 1);
         assert!(sketch.value_at(0.5).unwrap() > 1e300);
     }
 }

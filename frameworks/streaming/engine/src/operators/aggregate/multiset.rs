@@ -1,0 +1,233 @@
+//! Aggregates that keep all values of a group in order, each with its count. Any of them can be retracted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::Float64Type;
+use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
+use arrow_buffer::i256;
+
+use super::accumulator::{self, Accumulator, Rows, any, digits, other};
+use super::pick::times_and_values;
+use super::statistic::{ratio, unit_of};
+use crate::batch::DataType;
+use crate::operators::groups::{RowFormat, canonical_doubles};
+use crate::plan::Aggregate;
+use crate::state::codec::{Reader, put_bytes};
+
+/// A percentile's fraction is read as a multiple of one over this, so that 0.7 is seven tenths and not the DOUBLE next to it.
+const PARTS: i128 = 1_000_000_000_000_000;
+
+/// What is computed from the values.
+#[derive(Debug)]
+pub(super) enum Choice {
+    Count,
+    /// The least value. A ROW whose first field is NULL does not count.
+    Least,
+    /// The greatest value, likewise.
+    Greatest,
+    Any,
+    /// The value with the least or the greatest time. Of equal times, the least or the greatest value.
+    ByTime {
+        last: bool,
+    },
+    Percentile(f64),
+    /// An append-only aggregate, computed from all values for each result.
+    Recomputed(Aggregate),
+}
+
+/// State of a group: number of values u32 · for each, its bytes in the row format and its count i64.
+#[derive(Debug)]
+pub(super) struct Multiset {
+    choice: Choice,
+    format: RowFormat,
+    values: Vec<BTreeMap<Box<[u8]>, i64>>,
+    size: usize,
+}
+
+impl Multiset {
+    pub(super) fn new(choice: Choice, argument: Option<&DataType>) -> Multiset {
+        let types = match (&choice, argument) {
+            (Choice::ByTime { .. }, Some(DataType::Struct(fields))) => {
+                vec![DataType::Int64, fields[1].data_type().clone()]
+            }
+            _ => argument.into_iter().cloned().collect(),
+        };
+        Multiset {
+            choice,
+            format: RowFormat::new(types.into_iter().map(|data_type| (data_type, false))),
+            values: Vec::new(),
+            size: 0,
+        }
+    }
+
+    /// The values of a group in ascending order, with their counts.
+    fn present(&self, slot: u32) -> impl DoubleEndedIterator<Item = (&[u8], i64)> {
+        let values = self.values[slot as usize].iter().filter(|(_, count)| **count > 0);
+        values.map(|(value, count)| (&**value, *count))
+    }
+
+    fn column<'a>(&self, values: impl Iterator<Item = Option<&'a [u8]>>) -> ArrayRef {
+        let null = self.format.null();
+        let mut columns = self.format.columns(values.map(|value| value.unwrap_or(&null)));
+        columns.pop().expect("the value is the last column")
+    }
+
+    /// The values below and above a percentile, and how many [`PARTS`] of the way between them it lies.
+    fn neighbours(&self, slot: u32, fraction: f64) -> Option<([&[u8]; 2], i128)> {
+        let count: i64 = self.present(slot).map(|(_, count)| count).sum();
+        let position = (fraction * PARTS as f64).round() as i128 * i128::from(count - 1);
+        let (rank, share) = (position / PARTS, position % PARTS);
+        let mut seen = 0;
+        let mut values = self.present(slot);
+        let (below, _) = values.find(|(_, count)| {
+            seen += i128::from(*count);
+            seen > rank
+        })?;
+        let is_same = share == 0 || seen > rank + 1;
+        Some(([below, if is_same { below } else { values.next()?.0 }], share))
+    }
+
+    fn percentiles(&self, slots: &[u32], fraction: f64) -> ArrayRef {
+        let found: Vec<_> = slots.iter().map(|&slot| self.neighbours(slot, fraction)).collect();
+        let side = |side: usize| self.column(found.iter().map(|found| found.map(|(values, _)| values[side])));
+        let (below, above) = (side(0), side(1));
+        let between: Box<dyn Fn(usize, i128) -> f64> = match below.as_primitive_opt::<Float64Type>() {
+            Some(below) => Box::new(|row, share| {
+                let (below, above) = (below.value(row), above.as_primitive::<Float64Type>().value(row));
+                let share = share as f64 / PARTS as f64;
+                if below == above {
+                    below
+                } else {
+                    below * (1.0 - share) + above * share
+                }
+            }),
+            None => {
+                let (units, below, above) = (unit_of(below.data_type()), digits(&below), digits(&above));
+                let times = |value: i128, parts: i128| i256::from(value).wrapping_mul(parts.into());
+                Box::new(move |row, share| {
+                    let parts = times(below(row), PARTS - share).wrapping_add(times(above(row), share));
+                    ratio(parts, units.wrapping_mul(PARTS.into()))
+                })
+            }
+        };
+        let results = found.iter().enumerate();
+        let results = results.map(|(row, found)| found.map(|(_, share)| between(row, share)));
+        Arc::new(results.collect::<Float64Array>())
+    }
+
+    fn recomputed(&self, slots: &[u32], aggregate: &Aggregate) -> ArrayRef {
+        let (mut groups, mut values) = (Vec::new(), Vec::new());
+        for (group, &slot) in (0..).zip(slots) {
+            for (value, count) in self.present(slot) {
+                let count = if aggregate.distinct { 1 } else { count as usize };
+                groups.extend(std::iter::repeat_n(group, count));
+                values.extend(std::iter::repeat_n(Some(value), count));
+            }
+        }
+        let values = self.column(values.into_iter());
+        let plain = Aggregate {
+            distinct: false,
+            ..aggregate.clone()
+        };
+        let mut accumulator = accumulator::new(&plain, Some(values.data_type()));
+        accumulator.resize(slots.len());
+        accumulator.update(&groups, &Rows::of(Some(&values)));
+        accumulator.finish(&(0..slots.len() as u32).collect::<Vec<_>>())
+    }
+
+    fn take(&mut self, slot: usize, value: &[u8], more: i64) {
+        let values = &mut self.values[slot];
+        match values.get_mut(value) {
+            Some(count) => {
+                *count += more;
+                if *count == 0 {
+                    values.remove(value);
+                    self.size -= value.len();
+                }
+            }
+            None if more == 0 => {}
+            None => {
+                self.size += value.len();
+                values.insert(value.into(), more);
+            }
+        }
+    }
+}
+
+impl Accumulator for Multiset {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.values.resize_with(groups, BTreeMap::new);
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        // A row counts only if this column has a value in it.
+        let (columns, counted) = match (&self.choice, argument.as_struct_opt()) {
+            (Choice::ByTime { last }, _) => {
+                let (times, values) = times_and_values(argument, *last);
+                (vec![Arc::new(times) as ArrayRef, Arc::clone(values)], values)
+            }
+            (Choice::Least | Choice::Greatest, Some(rows)) => {
+                (vec![Arc::clone(argument)], rows.columns().first().unwrap_or(argument))
+            }
+            _ => (vec![canonical_doubles(argument)], argument),
+        };
+        let values = self.format.rows(&columns);
+        rows.each(slots, |row, slot| {
+            if counted.is_valid(row) {
+                self.take(slot, values.row(row).data(), rows.sign(row));
+            }
+        });
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        for (value, count) in &other::<Multiset>(accumulator).values[from] {
+            self.take(slot, value, *count);
+        }
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        match &self.choice {
+            Choice::Count => {
+                let counts = slots.iter().map(|&slot| self.present(slot).count() as i64);
+                Arc::new(Int64Array::from_iter_values(counts))
+            }
+            Choice::Least | Choice::Any | Choice::ByTime { last: false } => {
+                self.column(slots.iter().map(|&slot| Some(self.present(slot).next()?.0)))
+            }
+            Choice::Greatest | Choice::ByTime { last: true } => {
+                self.column(slots.iter().map(|&slot| Some(self.present(slot).next_back()?.0)))
+            }
+            Choice::Percentile(fraction) => self.percentiles(slots, *fraction),
+            Choice::Recomputed(aggregate) => self.recomputed(slots, aggregate),
+        }
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        let values = &self.values[slot];
+        bytes.extend_from_slice(&(values.len() as u32).to_le_bytes());
+        for (value, count) in values {
+            put_bytes(bytes, value);
+            bytes.extend_from_slice(&count.to_le_bytes());
+        }
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let before = std::mem::take(&mut self.values[slot]);
+        self.size -= before.keys().map(|value| value.len()).sum::<usize>();
+        for _ in 0..reader.u32()? {
+            let (value, count) = (reader.bytes()?, reader.i64()?);
+            self.take(slot, value, count);
+        }
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        let count: usize = self.values.iter().map(BTreeMap::len).sum();
+        self.values.capacity() * 24 + count * 32 + self.size
+    }
+}

@@ -1,0 +1,177 @@
+//! FIRST_VALUE, LAST_VALUE and NTH_VALUE over append-only input.
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::TimestampMillisecondType;
+use arrow_array::{Array, ArrayRef, Int64Array};
+
+use super::accumulator::{Accumulator, Rows, any, get_option, other, put_option};
+use crate::batch::DataType;
+use crate::operators::groups::RowFormat;
+use crate::plan::Function;
+use crate::state::codec::{Reader, put_bytes};
+
+/// The fields of ROWs of a time and a value. A missing time becomes one that loses against all others.
+pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, &ArrayRef) {
+    let rows = argument.as_struct();
+    let missing = if last { i64::MIN } else { i64::MAX };
+    let times = rows.column(0).as_primitive::<TimestampMillisecondType>().iter();
+    let times = Int64Array::from_iter_values(times.map(|time| time.unwrap_or(missing)));
+    (times, rows.column(1))
+}
+
+/// The value with the least or the greatest time; of equal times the first that came, or the last.
+#[derive(Debug)]
+pub(super) struct Pick {
+    last: bool,
+    /// Whether the argument is a ROW of the time and the value.
+    has_times: bool,
+    format: RowFormat,
+    values: Vec<Option<(i64, Box<[u8]>)>>,
+}
+
+impl Pick {
+    pub(super) fn new(function: Function, data_type: &DataType) -> Pick {
+        Pick {
+            last: matches!(function, Function::LastValue | Function::LastByTime),
+            has_times: matches!(function, Function::FirstByTime | Function::LastByTime),
+            format: RowFormat::new([(data_type.clone(), false)]),
+            values: Vec::new(),
+        }
+    }
+
+    fn take(&mut self, slot: usize, time: i64, value: &[u8]) {
+        let better = self.values[slot]
+            .as_ref()
+            .is_none_or(|(known, _)| if self.last { time >= *known } else { time < *known });
+        if better {
+            self.values[slot] = Some((time, value.into()));
+        }
+    }
+}
+
+impl Accumulator for Pick {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.values.resize(groups, None);
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let timed = self.has_times.then(|| times_and_values(argument, self.last));
+        let (times, argument) = match &timed {
+            Some((times, values)) => (&times.values()[..], *values),
+            None => (rows.times, argument),
+        };
+        let values = self.format.rows(std::slice::from_ref(argument));
+        rows.each(slots, |row, slot| {
+            if argument.is_valid(row) {
+                self.take(slot, times.get(row).copied().unwrap_or(0), values.row(row).data());
+            }
+        });
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        if let Some((time, value)) = &other::<Pick>(accumulator).values[from] {
+            self.take(slot, *time, value);
+        }
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        // A row of the format that stands for NULL begins with a byte of its own.
+        let null = self.format.null();
+        let values = slots.iter().map(|&slot| match &self.values[slot as usize] {
+            Some((_, value)) => &**value,
+            None => &*null,
+        });
+        self.format.columns(values).remove(0)
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        let (time, value) = match &self.values[slot] {
+            Some((time, value)) => (Some(*time), &**value),
+            None => (None, &[][..]),
+        };
+        put_option(time, bytes);
+        put_bytes(bytes, value);
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let time = get_option(reader)?;
+        let value = reader.bytes()?;
+        self.values[slot] = time.map(|time| (time, value.into()));
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        let values = self.values.iter().flatten().map(|(_, value)| value.len());
+        self.values.capacity() * 32 + values.sum::<usize>()
+    }
+}
+
+/// The nth value that came.
+#[derive(Debug)]
+pub(super) struct Nth {
+    n: usize,
+    format: RowFormat,
+    /// The first n values of each group.
+    values: Vec<Vec<Box<[u8]>>>,
+}
+
+impl Nth {
+    pub(super) fn new(n: u32, data_type: &DataType) -> Nth {
+        Nth {
+            n: n as usize,
+            format: RowFormat::new([(data_type.clone(), false)]),
+            values: Vec::new(),
+        }
+    }
+
+    fn take(&mut self, slot: usize, value: &[u8]) {
+        if self.values[slot].len() < self.n {
+            self.values[slot].push(value.into());
+        }
+    }
+}
+
+impl Accumulator for Nth {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.values.resize_with(groups, Vec::new);
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let values = self.format.rows(std::slice::from_ref(argument));
+        rows.each(slots, |row, slot| self.take(slot, values.row(row).data()));
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        for value in &other::<Nth>(accumulator).values[from] {
+            self.take(slot, value);
+        }
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        let null = self.format.null();
+        let nth = |&slot: &u32| &**self.values[slot as usize].get(self.n.wrapping_sub(1)).unwrap_or(&null);
+        self.format.columns(slots.iter().map(nth)).remove(0)
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&(self.values[slot].len() as u32).to_le_bytes());
+        self.values[slot].iter().for_each(|value| put_bytes(bytes, value));
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let values = (0..reader.u32()?).map(|_| reader.bytes().map(Into::into));
+        self.values[slot] = values.collect::<Option<_>>()?;
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        let values = self.values.iter().flatten().map(|value| 16 + value.len());
+        self.values.capacity() * 24 + values.sum::<usize>()
+    }
+}

@@ -1,0 +1,248 @@
+//! Mean, variance and standard deviation.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, Float64Array};
+use arrow_buffer::i256;
+
+use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
+use crate::batch::DataType;
+use crate::plan::Statistic;
+use crate::state::codec::Reader;
+
+/// What the digits of a type are divided by: ten to the power of its scale.
+pub(super) fn unit_of(data_type: &DataType) -> i256 {
+    match data_type {
+        DataType::Decimal128(_, scale) => i256::from(10).wrapping_pow(scale.unsigned_abs().into()),
+        _ => i256::ONE,
+    }
+}
+
+/// The DOUBLE that is nearest to a fraction. Both parts are below 2^254, and the denominator is positive.
+pub(super) fn ratio(numerator: i256, denominator: i256) -> f64 {
+    let (mut rest, mut divisor) = (numerator.wrapping_abs(), denominator);
+    if rest.max(divisor) <= i256::from(1_i64 << f64::MANTISSA_DIGITS) || rest == i256::ZERO {
+        return numerator.as_i128() as f64 / denominator.min(i128::MAX.into()).as_i128() as f64;
+    }
+    // Long division to 64 bits. The last bit records a remainder, so the conversion rounds once.
+    let shift = divisor.leading_zeros() as i32 - rest.leading_zeros() as i32;
+    match shift > 0 {
+        true => divisor = divisor << shift as u8,
+        false => rest = rest << -shift as u8,
+    }
+    let mut quotient = 0_u64;
+    for _ in 0..u64::BITS {
+        let fits = rest >= divisor;
+        quotient = quotient << 1 | u64::from(fits);
+        rest = (if fits { rest.wrapping_sub(divisor) } else { rest }) << 1;
+    }
+    let magnitude = (quotient | u64::from(rest != i256::ZERO)) as f64 * 2_f64.powi(shift - 63);
+    if numerator.is_negative() { -magnitude } else { magnitude }
+}
+
+/// Count, sum and sum of squares of whole numbers or DECIMALs. The order of rows does not matter, and they can be retracted.
+///
+/// State of a group: count i64 · sum i256 · but for the mean, sum of squares i256.
+#[derive(Debug)]
+pub(super) struct Exact {
+    statistic: Statistic,
+    unit: i256,
+    sums: Vec<(i64, i256)>,
+    /// Empty for the mean.
+    squares: Vec<i256>,
+}
+
+impl Exact {
+    pub(super) fn new(statistic: Statistic, argument: &DataType) -> Exact {
+        Exact {
+            statistic,
+            unit: unit_of(argument),
+            sums: Vec::new(),
+            squares: Vec::new(),
+        }
+    }
+
+    fn result(&self, slot: usize) -> Option<f64> {
+        let (count, sum) = self.sums[slot];
+        let divisor = Some(self.statistic.divisor(count)).filter(|divisor| *divisor > 0)?;
+        let units = self.unit.wrapping_mul(count.into());
+        let Some(squares) = self.squares.get(slot) else {
+            return Some(ratio(sum, units));
+        };
+        let deviations = squares.wrapping_mul(count.into()).wrapping_sub(sum.wrapping_mul(sum));
+        let variance = ratio(deviations, units.wrapping_mul(self.unit).wrapping_mul(divisor.into()));
+        Some(self.statistic.of_variance(variance))
+    }
+
+    #[inline]
+    fn add(&mut self, slot: usize, more: i64, added: i256, squared: impl FnOnce() -> i256) {
+        let (count, sum) = &mut self.sums[slot];
+        *count += more;
+        *sum = sum.wrapping_add(added);
+        if let Some(squares) = self.squares.get_mut(slot) {
+            *squares = squares.wrapping_add(squared());
+        }
+    }
+}
+
+impl Accumulator for Exact {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.sums.resize(groups, (0, i256::ZERO));
+        if self.statistic != Statistic::Mean {
+            self.squares.resize(groups, i256::ZERO);
+        }
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let values = digits(argument);
+        rows.each(slots, |row, slot| {
+            let (sign, value) = (rows.sign(row), values(row));
+            let signed = i256::from(if sign < 0 { -value } else { value });
+            self.add(slot, sign, signed, || signed.wrapping_mul(value.into()));
+        });
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        let theirs = other::<Exact>(accumulator);
+        let (count, sum) = theirs.sums[from];
+        self.add(slot, count, sum, || theirs.squares[from]);
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        let results = slots.iter().map(|&slot| self.result(slot as usize));
+        Arc::new(results.collect::<Float64Array>())
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        let (count, sum) = self.sums[slot];
+        bytes.extend_from_slice(&count.to_le_bytes());
+        bytes.extend_from_slice(&sum.to_le_bytes());
+        if let Some(squares) = self.squares.get(slot) {
+            bytes.extend_from_slice(&squares.to_le_bytes());
+        }
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let count = reader.i64()?;
+        let mut wide = || Some(i256::from_le_bytes(reader.take(32)?.try_into().ok()?));
+        self.sums[slot] = (count, wide()?);
+        if let Some(squares) = self.squares.get_mut(slot) {
+            *squares = wide()?;
+        }
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.sums.capacity() * size_of::<(i64, i256)>() + self.squares.capacity() * size_of::<i256>()
+    }
+}
+
+/// Count, mean and squared deviations of append-only DOUBLEs (Welford; merged as by Chan, Golub and LeVeque).
+#[derive(Debug)]
+pub(super) struct Moments {
+    statistic: Statistic,
+    values: Vec<(u64, f64, f64)>,
+}
+
+impl Moments {
+    pub(super) fn new(statistic: Statistic) -> Moments {
+        Moments {
+            statistic,
+            values: Vec::new(),
+        }
+    }
+
+    fn result(&self, slot: usize) -> Option<f64> {
+        let (count, _, squares) = self.values[slot];
+        let divisor = self.statistic.divisor(count as i64);
+        (divisor > 0).then(|| self.statistic.of_variance(squares / divisor as f64))
+    }
+}
+
+impl Accumulator for Moments {
+    any!();
+
+    fn resize(&mut self, groups: usize) {
+        self.values.resize(groups, (0, 0.0, 0.0));
+    }
+
+    fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
+        let Some(argument) = rows.argument else { return };
+        let values = floats(argument);
+        rows.each(slots, |row, slot| {
+            let value = values(row);
+            let (count, mean, squares) = &mut self.values[slot];
+            *count += 1;
+            let before = value - *mean;
+            *mean += before / *count as f64;
+            *squares += before * (value - *mean);
+        });
+    }
+
+    fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
+        let (more, their_mean, their_squares) = other::<Moments>(accumulator).values[from];
+        let (count, mean, squares) = &mut self.values[slot];
+        let all = *count + more;
+        if more == 0 {
+            return;
+        }
+        let apart = their_mean - *mean;
+        *squares += their_squares + apart * apart * (*count as f64 * more as f64 / all as f64);
+        *mean += apart * (more as f64 / all as f64);
+        *count = all;
+    }
+
+    fn finish(&self, slots: &[u32]) -> ArrayRef {
+        let results = slots.iter().map(|&slot| self.result(slot as usize));
+        Arc::new(results.collect::<Float64Array>())
+    }
+
+    fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
+        let (count, mean, squares) = self.values[slot];
+        for number in [count, mean.to_bits(), squares.to_bits()] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+
+    fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+        let count = reader.u64()?;
+        let (mean, squares) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
+        self.values[slot] = (count, mean, squares);
+        Some(())
+    }
+
+    fn bytes(&self) -> usize {
+        self.values.capacity() * 24
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_is_rounded_once() {
+        let wide = i256::from(10).wrapping_pow(50);
+        for (numerator, denominator) in [
+            (1, 3),
+            (-15, 100),
+            (7, 7),
+            (0, 9),
+            ((1_i64 << 53) - 1, 10),
+            (2, 1 << 52),
+        ] {
+            let found = ratio(
+                wide.wrapping_mul(numerator.into()),
+                wide.wrapping_mul(denominator.into()),
+            );
+            assert_eq!(found, numerator as f64 / denominator as f64);
+        }
+        // Just above the middle between two DOUBLEs.
+        let middle = i256::from((1_i64 << 53) + 1).wrapping_mul(wide);
+        assert_eq!(ratio(middle, wide), 9_007_199_254_740_992.0);
+        assert_eq!(ratio(middle.wrapping_add(i256::ONE), wide), 9_007_199_254_740_994.0);
+    }
+}
