@@ -60,4 +60,10 @@ pub trait Sink: fmt::Debug + Send {
     fn sweep(&mut self) -> Result<(), ConnectError> {
         Ok(())
     }
+
+    /// Whether staged rows hinder others, as an open Kafka transaction does. If the job is cancelled or fails, such a sink is opened
+    /// once more for [`Sink::commit`] and [`Sink::sweep`].
+    fn needs_cleanup(&self) -> bool {
+        false
+    }
 }

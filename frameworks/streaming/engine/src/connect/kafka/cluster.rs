@@ -1,4 +1,4 @@
-//! Which Kafka, and how one gets in: the options that sources and sinks have in common.
+//! The connection options that sources and sinks share: brokers, TLS and SASL.
 
 use std::error::Error;
 use std::ops::Deref;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::error::ErrorCode;
 use krafka::{Kafka, KafkaBuilder, KrafkaError};
 use proffer_identity::trust::{self, Trust};
 use rustls::ClientConfig;
@@ -15,9 +16,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::tunnel::Tunnel;
 use crate::connect::{ConnectError, OptionError, Options};
 
-/// How long a connection may take, and an answer.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an answer may take. A reader on a slow link raises this.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Who a client is to the brokers.
 #[derive(Clone)]
@@ -97,24 +98,27 @@ impl Cluster {
     }
 
     /// Connects to one of the brokers, and learns of the others.
-    pub(super) async fn connect(&self) -> Result<Client, ConnectError> {
-        let error = match self.builder(self.tls.as_ref().map(Tls::config))?.connect().await {
+    pub(super) async fn connect(&self, request_timeout: Duration) -> Result<Client, ConnectError> {
+        let builder = |tls| Ok(self.builder(tls)?.request_timeout(request_timeout));
+        let error = match builder(self.tls.as_ref().map(Tls::config))?.connect().await {
             Ok(kafka) => return Ok(Client { kafka, _tunnel: None }),
             Err(error) => error,
         };
         match &self.tls {
             // The library accepts fewer certificates than other Kafka clients do.
-            Some(tls @ Tls { ca: Some(_), .. }) if refusal(&error).is_some() => self.connect_through_tunnel(tls).await,
+            Some(tls @ Tls { ca: Some(_), .. }) if refusal(&error).is_some() => {
+                self.connect_through_tunnel(builder(None)?, tls).await
+            }
             _ => Err(self.not_connected(error)),
         }
     }
 
-    async fn connect_through_tunnel(&self, tls: &Tls) -> Result<Client, ConnectError> {
+    async fn connect_through_tunnel(&self, builder: KafkaBuilder, tls: &Tls) -> Result<Client, ConnectError> {
         let config = tls.tunnel_config();
         let config = config.map_err(|error| ConnectError::lost("cannot read the files of `tls`", error))?;
-        let tunnel = Tunnel::open(config, CONNECT_WITHIN).await;
+        let tunnel = Tunnel::open(config, CONNECT_TIMEOUT).await;
         let tunnel = tunnel.map_err(|error| ConnectError::again("cannot listen on loopback", error))?;
-        match self.builder(None)?.proxy(tunnel.proxy.clone()).connect().await {
+        match builder.proxy(tunnel.proxy.clone()).connect().await {
             Ok(kafka) => Ok(Client {
                 kafka,
                 _tunnel: Some(tunnel),
@@ -137,8 +141,7 @@ impl Cluster {
     fn builder(&self, tls: Option<TlsConfig>) -> Result<KafkaBuilder, ConnectError> {
         let builder = Kafka::builder(&*self.brokers)
             .client_id(&*self.client_id)
-            .connect_timeout(CONNECT_WITHIN)
-            .request_timeout(ANSWER_WITHIN);
+            .connect_timeout(CONNECT_TIMEOUT);
         Ok(match self.security(tls)? {
             Some(security) => builder.security(security),
             None => builder,
@@ -249,11 +252,19 @@ fn sasl(options: &mut Options) -> Result<Option<(Login, String, Secret)>, Option
     }
 }
 
-/// An error of the client library, by whether it may mend itself.
+/// An error of the client library, by whether a retry may succeed.
 pub(super) fn failed(what: impl Into<String>, error: KrafkaError) -> ConnectError {
     match error.is_retriable() || matches!(error, KrafkaError::DeliveryTimeout { .. }) {
         true => ConnectError::again(what, error),
         false => ConnectError::lost(what, error),
+    }
+}
+
+/// Whether an error says that a topic does not exist.
+pub(super) fn is_unknown_topic(error: &KrafkaError) -> bool {
+    match error {
+        KrafkaError::Broker { code, .. } => *code == ErrorCode::UnknownTopicOrPartition,
+        error => matches!(error, KrafkaError::UnknownTopic { .. }),
     }
 }
 

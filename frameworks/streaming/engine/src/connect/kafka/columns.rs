@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow_array::{
-    Array, ArrayRef, BooleanArray, Int32Array, Int64Array, RecordBatchOptions, StringArray, TimestampMillisecondArray,
-    make_array, new_null_array,
+    Array, ArrayRef, BinaryArray, BooleanArray, Int32Array, Int64Array, RecordBatchOptions, StringArray,
+    TimestampMillisecondArray, make_array, new_null_array,
 };
 use krafka::ConsumerRecord;
 
@@ -50,7 +50,7 @@ impl Fact {
         }
     }
 
-    fn column(self, records: &[ConsumerRecord]) -> ArrayRef {
+    fn column(self, data_type: &DataType, records: &[ConsumerRecord]) -> ArrayRef {
         match self {
             Fact::Topic => Arc::new(StringArray::from_iter_values(
                 records.iter().map(|record| &*record.topic),
@@ -63,6 +63,9 @@ impl Fact {
                 let time = |record: &ConsumerRecord| Some(record.timestamp).filter(|time| *time != NO_TIMESTAMP);
                 Arc::new(TimestampMillisecondArray::from_iter(records.iter().map(time)))
             }
+            Fact::Key if *data_type == DataType::Binary => Arc::new(BinaryArray::from_iter(
+                records.iter().map(|record| record.key.as_deref()),
+            )),
             Fact::Key => Arc::new(StringArray::from_iter(records.iter().map(ConsumerRecord::key_str))),
             Fact::Headers => Arc::new(StringArray::from_iter_values(records.iter().map(headers))),
             Fact::Deletes => {
@@ -139,6 +142,7 @@ impl Layout {
             return Ok(());
         };
         match &record.key {
+            Some(_) if *self.schema.field(place).data_type() == DataType::Binary => Ok(()),
             Some(key) if std::str::from_utf8(key).is_err() => Err(Unfit::new("kafka_key: not UTF-8")),
             None if needed(place) => Err(Unfit::new("kafka_key: no value, but the column is NOT NULL")),
             _ => Ok(()),
@@ -166,11 +170,11 @@ impl Layout {
 
     fn put_together(&self, values: &[ArrayRef], records: &[ConsumerRecord]) -> RecordBatch {
         let mut values = values.iter();
-        let column = |fact: &Option<Fact>| match fact {
-            Some(fact) => fact.column(records),
+        let column = |(fact, field): (&Option<Fact>, &Arc<Field>)| match fact {
+            Some(fact) => fact.column(field.data_type(), records),
             None => Arc::clone(values.next().expect("the values have their columns")),
         };
-        let columns = self.facts.iter().map(column).collect();
+        let columns = self.facts.iter().zip(self.schema.fields()).map(column).collect();
         let rows = RecordBatchOptions::new().with_row_count(Some(records.len()));
         RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows)
             .expect("the types were checked, and there is a record for each row")
@@ -179,6 +183,7 @@ impl Layout {
 
 fn check(field: &Field) -> Result<(), OptionError> {
     match fact(field.name()) {
+        Some(Fact::Key) if *field.data_type() == DataType::Binary => Ok(()),
         Some(fact) if fact.data_type() != *field.data_type() => {
             let expected = format!("the type {}", crate::expr::type_name(&fact.data_type()));
             Err(OptionError::new(field.name(), expected))

@@ -16,6 +16,7 @@ mod position;
 mod reader;
 mod sink;
 mod source;
+mod sweep;
 mod transactions;
 mod tunnel;
 mod writer;

@@ -9,18 +9,18 @@ use bytes::Bytes;
 use krafka::Compression;
 
 use super::cluster::{Cluster, duration};
-use super::transactions::Prepared;
-use super::writer::{Line, Settings, Transactions};
+use super::transactions::{Prepared, Transactions};
+use super::writer::{Line, Settings};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
-use crate::changes;
 use crate::connect::{ConnectError, OptionError, Options, Sink, SinkContext};
 use crate::format::{Encoder, Encoding, Records};
+use crate::{changes, job_id};
 
-/// What brokers allow if nobody has told them otherwise.
+/// The default of the brokers' `transaction.max.timeout.ms`.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// For how long a worker waits for a commit before it does something else; while it starts there is nothing else.
-const PATIENCE: Duration = Duration::from_millis(20);
-const PATIENCE_AT_START: Duration = Duration::from_secs(60);
+const COMMIT_POLL_TIMEOUT: Duration = Duration::from_millis(20);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a sink to Kafka was asked for.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ pub(in crate::connect) struct SinkConfig {
 #[derive(Debug, Clone)]
 enum Key {
     None,
-    /// The text of a column.
+    /// The text of a column, or its bytes.
     Text(usize),
     /// A JSON object of some columns.
     Object(Vec<usize>, Encoding),
@@ -83,6 +83,7 @@ impl SinkConfig {
             workers: context.peers,
             timeout: self.timeout,
             skip_lost: self.skip_lost,
+            reuses_id: context.attempt == 1 && context.restored == 0 && job_id::split(&context.job).1.is_none(),
         };
         let settings = Settings {
             cluster: self.cluster,
@@ -92,6 +93,7 @@ impl SinkConfig {
         };
         Ok(KafkaSink {
             line: Line::start(settings)?,
+            exactly_once: self.exactly_once,
             encoder: self.encoding.encoder(),
             records: Records::default(),
             key: KeyMaker::new(self.key),
@@ -142,14 +144,13 @@ impl KeyMaker {
         Ok(match self {
             KeyMaker::None => vec![None; batch.num_rows()],
             KeyMaker::Text(column) => {
-                let texts = arrow_cast::cast(batch.column(*column), &DataType::Utf8).map_err(failed)?;
-                let texts = texts.as_string::<i32>();
-                let key = |row| {
-                    texts
-                        .is_valid(row)
-                        .then(|| Bytes::copy_from_slice(texts.value(row).as_bytes()))
-                };
-                (0..texts.len()).map(key).collect()
+                let mut keys = Arc::clone(batch.column(*column));
+                if *keys.data_type() != DataType::Binary {
+                    let texts = arrow_cast::cast(&keys, &DataType::Utf8).map_err(failed)?;
+                    keys = arrow_cast::cast(&texts, &DataType::Binary).map_err(failed)?;
+                }
+                let keys = keys.as_binary::<i32>().iter();
+                keys.map(|key| key.map(Bytes::copy_from_slice)).collect()
             }
             KeyMaker::Object(columns, encoder) => {
                 let mut records = Records::default();
@@ -175,6 +176,7 @@ fn split(records: &Records) -> impl Iterator<Item = Bytes> {
 #[derive(Debug)]
 pub(in crate::connect) struct KafkaSink {
     line: Line,
+    exactly_once: bool,
     encoder: Box<dyn Encoder>,
     records: Records,
     key: KeyMaker,
@@ -222,12 +224,12 @@ impl Sink for KafkaSink {
         let prepared: Prepared = serde_json::from_slice(handle).map_err(|error| {
             ConnectError::lost("a snapshot names no transaction of Kafka where one should be", error)
         })?;
-        let patience = if self.restored.is_some() {
-            PATIENCE_AT_START
+        let timeout = if self.restored.is_some() {
+            RESTORE_TIMEOUT
         } else {
-            PATIENCE
+            COMMIT_POLL_TIMEOUT
         };
-        self.line.commit(&prepared, patience)?;
+        self.line.commit(&prepared, timeout)?;
         self.restored
             .iter_mut()
             .for_each(|restored| restored.push(prepared.clone()));
@@ -235,6 +237,12 @@ impl Sink for KafkaSink {
     }
 
     fn sweep(&mut self) -> Result<(), ConnectError> {
-        self.line.sweep(self.restored.take().unwrap_or_default())
+        self.line.sweep(self.restored.clone().unwrap_or_default())?;
+        self.restored = None;
+        Ok(())
+    }
+
+    fn needs_cleanup(&self) -> bool {
+        self.exactly_once
     }
 }

@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 /// For how long a request is repeated that may work later.
-const TRY_FOR: Duration = Duration::from_secs(30);
-const AGAIN_AFTER: Duration = Duration::from_millis(10);
-const AGAIN_AFTER_MAX: Duration = Duration::from_secs(1);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKOFF: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// A request, and the versions of it that serve.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +55,20 @@ const END_WITH_EPOCH: Call = Call {
     oldest: 5,
     newest: 5,
 };
+
+/// How a worker names its transactions, and how long they may stay open.
+#[derive(Debug, Clone)]
+pub(super) struct Transactions {
+    pub(super) prefix: String,
+    pub(super) attempt: u64,
+    pub(super) worker: usize,
+    pub(super) workers: usize,
+    pub(super) timeout: Duration,
+    /// Whether to continue if Kafka has aborted a transaction that a snapshot names.
+    pub(super) skip_lost: bool,
+    /// The job starts without state, and an earlier run may have had the same id.
+    pub(super) reuses_id: bool,
+}
 
 /// Which producer of a job a transaction belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -122,7 +136,7 @@ pub(super) async fn commit(kafka: &Kafka, prepared: &Prepared, unanswered: &mut 
         lost.set(lost.get() || response.is_err());
         answer(response?.error_code)
     };
-    let ended = patiently(end).await;
+    let ended = with_retries(end).await;
     *unanswered = lost.get();
     match ended {
         Ok(()) => Ok(Committed::Seen),
@@ -161,7 +175,7 @@ pub(super) async fn fence(kafka: &Kafka, name: &Name, timeout: Duration) -> kraf
             code => answer(code).map(|()| response.producer_epoch > 0),
         }
     };
-    patiently(begin).await
+    with_retries(begin).await
 }
 
 fn answer(code: ErrorCode) -> krafka::Result<()> {
@@ -171,14 +185,15 @@ fn answer(code: ErrorCode) -> krafka::Result<()> {
     }
 }
 
-async fn patiently<T>(attempt: impl AsyncFn() -> krafka::Result<T>) -> krafka::Result<T> {
-    let until = Instant::now() + TRY_FOR;
-    let mut after = AGAIN_AFTER;
+/// Repeats a request while its error is retriable.
+pub(super) async fn with_retries<T>(attempt: impl AsyncFn() -> krafka::Result<T>) -> krafka::Result<T> {
+    let until = Instant::now() + RETRY_TIMEOUT;
+    let mut after = BACKOFF;
     loop {
         match attempt().await {
             Err(error) if error.is_retriable() && Instant::now() + after < until => {
                 tokio::time::sleep(after).await;
-                after = (after * 2).min(AGAIN_AFTER_MAX);
+                after = (after * 2).min(BACKOFF_MAX);
             }
             result => return result,
         }
@@ -204,13 +219,16 @@ async fn ask<Q: VersionedEncode, A: VersionedDecode>(
             break;
         }
     }
+    if found.is_err() {
+        // The brokers may have other addresses now. The caller retries either way.
+        let _ = metadata.force_refresh(Some(&[])).await;
+    }
     let found = found?;
     answer(found.error_code)?;
-    let broker = metadata.broker(found.node_id);
-    let address = broker.map_or_else(
-        || format!("{}:{}", found.host, found.port),
-        |broker| broker.address().to_owned(),
-    );
+    let address = match found.host.contains(':') && !found.host.starts_with('[') {
+        true => format!("[{}]:{}", found.host, found.port),
+        false => format!("{}:{}", found.host, found.port),
+    };
     send(kafka, found.node_id, &address, call, request).await
 }
 

@@ -13,7 +13,7 @@
 //! The library's producer hears of the commit only then, too. Where an answer was lost it takes a new epoch at once, and with that
 //! brokers before Kafka 4 refuse whoever commits the old transaction again.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -21,8 +21,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use krafka::admin::{DescribeTopicsOptions, ListTransactionsOptions};
+use krafka::admin::DescribeTopicsOptions;
 use krafka::error::ErrorCode;
 use krafka::producer::{
     DeliveryHandle, Producer, ProducerBuilder, TransactionState, TransactionVersion, TransactionalProducer,
@@ -31,24 +30,22 @@ use krafka::{Compression, KrafkaError, Record};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{self as orders, error::TrySendError};
 
-use super::cluster::{Client, Cluster, failed};
-use super::transactions::{self, Committed, Name, Prepared};
+use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
+use super::sweep;
+use super::transactions::{self, Committed, Name, Prepared, Transactions};
 use crate::connect::ConnectError;
 
 /// How many batches may wait for the writer.
 const BATCHES_MAX: usize = 16;
-/// For how long a record is sent again before its epoch fails.
-const DELIVER_WITHIN: Duration = Duration::from_secs(60);
-const BEGIN_WITHIN: Duration = Duration::from_secs(90);
+/// How long a record is retried before the attempt fails. Commits wait behind writes, so this must stay far below the transaction
+/// timeout: the next attempt commits first.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// For how long a worker waits for an answer before it does something else.
-const PATIENCE: Duration = Duration::from_millis(5);
-/// After how long somebody is told that the brokers take nothing.
+const POLL_TIMEOUT: Duration = Duration::from_millis(5);
+/// How long the writer may be busy before that is reported as a trouble.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 const ENDED: &str = "the writer to Kafka has ended";
-/// How many workers are looked for at once whose transactions may have been left, and how many attempts back where nothing
-/// says since when.
-const WORKERS_AT_ONCE: usize = 8;
-const ATTEMPTS_BACK: u64 = 16;
 
 /// What is to be written, and how.
 #[derive(Debug, Clone)]
@@ -60,16 +57,14 @@ pub(super) struct Settings {
     pub(super) compression: Compression,
 }
 
-/// How transactions are named, and how long they may wait for their snapshot.
-#[derive(Debug, Clone)]
-pub(super) struct Transactions {
-    pub(super) prefix: String,
-    pub(super) attempt: u64,
-    pub(super) worker: usize,
-    pub(super) workers: usize,
-    pub(super) timeout: Duration,
-    /// Whether to go on where a broker has aborted what a snapshot names.
-    pub(super) skip_lost: bool,
+impl Settings {
+    fn cannot_write(&self) -> String {
+        format!(
+            "cannot write to topic {} in Kafka at {}",
+            self.topic,
+            self.cluster.brokers()
+        )
+    }
 }
 
 /// A key and a value. Without a value, a record deletes what its key had.
@@ -83,7 +78,7 @@ enum Order {
     /// With the transactions that the worker has learned to be committed: its next snapshot does not name them.
     Prepare(Vec<Name>, Reply<Option<Prepared>>),
     Commit(Prepared, Reply<()>),
-    Sweep(Vec<Prepared>),
+    Sweep(Vec<Prepared>, Reply<()>),
 }
 
 /// An answer that is waited for.
@@ -102,6 +97,8 @@ pub(super) struct Line {
     committed: Vec<Name>,
     /// Since when the writer was busy whenever it was asked.
     busy_since: Option<Instant>,
+    /// The start of error messages.
+    destination: String,
 }
 
 impl Drop for Line {
@@ -114,6 +111,7 @@ impl Drop for Line {
 impl Line {
     /// Connects, and makes sure that the topic is there and that transactions work.
     pub(super) fn start(settings: Settings) -> Result<Line, ConnectError> {
+        let destination = settings.cannot_write();
         let (orders, taken) = orders::channel(BATCHES_MAX);
         let (tell, begun) = mpsc::channel();
         let stop = Arc::new(Notify::new());
@@ -141,9 +139,10 @@ impl Line {
             committing: None,
             committed: Vec::new(),
             busy_since: None,
+            destination,
         };
-        let begun = begun.recv_timeout(BEGIN_WITHIN);
-        begun.map_err(|error| ConnectError::again("Kafka does not answer", error))??;
+        let begun = begun.recv_timeout(START_TIMEOUT);
+        begun.map_err(|_| line.unresponsive())??;
         Ok(line)
     }
 
@@ -174,19 +173,19 @@ impl Line {
                 answer
             }
         };
-        self.wait(&answer, PATIENCE).unwrap_or_else(|| {
+        self.wait(&answer, POLL_TIMEOUT).unwrap_or_else(|| {
             self.preparing = Some(answer);
             Err(self.busy())
         })
     }
 
     /// Commits a transaction. Waits for so long at most, and goes on with that when it is asked again.
-    pub(super) fn commit(&mut self, prepared: &Prepared, patience: Duration) -> Result<(), ConnectError> {
+    pub(super) fn commit(&mut self, prepared: &Prepared, timeout: Duration) -> Result<(), ConnectError> {
         let answer = match self.committing.take() {
             Some((asked, answer)) if asked == *prepared => answer,
             _ => self.ask(|reply| Order::Commit(prepared.clone(), reply))?,
         };
-        let Some(committed) = self.wait(&answer, patience) else {
+        let Some(committed) = self.wait(&answer, timeout) else {
             self.committing = Some((prepared.clone(), answer));
             return Err(self.busy());
         };
@@ -197,8 +196,9 @@ impl Line {
 
     /// Aborts what earlier attempts have left, but for what was committed just now.
     pub(super) fn sweep(&mut self, committed: Vec<Prepared>) -> Result<(), ConnectError> {
-        let sent = self.orders.blocking_send(Order::Sweep(committed));
-        sent.map_err(|_| ConnectError::gone(ENDED))
+        let answer = self.ask(|reply| Order::Sweep(committed, reply))?;
+        self.wait(&answer, START_TIMEOUT)
+            .unwrap_or_else(|| Err(self.unresponsive()))
     }
 
     fn ask<T>(&mut self, order: impl FnOnce(Reply<T>) -> Order) -> Result<Answer<T>, ConnectError> {
@@ -214,8 +214,8 @@ impl Line {
     }
 
     /// None where there is no answer yet.
-    fn wait<T>(&mut self, answer: &Answer<T>, patience: Duration) -> Option<Result<T, ConnectError>> {
-        match answer.recv_timeout(patience) {
+    fn wait<T>(&mut self, answer: &Answer<T>, timeout: Duration) -> Option<Result<T, ConnectError>> {
+        match answer.recv_timeout(timeout) {
             Ok(answer) => {
                 self.busy_since = None;
                 Some(answer)
@@ -237,11 +237,15 @@ impl Line {
         let since = *self.busy_since.get_or_insert_with(Instant::now);
         match since.elapsed() < BUSY_MAX {
             true => ConnectError::Busy,
-            false => ConnectError::Again {
-                what: format!("Kafka has taken nothing for {} s", since.elapsed().as_secs()),
-                source: None,
-            },
+            false => self.unresponsive(),
         }
+    }
+
+    fn unresponsive(&self) -> ConnectError {
+        ConnectError::again(
+            &*self.destination,
+            "the brokers do not answer, or do not accept the records",
+        )
     }
 }
 
@@ -266,7 +270,7 @@ async fn write(
                 Order::Write(records) => writer.write(records).await,
                 Order::Prepare(committed, reply) => drop(reply.send(writer.prepare(&committed).await)),
                 Order::Commit(prepared, reply) => drop(reply.send(writer.commit(&prepared).await)),
-                Order::Sweep(committed) => writer.sweep(&committed).await,
+                Order::Sweep(committed, reply) => drop(reply.send(writer.sweep(&committed).await)),
             }
         }
     };
@@ -280,7 +284,8 @@ async fn write(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Free,
-    Open,
+    /// With the time of its first record. The brokers start their timeout no earlier.
+    Open(Instant),
     /// With the number of the transaction, counted from 1.
     Prepared(u64),
     /// Committed, and perhaps named by the next snapshot all the same.
@@ -311,7 +316,7 @@ struct Writer {
 
 impl Writer {
     async fn connect(settings: Settings) -> Result<Writer, ConnectError> {
-        let kafka = settings.cluster.connect().await?;
+        let kafka = settings.cluster.connect(REQUEST_TIMEOUT).await?;
         let mut writer = Writer {
             kafka,
             plain: None,
@@ -322,7 +327,12 @@ impl Writer {
             settings,
         };
         writer.check_topic().await?;
-        if writer.settings.transactions.is_some() {
+        if let Some(own) = &writer.settings.transactions {
+            if own.reuses_id {
+                let swept = sweep::earlier_runs(&writer.kafka, own, &writer.settings.topic).await;
+                // A server that cannot list transactions is no news.
+                swept.err().filter(KrafkaError::is_retriable).inspect(warn_not_swept);
+            }
             writer.slot().await?;
         } else {
             let producer = writer.builder().build().await;
@@ -335,16 +345,12 @@ impl Writer {
 
     /// A producer would wait for a topic that is not there.
     async fn check_topic(&self) -> Result<(), ConnectError> {
-        let (topic, brokers) = (&self.settings.topic, self.settings.cluster.brokers());
-        let what = || format!("cannot write to topic {topic} in Kafka at {brokers}");
-        let described = self
-            .kafka
-            .admin()
-            .describe_topics([topic], DescribeTopicsOptions::default())
-            .await;
-        let mut described = described.map_err(|error| failed(what(), error))?;
-        match described.remove(topic) {
-            Some(Err(error)) => Err(ConnectError::lost(what(), error)),
+        let (topic, what) = (&self.settings.topic, || self.settings.cannot_write());
+        let admin = self.kafka.admin().default_api_timeout(REQUEST_TIMEOUT);
+        let described = admin.describe_topics([topic], DescribeTopicsOptions::default()).await;
+        match described.map_err(|error| failed(what(), error))?.remove(topic) {
+            Some(Err(error)) if is_unknown_topic(&error) => Err(ConnectError::lost(what(), error)),
+            Some(Err(error)) => Err(failed(what(), error)),
             _ => Ok(()),
         }
     }
@@ -353,9 +359,13 @@ impl Writer {
         let builder = self.kafka.producer();
         builder
             .compression(self.settings.compression)
-            .delivery_timeout(DELIVER_WITHIN)
+            .delivery_timeout(DELIVERY_TIMEOUT)
             .batch_size(256 << 10)
             .metrics_push(false)
+    }
+
+    fn open_slot(&self) -> Option<usize> {
+        self.slots.iter().position(|slot| matches!(slot.stage, Stage::Open(_)))
     }
 
     /// A producer that may begin a transaction.
@@ -437,7 +447,7 @@ impl Writer {
     }
 
     async fn enqueue(&mut self, records: Vec<Pair>) -> krafka::Result<()> {
-        let open = match self.slots.iter().position(|slot| slot.stage == Stage::Open) {
+        let open = match self.open_slot() {
             _ if self.plain.is_some() => 0,
             Some(open) => open,
             None => {
@@ -446,7 +456,7 @@ impl Writer {
                     .await
                     .map_err(|error| KrafkaError::illegal_state(proffer_proto::causes::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
-                self.slots[slot].stage = Stage::Open;
+                self.slots[slot].stage = Stage::Open(Instant::now());
                 slot
             }
         };
@@ -473,7 +483,7 @@ impl Writer {
                 slot.stage = Stage::Unnamed(self.prepared + 1);
             }
         }
-        let open = self.slots.iter().position(|slot| slot.stage == Stage::Open);
+        let open = self.open_slot();
         let flushed = match (&self.plain, open) {
             (Some(producer), _) => producer.flush().await,
             (None, Some(open)) => self.slots[open].producer.flush().await,
@@ -487,9 +497,9 @@ impl Writer {
         if let Err(error) = flushed {
             self.failure.get_or_insert(error);
         }
+        self.check_age()?;
         if let Some(error) = &self.failure {
-            let what = format!("cannot write to topic {} in Kafka", self.settings.topic);
-            return Err(ConnectError::lost(what, error.clone()));
+            return Err(ConnectError::lost(self.settings.cannot_write(), error.clone()));
         }
         let (Some(open), Some(transactions)) = (open, &self.settings.transactions) else {
             return Ok(None);
@@ -498,6 +508,18 @@ impl Writer {
         let slot = &mut self.slots[open];
         slot.stage = Stage::Prepared(self.prepared);
         Ok(Some(slot.transaction(transactions.workers)))
+    }
+
+    /// Keeps a transaction that the brokers may have aborted out of the snapshot. The next attempt then writes its rows again.
+    fn check_age(&self) -> Result<(), ConnectError> {
+        let stage = self.open_slot().map(|open| self.slots[open].stage);
+        match (stage, &self.settings.transactions) {
+            (Some(Stage::Open(since)), Some(own)) if since.elapsed() >= own.timeout => {
+                let why = "an epoch took longer than transaction_timeout_ms; raise that, or shorten the epochs";
+                Err(ConnectError::lost(self.settings.cannot_write(), why))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn commit(&mut self, prepared: &Prepared) -> Result<(), ConnectError> {
@@ -523,10 +545,13 @@ impl Writer {
                 );
             }
             Committed::Lost(why) => {
-                return Err(ConnectError::gone(format!(
+                let what = format!(
                     "Kafka has aborted transaction {id}, which the job's snapshot names ({why}): it waited for longer than \
-                     transaction_timeout_ms, or the snapshot is an old one; with lost = 'skip' the job goes on without it"
-                )));
+                     transaction_timeout_ms, or the snapshot is an old one; with lost = 'skip' the job continues without it"
+                );
+                // Commits are made in order, so every later transaction would stay open until it is lost, too.
+                self.failure.get_or_insert(KrafkaError::illegal_state(&what));
+                return Err(ConnectError::gone(what));
             }
         }
         self.free(prepared);
@@ -549,82 +574,28 @@ impl Writer {
         }
     }
 
-    async fn sweep(&mut self, committed: &[Prepared]) {
-        let Some(transactions) = self.settings.transactions.clone() else {
-            return;
+    async fn sweep(&self, committed: &[Prepared]) -> Result<(), ConnectError> {
+        let Some(own) = &self.settings.transactions else {
+            return Ok(());
         };
-        let swept = match self.listed(&transactions).await {
-            Some(left) => self.fence(&left, transactions.timeout).await.map(drop),
-            None => self.search(&transactions, committed).await,
-        };
-        if let Err(error) = swept {
-            tracing::warn!(
-                error = %error,
-                "cannot abort the transactions that earlier attempts have left: readers wait until they time out"
-            );
-        }
-    }
-
-    /// The open transactions of earlier attempts, from brokers that can list them: those of Kafka 3.0 and later.
-    async fn listed(&self, transactions: &Transactions) -> Option<Vec<Name>> {
-        let brokers = self
-            .kafka
-            .admin()
-            .list_transactions(ListTransactionsOptions::default())
-            .await;
-        let mut left = Vec::new();
-        for listed in brokers.ok()?.into_values() {
-            let open = listed.ok()?.into_iter().filter(|listed| listed.state == "Ongoing");
-            let names = open.filter_map(|listed| Name::parse(&transactions.prefix, &listed.transactional_id));
-            left.extend(names.filter(|name| name.attempt < transactions.attempt));
-        }
-        Some(left)
-    }
-
-    /// Looks for what earlier attempts have left under the names that they would have used. A worker begins with its slot 0 and
-    /// takes them in order.
-    async fn search(&self, transactions: &Transactions, committed: &[Prepared]) -> krafka::Result<()> {
-        let named: HashSet<&Name> = committed.iter().map(|prepared| &prepared.name).collect();
-        let since = committed.iter().map(|prepared| prepared.name.attempt).min();
-        let since = since.unwrap_or_else(|| transactions.attempt.saturating_sub(ATTEMPTS_BACK).max(1));
-        let workers = committed.iter().map(|prepared| prepared.workers).max();
-        let workers = workers.unwrap_or(0).max(transactions.workers);
-        for attempt in since..transactions.attempt {
-            for first in (0..).step_by(WORKERS_AT_ONCE) {
-                let name = |worker, slot| Name {
-                    prefix: transactions.prefix.clone(),
-                    attempt,
-                    worker,
-                    slot,
-                };
-                let mut left: Vec<Name> = (first..first + WORKERS_AT_ONCE).map(|worker| name(worker, 0)).collect();
-                let mut any = false;
-                while !left.is_empty() {
-                    let (known, unknown): (Vec<_>, Vec<_>) = left.into_iter().partition(|name| named.contains(name));
-                    let mut used = self.fence(&unknown, transactions.timeout).await?;
-                    used.extend(known);
-                    any |= !used.is_empty();
-                    left = used.iter().map(|used| name(used.worker, used.slot + 1)).collect();
-                }
-                if !any && first + WORKERS_AT_ONCE >= workers {
-                    break;
-                }
+        match sweep::earlier_attempts(&self.kafka, own, committed).await {
+            Err(error) if error.is_retriable() => {
+                let brokers = self.settings.cluster.brokers();
+                Err(failed(
+                    format!("cannot abort open transactions in Kafka at {brokers}"),
+                    error,
+                ))
+            }
+            swept => {
+                swept.unwrap_or_else(|error| warn_not_swept(&error));
+                Ok(())
             }
         }
-        Ok(())
     }
+}
 
-    /// Aborts transactions, and returns those whose names were used before.
-    async fn fence(&self, names: &[Name], timeout: Duration) -> krafka::Result<Vec<Name>> {
-        let fence = |name| transactions::fence(&self.kafka, name, timeout);
-        let mut used = Vec::new();
-        for (name, result) in names.iter().zip(join_all(names.iter().map(fence)).await) {
-            if result? {
-                used.push(name.clone());
-            }
-        }
-        Ok(used)
-    }
+fn warn_not_swept(error: &KrafkaError) {
+    tracing::warn!(%error, "cannot abort old transactions: readers wait until these time out");
 }
 
 impl Slot {

@@ -3,25 +3,31 @@
 //! A split is a partition, by the name `topic/number`. What was fetched waits in its queue; a partition whose queue is full is
 //! paused, and so is one that is in trouble or at its end. Memory is bounded by the room of all queues and one answer more.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+mod health;
+mod queues;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use krafka::__private::kafka_metadata;
 use krafka::admin::{
     AdminClient, AlterConsumerGroupOffsetsOptions, DescribeTopicsOptions, ListOffsetsOptions, ListTopicsOptions,
     OffsetSpec,
 };
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TimestampType, TopicPartition};
-use krafka::error::ErrorCode;
 use krafka::{ConsumerRecord, KrafkaError};
 use proffer_proto::causes::with_causes;
 use regex::Regex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::health::PROBE_INTERVAL;
+use self::queues::{Chunk, LastLook, Opening, Queue, Shared, Trouble, bytes};
+pub(super) use self::queues::{Next, Tap};
 use super::append_times::{Known, times_of};
-use super::cluster::{Client, Cluster, failed};
+use super::cluster::{Client, Cluster, REQUEST_TIMEOUT, failed, is_unknown_topic};
 use super::position::{Position, TopicId};
 use crate::connect::{ConnectError, Waker};
 
@@ -29,17 +35,13 @@ use crate::connect::{ConnectError, Waker};
 const WAIT: Duration = Duration::from_millis(50);
 /// The same while a queue was full, and may have room soon.
 const WAIT_FULL: Duration = Duration::from_millis(5);
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// For how long it counts that the brokers had nothing more.
-const FRESH: Duration = Duration::from_secs(1);
-const TELL_GROUP_EVERY: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_millis(100);
+const GROUP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a source may take to begin.
-const BEGIN_WITHIN: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(45);
 /// What an answer of a broker may have, in bytes, and what it may have of one partition.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
-/// What a record takes beside its key and value, about.
-const RECORD_BYTES: usize = 160;
 
 /// Which topics are read.
 #[derive(Debug, Clone)]
@@ -87,105 +89,6 @@ pub(super) struct Settings {
     pub(super) has_times: bool,
 }
 
-/// Why nothing comes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Trouble {
-    Again(String),
-    Lost(String),
-}
-
-impl Trouble {
-    fn error(&self) -> ConnectError {
-        match self {
-            Trouble::Again(what) => ConnectError::Again {
-                what: what.clone(),
-                source: None,
-            },
-            Trouble::Lost(what) => ConnectError::gone(what),
-        }
-    }
-}
-
-/// Records of one partition, in order.
-#[derive(Debug)]
-pub(super) struct Chunk {
-    pub(super) records: Vec<ConsumerRecord>,
-    /// The position in front of them.
-    pub(super) position: Position,
-}
-
-/// What was fetched of a partition and not read.
-#[derive(Debug, Default)]
-struct Queue {
-    chunks: VecDeque<Chunk>,
-    bytes: usize,
-    /// Behind everything that was fetched.
-    position: Option<Position>,
-    /// Where the partition ended when that was known first.
-    first_end: Option<i64>,
-    /// When the brokers said last that there is nothing more.
-    at_end: Option<Instant>,
-    /// The partition is not there, or another one is in its place.
-    gone: Option<Trouble>,
-    trouble: Option<Trouble>,
-    paused: bool,
-}
-
-/// What a split is told when it wants more.
-#[derive(Debug)]
-pub(super) enum Next {
-    Records(Chunk),
-    /// There is nothing now. With the position behind what there was, once it is known.
-    Nothing(Option<Position>),
-}
-
-/// A partition that is to be read.
-#[derive(Debug, Clone)]
-struct Opening {
-    split: String,
-    position: Option<Position>,
-    /// Where to begin without a position, and where to end if that is known.
-    start: Start,
-    end: Option<i64>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    splits: BTreeSet<String>,
-    queues: BTreeMap<String, Queue>,
-    openings: Vec<Opening>,
-    /// Splits that are to end where they end now.
-    drained: Vec<String>,
-    /// What the group is to be told, by split.
-    committed: BTreeMap<String, i64>,
-    /// What keeps all partitions from being fetched.
-    trouble: Option<Trouble>,
-    last_look: LastLook,
-    closed: bool,
-}
-
-/// The look for partitions before a job that drains has all that it will read.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum LastLook {
-    #[default]
-    Later,
-    Wanted,
-    Done,
-}
-
-#[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
-    stirred: Notify,
-    waker: Waker,
-}
-
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// The worker's end of a reader. The reader ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -199,13 +102,6 @@ impl Drop for Feed {
     }
 }
 
-/// A split's end of a reader.
-#[derive(Debug)]
-pub(super) struct Tap {
-    shared: Arc<Shared>,
-    split: String,
-}
-
 impl Feed {
     /// Connects, and finds the partitions that there are.
     pub(super) fn start(settings: Settings, waker: Waker) -> Result<Feed, ConnectError> {
@@ -213,6 +109,7 @@ impl Feed {
             state: Mutex::default(),
             stirred: Notify::new(),
             waker,
+            brokers: settings.cluster.brokers().to_owned(),
         });
         let feed = Feed {
             shared: Arc::clone(&shared),
@@ -232,8 +129,9 @@ impl Feed {
             .name("kafka-reader".to_owned())
             .spawn(read)
             .map_err(|error| ConnectError::again("cannot start a reader of Kafka", error))?;
-        let begun = begun.recv_timeout(BEGIN_WITHIN);
-        begun.map_err(|error| ConnectError::again("Kafka does not answer", error))??;
+        let begun = begun.recv_timeout(START_TIMEOUT);
+        let silent = |error| ConnectError::again(format!("Kafka at {} does not answer", feed.shared.brokers), error);
+        begun.map_err(silent)??;
         Ok(feed)
     }
 
@@ -270,58 +168,6 @@ impl Feed {
     }
 }
 
-impl Tap {
-    /// Takes what was fetched.
-    pub(super) fn next(&self) -> Result<Next, ConnectError> {
-        let state = &mut *self.shared.state();
-        let Some(queue) = state.queues.get_mut(&self.split) else {
-            return Ok(Next::Nothing(None));
-        };
-        if let Some(chunk) = queue.chunks.pop_front() {
-            queue.bytes -= bytes(&chunk.records);
-            return Ok(Next::Records(chunk));
-        }
-        let trouble = queue
-            .gone
-            .as_ref()
-            .or(queue.trouble.as_ref())
-            .or(state.trouble.as_ref());
-        match trouble {
-            Some(trouble) if !queue.position.is_some_and(|position| position.is_at_end()) => Err(trouble.error()),
-            _ => Ok(Next::Nothing(queue.position)),
-        }
-    }
-
-    /// Where the partition ended when the brokers said it first.
-    pub(super) fn first_end(&self) -> Option<i64> {
-        self.shared.state().queues.get(&self.split)?.first_end
-    }
-
-    /// Whether the brokers have said a moment ago that there is nothing more. While they are silent, nobody knows.
-    pub(super) fn is_at_end(&self) -> bool {
-        let state = self.shared.state();
-        let queue = state.queues.get(&self.split);
-        queue.is_some_and(|queue| queue.chunks.is_empty() && queue.at_end.is_some_and(|at| at.elapsed() < FRESH))
-    }
-
-    /// Lets the partition end where it ends now.
-    pub(super) fn drain(&self) {
-        self.shared.state().drained.push(self.split.clone());
-        self.shared.stirred.notify_one();
-    }
-
-    /// A snapshot that counts has everything before `offset`.
-    pub(super) fn committed(&self, offset: i64) {
-        self.shared.state().committed.insert(self.split.clone(), offset);
-    }
-}
-
-fn bytes(records: &[ConsumerRecord]) -> usize {
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let record = |record: &ConsumerRecord| length(&record.key) + length(&record.value) + RECORD_BYTES;
-    records.iter().map(record).sum()
-}
-
 /// The topic and the partition of a split.
 pub(super) fn parts(split: &str) -> Option<(&str, i32)> {
     let (topic, partition) = split.rsplit_once('/')?;
@@ -339,29 +185,19 @@ async fn read(settings: Settings, shared: Arc<Shared>, begun: &mpsc::Sender<Resu
     while !reader.shared.state().closed {
         reader.turn().await;
     }
-    let _ = tokio::time::timeout(AGAIN_AFTER, reader.consumer.close()).await;
+    reader.connection.close().await;
 }
 
-struct Reader {
-    settings: Settings,
-    shared: Arc<Shared>,
+struct Connection {
     admin: AdminClient,
     consumer: Consumer,
-    _client: Client,
-    /// The topic's id by split, as it was seen last.
-    known: BTreeMap<String, TopicId>,
-    assigned: BTreeMap<String, Vec<i32>>,
-    /// When records of partitions were appended, by split.
-    appended: BTreeMap<String, Known>,
-    /// Partitions that cannot be read as things are; tried again after each look.
-    hopeless: Vec<Opening>,
-    look_at: Instant,
-    tell_group_at: Instant,
+    client: Client,
+    request_timeout: Duration,
 }
 
-impl Reader {
-    async fn connect(settings: Settings, shared: Arc<Shared>) -> Result<Reader, ConnectError> {
-        let kafka = settings.cluster.connect().await?;
+impl Connection {
+    async fn open(settings: &Settings, request_timeout: Duration) -> Result<Connection, ConnectError> {
+        let kafka = settings.cluster.connect(request_timeout).await?;
         let isolation = match settings.committed_only {
             true => IsolationLevel::ReadCommitted,
             false => IsolationLevel::ReadUncommitted,
@@ -379,19 +215,58 @@ impl Reader {
             .max_partition_fetch_bytes(partition_bytes as i32)
             .fetch_max_wait(WAIT)
             .idle_poll_backoff(WAIT_FULL)
-            .lag_staleness_threshold(FRESH)
+            .lag_staleness_threshold(PROBE_INTERVAL / 4)
             .metrics_push(false);
         let consumer = consumer.build().await;
-        let mut reader = Reader {
+        Ok(Connection {
             consumer: consumer.map_err(|error| failed("cannot read from Kafka", error))?,
-            admin: kafka.admin(),
-            _client: kafka,
+            admin: kafka.admin().default_api_timeout(REQUEST_TIMEOUT),
+            client: kafka,
+            request_timeout,
+        })
+    }
+
+    async fn close(self) {
+        let _ = tokio::time::timeout(BACKOFF, self.consumer.close()).await;
+    }
+
+    /// Whether a position belongs to the topic that is fetched under this name now.
+    fn fetches(&self, topic: &str, position: &Position) -> bool {
+        let id = kafka_metadata(&self.client).topic_id_for_name(topic);
+        id.is_none_or(|id| position.is_of(&id))
+    }
+}
+
+struct Reader {
+    settings: Settings,
+    shared: Arc<Shared>,
+    connection: Connection,
+    /// The topic's id by split, as it was seen last.
+    known: BTreeMap<String, TopicId>,
+    assigned: BTreeMap<String, Vec<i32>>,
+    /// When records of partitions were appended, by split.
+    appended: BTreeMap<String, Known>,
+    /// Partitions that cannot be read as things are; tried again after each look.
+    hopeless: Vec<Opening>,
+    look_at: Instant,
+    commit_group_at: Instant,
+    probe_at: Instant,
+    /// When a fetch was last slow.
+    slow_fetch_at: Instant,
+}
+
+impl Reader {
+    async fn connect(settings: Settings, shared: Arc<Shared>) -> Result<Reader, ConnectError> {
+        let mut reader = Reader {
+            connection: Connection::open(&settings, REQUEST_TIMEOUT).await?,
             known: BTreeMap::new(),
             assigned: BTreeMap::new(),
             appended: BTreeMap::new(),
             hopeless: Vec::new(),
-            look_at: Instant::now(),
-            tell_group_at: Instant::now(),
+            look_at: Instant::now() + settings.look_every,
+            commit_group_at: Instant::now(),
+            probe_at: Instant::now(),
+            slow_fetch_at: Instant::now(),
             settings,
             shared,
         };
@@ -409,6 +284,7 @@ impl Reader {
         let is_last = self.shared.state().last_look == LastLook::Wanted;
         if is_last || Instant::now() >= self.look_at {
             let looked = self.look().await;
+            self.look_at = Instant::now() + self.settings.look_every;
             let state = &mut *self.shared.state();
             if is_last && looked.is_ok() {
                 state.last_look = LastLook::Done;
@@ -420,30 +296,62 @@ impl Reader {
             self.open(openings).await;
         }
         self.drain().await;
-        self.tell_group().await;
+        self.commit_group().await;
         let (any, full) = self.pause().await;
         if !any {
             let _ = tokio::time::timeout(WAIT, self.shared.stirred.notified()).await;
             return;
         }
-        match self.consumer.poll(if full { WAIT_FULL } else { WAIT }).await {
-            Ok(records) => self.deliver(records).await,
-            Err(KrafkaError::NoOffset { partitions }) => self.lose(partitions),
+        let began = Instant::now();
+        let polled = self.connection.consumer.poll(if full { WAIT_FULL } else { WAIT }).await;
+        let fetch_time = began.elapsed();
+        let recreated = self.recreated().await;
+        let is_current =
+            |topic: &str, partition| recreated.is_empty() || !recreated.contains(&format!("{topic}/{partition}"));
+        match polled {
+            Ok(mut records) => {
+                records.retain(|record| is_current(&record.topic, record.partition));
+                self.deliver(records, &recreated).await;
+            }
+            Err(KrafkaError::NoOffset { mut partitions }) => {
+                partitions.retain(|(topic, partition)| is_current(topic, *partition));
+                self.lose(partitions).await;
+            }
             Err(error) => {
                 self.shared.state().trouble = Some(Trouble::Again(format!("cannot fetch from Kafka: {error}")));
                 self.shared.waker.wake();
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(BACKOFF).await;
             }
         }
+        self.adapt_timeout(fetch_time).await;
+        self.probe().await;
+    }
+
+    /// Returns the splits whose fetches go to another topic of the same name, where their offsets mean nothing.
+    async fn recreated(&mut self) -> BTreeSet<String> {
+        let (mut splits, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        for (split, queue) in &self.shared.state().queues {
+            if let (Some((topic, _)), Some(position)) = (parts(split), &queue.position)
+                && !self.connection.fetches(topic, position)
+            {
+                splits.insert(split.clone());
+                topics.extend((!queue.paused).then(|| topic.to_owned()));
+            }
+        }
+        if !topics.is_empty() {
+            // Either the consumer or the last look is out of date.
+            self.refresh_metadata(&topics).await;
+            self.look_at = Instant::now();
+        }
+        splits
     }
 
     /// Finds the partitions that there are now. Returns the topics that should be there and are not.
     async fn look(&mut self) -> Result<Vec<String>, ConnectError> {
-        self.look_at = Instant::now() + self.settings.look_every;
         let topics = match &self.settings.topics {
             Topics::Named(names) => names.clone(),
             Topics::Matching(_) => {
-                let names = self.admin.list_topics(ListTopicsOptions::default()).await;
+                let names = self.connection.admin.list_topics(ListTopicsOptions::default()).await;
                 let mut names = names.map_err(|error| failed("cannot list the topics of Kafka", error))?;
                 names.retain(|name| self.settings.topics.have(name));
                 names
@@ -453,6 +361,7 @@ impl Reader {
         let mut known = BTreeMap::new();
         if !topics.is_empty() {
             let described = self
+                .connection
                 .admin
                 .describe_topics(&topics, DescribeTopicsOptions::default())
                 .await;
@@ -465,11 +374,7 @@ impl Reader {
                             .map(|part| format!("{topic}/{}", part.partition));
                         known.extend(names.map(|name| (name, described.topic_id)));
                     }
-                    Err(KrafkaError::UnknownTopic { .. })
-                    | Err(KrafkaError::Broker {
-                        code: ErrorCode::UnknownTopicOrPartition,
-                        ..
-                    }) => missing.push(topic),
+                    Err(error) if is_unknown_topic(&error) => missing.push(topic),
                     Err(error) => return Err(failed(format!("cannot look at topic {topic} in Kafka"), error)),
                 }
             }
@@ -490,10 +395,10 @@ impl Reader {
                 Some(id) if position.is_of(id) => None,
                 Some(_) if self.settings.skip_lost => {
                     queue.position = None;
-                    state.openings.push(from_beginning(split, None, ANEW));
+                    state.openings.push(from_beginning(split, None, RECREATED));
                     None
                 }
-                Some(_) => Some(Trouble::Lost(anew(split))),
+                Some(_) => Some(Trouble::Lost(recreated(split))),
                 None if self.settings.skip_lost => {
                     position.end = self.settings.ends.then_some(position.next);
                     None
@@ -529,10 +434,11 @@ impl Reader {
         }
         let mut offsets = BTreeMap::new();
         for (time, partitions) in asked {
-            for ((topic, partition), offset) in self.consumer.offsets_for_times(&partitions, time).await {
+            for ((topic, partition), offset) in self.connection.consumer.offsets_for_times(&partitions, time).await {
                 offsets.insert((time, format!("{topic}/{partition}")), offset);
             }
         }
+        let mut unreachable = BTreeSet::new();
         for opening in openings {
             let placed = self.place(&opening, &offsets);
             let begun = match placed {
@@ -540,8 +446,14 @@ impl Reader {
                 Err(trouble) => Err(trouble),
             };
             if let Err(trouble) = begun {
+                if let (Trouble::Again(_), Some((topic, _))) = (&trouble, parts(&opening.split)) {
+                    unreachable.insert(topic.to_owned());
+                }
                 self.put_off(opening, trouble);
             }
+        }
+        if !unreachable.is_empty() {
+            self.refresh_metadata(&unreachable).await;
         }
         self.shared.waker.wake();
     }
@@ -553,7 +465,7 @@ impl Reader {
             return;
         }
         let partitions: Vec<_> = drained.iter().filter_map(|split| parts(split)).collect();
-        let ends = self.consumer.offsets_for_times(&partitions, LATEST).await;
+        let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
         let state = &mut *self.shared.state();
         for ((topic, partition), end) in ends {
             let split = format!("{topic}/{partition}");
@@ -582,7 +494,7 @@ impl Reader {
         let position = opening.position;
         let next = match (position, opening.start) {
             (Some(position), _) if position.is_of(&topic) => position.next,
-            (Some(_), _) => return Err(Trouble::Lost(anew(split))),
+            (Some(_), _) => return Err(Trouble::Lost(recreated(split))),
             (None, Start::Earliest) => offset(EARLIEST)?,
             (None, Start::Latest) => offset(LATEST)?,
             (None, Start::At(time)) => match offset(time)? {
@@ -590,9 +502,12 @@ impl Reader {
                 next => next,
             },
         };
-        let end = match opening.end.or(position.and_then(|position| position.end)) {
+        let stored = position
+            .and_then(|position| position.end)
+            .filter(|_| self.settings.ends);
+        let end = match opening.end.or(stored) {
             None if self.settings.ends => Some(offset(LATEST)?),
-            end => end.filter(|_| self.settings.ends),
+            end => end,
         };
         Ok(Position { next, end, topic })
     }
@@ -604,8 +519,8 @@ impl Reader {
             if !assigned.contains(&partition) {
                 assigned.push(partition);
             }
-            let begun = match self.consumer.assign(topic, assigned.clone()).await {
-                Ok(()) => self.consumer.seek(topic, partition, position.next).await,
+            let begun = match self.connection.consumer.assign(topic, assigned.clone()).await {
+                Ok(()) => self.connection.consumer.seek(topic, partition, position.next).await,
                 Err(error) => Err(error),
             };
             begun.map_err(|error| Trouble::Again(format!("cannot begin to read {split}: {error}")))?;
@@ -613,6 +528,7 @@ impl Reader {
         if let Some(queue) = self.shared.state().queues.get_mut(split) {
             queue.trouble = None;
             queue.position = Some(position);
+            queue.heard_at = Some(Instant::now());
         }
         Ok(())
     }
@@ -630,7 +546,7 @@ impl Reader {
                 state.openings.push(opening);
             }
             Trouble::Lost(_) if self.settings.skip_lost && known => {
-                state.openings.push(from_beginning(&opening.split, None, ANEW));
+                state.openings.push(from_beginning(&opening.split, None, RECREATED));
             }
             Trouble::Lost(_) if self.settings.skip_lost && self.settings.ends => {
                 let next = opening.position.map_or(0, |position| position.next);
@@ -663,6 +579,7 @@ impl Reader {
                 any |= !idle;
                 if queue.paused != (is_full || idle) {
                     queue.paused = !queue.paused;
+                    queue.heard_at = Some(Instant::now());
                     changes.push((split.clone(), queue.paused));
                 }
             }
@@ -679,14 +596,14 @@ impl Reader {
                 continue;
             }
             match paused {
-                true => self.consumer.pause(topic, &[partition]).await,
-                false => self.consumer.resume(topic, &[partition]).await,
+                true => self.connection.consumer.pause(topic, &[partition]).await,
+                false => self.connection.consumer.resume(topic, &[partition]).await,
             }
         }
         (any, full)
     }
 
-    async fn deliver(&mut self, records: Vec<ConsumerRecord>) {
+    async fn deliver(&mut self, records: Vec<ConsumerRecord>, recreated: &BTreeSet<String>) {
         let mut chunks: Vec<Vec<ConsumerRecord>> = Vec::new();
         for record in records {
             match chunks.last_mut() {
@@ -701,7 +618,7 @@ impl Reader {
             false => None,
         };
         // The position also passes what is no record: the ends of transactions, and what was compacted away.
-        let partitions = self.consumer.lag().await;
+        let partitions = self.connection.consumer.lag().await;
         let state = &mut *self.shared.state();
         state.trouble = trouble;
         let mut some = !chunks.is_empty();
@@ -723,15 +640,15 @@ impl Reader {
             }
         }
         for (TopicPartition { topic, partition, .. }, known) in partitions {
-            let Some(queue) = state.queues.get_mut(&format!("{topic}/{partition}")) else {
+            let split = format!("{topic}/{partition}");
+            let Some(queue) = state.queues.get_mut(&split).filter(|_| !recreated.contains(&split)) else {
                 continue;
             };
             if let (Some(position), Some(next)) = (&mut queue.position, known.position) {
-                some |= position.next != next;
-                position.next = next;
-                if let Some(lag) = known.lag.filter(|_| !known.stale) {
-                    queue.first_end.get_or_insert(next.saturating_add_unsigned(lag));
-                    queue.at_end = (lag == 0).then(Instant::now);
+                let has_moved = std::mem::replace(&mut position.next, next) != next;
+                some |= has_moved;
+                if let Some(lag) = known.lag.filter(|_| has_moved || !known.stale) {
+                    queue.heard_end(next, lag);
                 }
             }
         }
@@ -749,12 +666,12 @@ impl Reader {
                 continue;
             };
             let (topic, partition) = (&*chunk[0].topic, chunk[0].partition);
-            let again = self.consumer.seek(topic, partition, chunk[0].offset).await;
+            let again = self.connection.consumer.seek(topic, partition, chunk[0].offset).await;
             trouble = Some(Trouble::Again(format!(
                 "cannot find out when records of {topic}/{partition} were appended: {}",
                 again.err().unwrap_or(error)
             )));
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(BACKOFF).await;
         }
         trouble
     }
@@ -780,6 +697,7 @@ impl Reader {
         // Where there is none, the other question would be asked again and again.
         let split = [(&*partition.topic, partition.partition)];
         let offset = self
+            .connection
             .consumer
             .offsets_for_times(&split, moment)
             .await
@@ -789,53 +707,65 @@ impl Reader {
             return Ok(None);
         }
         let wanted = [(partition.clone(), OffsetSpec::Timestamp(moment))];
-        let found = self.admin.list_offsets(wanted, ListOffsetsOptions::default()).await?;
+        let found = self
+            .connection
+            .admin
+            .list_offsets(wanted, ListOffsetsOptions::default())
+            .await?;
         let found = found.into_values().next().transpose()?;
         Ok(found.and_then(|found| Some((found.offset, found.timestamp?))))
     }
 
-    /// The brokers have no longer what was to be read next.
-    fn lose(&mut self, partitions: Vec<(String, i32)>) {
-        let state = &mut *self.shared.state();
-        for (topic, partition) in partitions {
+    /// Handles partitions whose next offset is out of the brokers' range.
+    async fn lose(&mut self, partitions: Vec<(String, i32)>) {
+        let asked: Vec<_> = partitions
+            .iter()
+            .map(|(topic, partition)| (&**topic, *partition))
+            .collect();
+        for ((topic, partition), first) in self.connection.consumer.offsets_for_times(&asked, EARLIEST).await {
             let split = format!("{topic}/{partition}");
-            let Some(queue) = state.queues.get_mut(&split) else {
+            let state = &mut *self.shared.state();
+            // Without an answer, the next fetch finds the same.
+            let (Some(queue), Ok(first)) = (state.queues.get_mut(&split), first) else {
                 continue;
             };
-            let Some(position) = queue.position else { continue };
+            let Some(Position { next, end, .. }) = queue.position else {
+                continue;
+            };
+            let why = match first - next {
+                removed @ 1.. => format!("Kafka has removed {removed} offsets that were not read"),
+                _ => "the partition was truncated".to_owned(),
+            };
             if self.settings.skip_lost {
                 queue.position = None;
-                state
-                    .openings
-                    .push(from_beginning(&split, position.end, "records are no longer there"));
+                state.openings.push(from_beginning(&split, end, &why));
             } else {
                 queue.trouble = Some(Trouble::Lost(format!(
-                    "offset {} of partition {split} is no longer there: Kafka has removed records that were not read; with \
-                     lost = 'skip' the job goes on with what is left",
-                    position.next
+                    "offset {next} of partition {split} is no longer there: {why}; with lost = 'skip' the job continues at \
+                     offset {first}"
                 )));
             }
         }
         self.shared.waker.wake();
     }
 
-    /// Tells the group how far snapshots that count have come.
-    async fn tell_group(&mut self) {
+    /// Commits the offsets of the newest committed snapshot to the consumer group.
+    async fn commit_group(&mut self) {
         let Some(group) = &self.settings.group else { return };
-        if Instant::now() < self.tell_group_at {
+        if Instant::now() < self.commit_group_at {
             return;
         }
         let committed = std::mem::take(&mut self.shared.state().committed);
         if committed.is_empty() {
             return;
         }
-        self.tell_group_at = Instant::now() + TELL_GROUP_EVERY;
         let offsets = committed.iter().filter_map(|(split, offset)| {
             let (topic, partition) = parts(split)?;
             Some((TopicPartition::new(topic, partition), *offset))
         });
         let options = AlterConsumerGroupOffsetsOptions::default();
         let told = self
+            .connection
             .admin
             .alter_consumer_group_offsets(&**group, offsets, options)
             .await;
@@ -843,8 +773,13 @@ impl Reader {
             Ok(results) => results.into_values().find_map(Result::err),
             Err(error) => Some(error),
         };
+        self.commit_group_at = Instant::now() + GROUP_COMMIT_INTERVAL;
         if let Some(error) = failure {
-            tracing::warn!(group, error = %error, "cannot tell a group how far its topics were read");
+            tracing::warn!(group, %error, "cannot commit the offsets of a consumer group");
+            // A missing coordinator must not keep the reader from fetching.
+            self.commit_group_at += 3 * REQUEST_TIMEOUT;
+            let pending = &mut self.shared.state().committed;
+            *pending = committed.into_iter().chain(std::mem::take(pending)).collect();
         }
     }
 }
@@ -853,7 +788,7 @@ impl Reader {
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-const ANEW: &str = "the topic was made anew";
+const RECREATED: &str = "the topic was recreated";
 
 /// Reads a partition from its beginning, because what was to be read is not there.
 fn from_beginning(split: &str, end: Option<i64>, why: &str) -> Opening {
@@ -870,9 +805,9 @@ fn gone(split: &str) -> String {
     format!("partition {split} is no longer there")
 }
 
-fn anew(split: &str) -> String {
+fn recreated(split: &str) -> String {
     format!(
-        "the topic of partition {split} was removed and made anew: its old offsets mean nothing; with lost = 'skip' the job \
+        "the topic of partition {split} was removed and created again: its old offsets mean nothing; with lost = 'skip' the job \
          reads it from its beginning"
     )
 }

@@ -1,0 +1,105 @@
+//! Detection of silent partitions and slow links.
+//!
+//! The client library only logs a failed fetch, and keeps asking a dead leader until its metadata expires. A broker leaves
+//! partitions without new records out of its answers. So an idle partition looks like an unreachable one until it is probed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use krafka::__private::kafka_metadata;
+use krafka::KrafkaError;
+use tokio::time::{Instant, timeout};
+
+use super::queues::Opening;
+use super::{Connection, LATEST, Reader, Start, parts};
+use crate::connect::kafka::cluster::REQUEST_TIMEOUT;
+
+/// How long a partition may be silent before its leader is asked for its end.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(640);
+/// A raised request timeout is reset when fetches have been quick for this long.
+const RESET_AFTER: Duration = Duration::from_secs(600);
+
+impl Reader {
+    /// Asks for the ends of silent partitions, and for new leaders where that fails.
+    pub(super) async fn probe(&mut self) {
+        if Instant::now() < self.probe_at {
+            return;
+        }
+        let silent: Vec<String> = {
+            let state = self.shared.state();
+            let silent = state.queues.iter().filter(|(_, queue)| queue.is_silent(PROBE_INTERVAL));
+            silent.map(|(split, _)| split.clone()).collect()
+        };
+        if silent.is_empty() {
+            return;
+        }
+        let partitions: Vec<_> = silent.iter().filter_map(|split| parts(split)).collect();
+        let ends = self.connection.consumer.offsets_for_times(&partitions, LATEST).await;
+        let mut failed = BTreeSet::new();
+        for ((topic, partition), end) in ends {
+            let state = &mut *self.shared.state();
+            let Some(queue) = state.queues.get_mut(&format!("{topic}/{partition}")) else {
+                continue;
+            };
+            match (end, queue.position) {
+                (Ok(end), Some(position)) if end <= position.next => queue.heard_end(position.next, 0),
+                (Ok(_), _) => queue.error = None,
+                (Err(error), _) => {
+                    queue.error = Some(error.to_string());
+                    failed.insert(topic);
+                }
+            }
+        }
+        if !failed.is_empty() {
+            self.refresh_metadata(&failed).await;
+        }
+        self.probe_at = Instant::now() + PROBE_INTERVAL / 2;
+    }
+
+    pub(super) async fn refresh_metadata(&self, topics: &BTreeSet<String>) {
+        let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
+        let refresh = kafka_metadata(&self.connection.client).force_refresh(Some(&topics));
+        let refreshed = timeout(REQUEST_TIMEOUT, refresh).await;
+        if let Err(error) = refreshed.unwrap_or_else(|_| Err(KrafkaError::timeout("Metadata"))) {
+            tracing::debug!(%error, "cannot refresh the metadata of Kafka");
+        }
+    }
+
+    /// Doubles the request timeout after a fetch that has used all of it, if the brokers can be reached.
+    ///
+    /// The library limits the duration of a request, not its silence. Without this, a large answer never passes a slow link.
+    pub(super) async fn adapt_timeout(&mut self, fetch_time: Duration) {
+        let present = self.connection.request_timeout;
+        if fetch_time >= REQUEST_TIMEOUT / 2 {
+            self.slow_fetch_at = Instant::now();
+        }
+        let wanted = match () {
+            () if fetch_time >= present => (present * 2).min(REQUEST_TIMEOUT_MAX),
+            () if self.slow_fetch_at.elapsed() >= RESET_AFTER => REQUEST_TIMEOUT,
+            () => present,
+        };
+        if wanted == present {
+            return;
+        }
+        self.slow_fetch_at = Instant::now();
+        let Ok(connection) = Connection::open(&self.settings, wanted).await else {
+            return;
+        };
+        tracing::info!(timeout = ?wanted, "changes the timeout of requests to Kafka");
+        std::mem::replace(&mut self.connection, connection).close().await;
+        self.assigned.clear();
+        let state = &mut *self.shared.state();
+        for (split, queue) in &mut state.queues {
+            queue.paused = false;
+            if queue.position.is_some() && !state.openings.iter().any(|opening| opening.split == *split) {
+                state.openings.push(Opening {
+                    split: split.clone(),
+                    end: queue.position.and_then(|position| position.end),
+                    position: queue.position.take(),
+                    start: Start::Earliest,
+                });
+            }
+        }
+    }
+}
