@@ -10,9 +10,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use proffer_proto::causes::with_causes;
 use timely::CommunicationConfig;
 
-use crate::dataflow::{self, End, Event, Graph, Loss, Losses, Measures, Order, Restore, Settings, WrittenEpoch};
+use crate::dataflow::{
+    self, End, Event, Graph, Loss, Losses, Measures, OpenedSinks, Order, Restore, Settings, WrittenEpoch,
+};
 use crate::key;
 use crate::modes::PRIVATE;
 use crate::sql::{self, PlannerVersion};
@@ -69,6 +72,7 @@ pub struct Handle(Arc<Mutex<Seen>>);
 #[derive(Debug, Default)]
 struct Seen {
     stop: bool,
+    is_killed: bool,
     workers: Vec<(mpsc::Sender<Order>, Option<Thread>)>,
     epochs_in_flight_max: u64,
     measures: Vec<Vec<(String, Measures)>>,
@@ -79,7 +83,13 @@ struct Seen {
 }
 
 impl Handle {
-    /// Stops the job in the middle of things, as if its workers had been killed.
+    /// Stops the job at once, as if its workers had been killed. Their transactions stay open.
+    pub fn kill(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_killed = true;
+        self.stop();
+    }
+
+    /// Stops the job at once. Transactions that its newest snapshot names are committed, and the others are aborted.
     pub fn stop(&self) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         seen.stop = true;
@@ -196,20 +206,48 @@ impl Local {
             _ => None,
         }
         .unzip();
-        let graph = move || sql::for_state(version, &graph);
+        let (graph, sinks) = (Arc::new(graph), OpenedSinks::default());
+        let watched = {
+            let (graph, sinks) = (Arc::clone(&graph), sinks.clone());
+            move || sql::for_state(version, || sinks.watch(graph()))
+        };
         let mut settings = self.settings.clone();
         settings.attempt = self.next_attempt()?;
         let restores = self.restores(store.as_ref(), begun.as_ref())?;
         let restored = begun.as_ref().map_or(0, |manifest| manifest.epoch);
         let (tell, told) = mpsc::channel();
-        let running = self.start(graph, &settings, restores, handle, &tell);
+        let running = self.start(watched, &settings, restores, handle, &tell);
         let gathering = Gathering::new(&*self.job, settings.attempt, self.workers, restored);
         let outcome = self.follow(handle, gathering, &told, &tell, &settings);
         handle.stop();
         running
             .join()
             .map_err(|_| LocalError::Fault("a thread panicked".to_owned()))?;
+        let is_killed = handle.0.lock().unwrap_or_else(PoisonError::into_inner).is_killed;
+        if !is_killed && !matches!(outcome, Ok(Outcome::Finished)) {
+            for (name, sink) in sinks.graphs(&*graph) {
+                if let Err(error) = self.clean_up(sink, store.as_ref(), settings.attempt) {
+                    let trouble = format!("transactions stay open until they time out: {}", with_causes(&*error));
+                    let mut seen = handle.0.lock().unwrap_or_else(PoisonError::into_inner);
+                    seen.troubles.push((name, Some(trouble)));
+                }
+            }
+        }
         outcome
+    }
+
+    /// Ends the transactions that the workers of `attempt` have left.
+    fn clean_up(&self, sinks: Graph, store: Option<&Store>, attempt: u64) -> Result<(), Box<dyn std::error::Error>> {
+        let newest = store
+            .zip(self.current()?)
+            .map(|(store, path)| store.read_manifest(&path));
+        let manifest = newest.transpose()?;
+        Ok(dataflow::clean_up(
+            sinks,
+            &self.job,
+            attempt + 1,
+            store.zip(manifest.as_ref()),
+        )?)
     }
 
     fn restores(&self, store: Option<&Store>, manifest: Option<&Manifest>) -> Result<Vec<Restore>, LocalError> {

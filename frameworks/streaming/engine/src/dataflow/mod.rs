@@ -22,6 +22,7 @@
 //! one that none of them can have passed.
 
 mod build;
+mod cleanup;
 mod credit;
 mod graph;
 mod losses;
@@ -29,6 +30,7 @@ mod memory;
 mod meter;
 mod parcel;
 mod relations;
+mod reopen;
 mod route;
 mod sink;
 mod snapshots;
@@ -47,9 +49,12 @@ use std::time::{Duration, Instant};
 
 use timely::worker::Worker;
 
+pub(crate) use self::cleanup::OpenedSinks;
+pub use self::cleanup::clean_up;
 pub use self::graph::{Body, Edge, EventTimes, Graph, OpenSink, OpenSource, Route, Vertex};
 pub use self::losses::{Loss, Losses};
 pub use self::meter::Measures;
+pub use self::reopen::retry_opening;
 use self::snapshots::Tracker;
 use self::source::SourceVertex;
 pub use self::source::rejected_schema;

@@ -14,7 +14,7 @@ use crate::batch::{END, EventTime, RecordBatch};
 use crate::connect::ConnectError;
 use crate::operator::{Fault, Operator, Output};
 use crate::state::codec::{Reader, put_bytes};
-use crate::state::{Part, Writer};
+use crate::state::{Part, Restore, Writer};
 
 /// How long a sink may take to show what an earlier attempt had staged, and when that is tried again.
 const RESTORE_WITHIN: Duration = Duration::from_secs(30);
@@ -126,17 +126,25 @@ pub(super) fn restore(name: &str, sink: &mut dyn crate::connect::Sink, shared: &
     if shared.index > 0 {
         return Ok(());
     }
-    for part in shared.restore.parts(name) {
+    for handle in restored_handles(name, &shared.restore)? {
+        insist(name, shared, || sink.commit(&handle))?;
+    }
+    insist(name, shared, || sink.sweep())
+}
+
+/// Returns the handles that a snapshot names for a sink, those of each worker in order.
+pub(super) fn restored_handles(name: &str, restore: &Restore) -> Result<Vec<Vec<u8>>, String> {
+    let mut handles = Vec::new();
+    for part in restore.parts(name) {
         let part: Part<'_> = part?;
         for block in &part.common {
             let mut reader = Reader(block);
             while !reader.is_empty() {
-                let handle = reader.bytes().ok_or("its handles are cut off")?;
-                insist(name, shared, || sink.commit(handle))?;
+                handles.push(reader.bytes().ok_or("its handles are cut off")?.to_vec());
             }
         }
     }
-    insist(name, shared, || sink.sweep())
+    Ok(handles)
 }
 
 /// Tries until it is done: a full disk or a broker that is away is no reason to begin anew again and again.

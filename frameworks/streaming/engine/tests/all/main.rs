@@ -8,8 +8,6 @@ mod joins;
 mod kafka;
 mod memory;
 mod nexmark;
-#[cfg(feature = "kafka")]
-mod others;
 mod restarts;
 mod sql;
 mod sql_expr;

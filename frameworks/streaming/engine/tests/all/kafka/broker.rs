@@ -31,13 +31,7 @@ impl Kafka {
 
     /// The options of a source or a sink here, and others.
     pub(super) fn options(&self, others: &[(&str, &str)]) -> BTreeMap<String, String> {
-        let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        let mut options: BTreeMap<_, _> = others.iter().map(owned).collect();
-        options.insert("connector".to_owned(), "kafka".to_owned());
-        options
-            .entry("brokers".to_owned())
-            .or_insert(self.broker.bootstrap_servers());
-        options
+        options_at(self.broker.bootstrap_servers(), others)
     }
 
     /// Writes records, and waits until they are there. The broker may be away meanwhile.
@@ -68,9 +62,18 @@ impl Kafka {
     }
 }
 
+/// The options of a source or a sink at some brokers, and others.
+pub(super) fn options_at(brokers: String, others: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+    let mut options: BTreeMap<_, _> = others.iter().map(owned).collect();
+    options.insert("connector".to_owned(), "kafka".to_owned());
+    options.entry("brokers".to_owned()).or_insert(brokers);
+    options
+}
+
 /// Waits until something is there.
 pub(super) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         if let Some(found) = look() {
             return found;

@@ -176,7 +176,7 @@ fn torment(seed: u64, count: u64, transaction_version: i16) -> u32 {
                 break_something(&kafka, &mut dice);
                 // Not to wait for something: the moment of the stop is what is random.
                 pause(dice.roll(20));
-                handle.stop();
+                handle.kill();
             })
         };
         let plan = plan(&kafka);

@@ -1,4 +1,5 @@
-//! Kafka in and out, with brokers of this process that follow the protocol and can be broken at will.
+//! Kafka sources and sinks. All modules but `apache` use the client library's in-process broker, which needs no Java and can drop or
+//! delay single answers.
 
 mod apache;
 mod broker;

@@ -1,5 +1,6 @@
 //! The sink by itself.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +19,23 @@ fn schema() -> SchemaRef {
 }
 
 fn open(kafka: &Kafka, attempt: u64, others: &[(&str, &str)]) -> Result<Box<dyn Sink>, ConnectError> {
+    open_as("job", attempt, &kafka.options(others))
+}
+
+pub(super) fn open_as(
+    job: &str,
+    attempt: u64,
+    options: &BTreeMap<String, String>,
+) -> Result<Box<dyn Sink>, ConnectError> {
     let context = SinkContext {
-        job: "job".to_owned(),
+        job: job.to_owned(),
         attempt,
         sink: "out".to_owned(),
         index: 0,
         peers: 1,
         restored: 0,
     };
-    open_sink(&schema(), &kafka.options(others), &context)
+    open_sink(&schema(), options, &context)
 }
 
 /// What the dataflow does with a sink that is busy: it asks again.
@@ -41,7 +50,7 @@ fn prepare(sink: &mut dyn Sink, epoch: u64) -> Result<Option<Vec<u8>>, ConnectEr
     patiently(|| sink.prepare(epoch))
 }
 
-fn rows(numbers: &[i64]) -> RecordBatch {
+pub(super) fn rows(numbers: &[i64]) -> RecordBatch {
     let names = numbers
         .iter()
         .map(|number| (*number > 0).then(|| format!("name {number}")));

@@ -1,18 +1,26 @@
 //! The source by itself.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use krafka::Record;
+use krafka::testing::{ApiKey, Control};
 use proffer_stream_engine::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema};
 use proffer_stream_engine::connect::{
     ConnectError, Intake, Progress, Rejected, Source, SourceContext, Split, Waker, open_source,
 };
 use proffer_stream_engine::format::Columns;
+use proffer_stream_engine::local::{Handle, Local};
+use proffer_stream_engine::sql;
 
 use super::broker::{Kafka, wait_for};
 use crate::memory::texts;
 
 pub(super) fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Result<Box<dyn Source>, ConnectError> {
+    open_with(&kafka.options(others))
+}
+
+pub(super) fn open_with(options: &BTreeMap<String, String>) -> Result<Box<dyn Source>, ConnectError> {
     let fields = [
         ("n", DataType::Int64),
         ("kafka_topic", DataType::Utf8),
@@ -29,7 +37,7 @@ pub(super) fn open(kafka: &Kafka, others: &[(&str, &str)]) -> Result<Box<dyn Sou
         peers: 1,
         waker: Waker::none(),
     };
-    open_source(&columns, &kafka.options(others), &context)
+    open_source(&columns, options, &context)
 }
 
 /// Reads until nothing more comes that was waited for.
@@ -133,7 +141,7 @@ fn new_partitions_are_found_and_those_that_vanish_are_missed() {
     missed(&mut *split, "partition a1/0 is no longer there");
     kafka.broker.create_topic("a1", 1);
     kafka.write([number("a1", 0, 7)]);
-    missed(&mut *split, "made anew");
+    missed(&mut *split, "created again");
     let mut skipping = open(&kafka, &[&options[..], &[("lost", "skip")]].concat()).unwrap();
     let mut split = skipping.open("a1/0", Some(&position)).unwrap();
     assert_eq!(read(&mut *split, 1).0, ["7 a1 0 0 5 NULL {}"]);
@@ -200,4 +208,57 @@ fn a_topic_that_is_not_there_is_named_at_the_start() {
         error.starts_with("there is no topic t in Kafka at 127.0.0.1:"),
         "{error}"
     );
+}
+
+#[test]
+fn an_outage_is_reported_with_its_cause_and_ends() {
+    let kafka = Kafka::start(&[("t", 1)]);
+    kafka.write([number("t", 0, 1)]);
+    let mut source = open(&kafka, &[("topic", "t")]).unwrap();
+    let mut split = source.open("t/0", None).unwrap();
+    read(&mut *split, 1);
+    kafka.broker.crash(0);
+    let error = wait_for("a trouble", || split.read(1, &mut Intake::default()).err());
+    assert!(matches!(error, ConnectError::Again { .. }), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("cannot read partition t/0 from Kafka at 127.0.0.1:"),
+        "{error}"
+    );
+    kafka.broker.restart(0);
+    wait_for("its end", || split.read(1, &mut Intake::default()).ok());
+    kafka.write([number("t", 0, 2)]);
+    assert_eq!(read(&mut *split, 1).0, ["2 t 0 1 5 NULL {}"]);
+}
+
+#[test]
+fn fetches_that_take_longer_than_the_request_timeout_get_through() {
+    let kafka = Kafka::start(&[("t", 1)]);
+    kafka.write([number("t", 0, 1)]);
+    kafka
+        .broker
+        .on(ApiKey::Fetch, |_| Control::Delay(Duration::from_millis(10_500)));
+    let mut source = open(&kafka, &[("topic", "t")]).unwrap();
+    let (mut split, mut intake) = (source.open("t/0", None).unwrap(), Intake::default());
+    wait_for("the record", || {
+        split.read(1, &mut intake).ok().filter(|_| !intake.batches.is_empty())
+    });
+    assert_eq!(texts(&intake.batches[0]), ["1 t 0 0 5 NULL {}"]);
+}
+
+#[test]
+fn keys_of_type_bytes_are_copied_as_they_are() {
+    let kafka = Kafka::start(&[("in", 1), ("out", 1)]);
+    kafka.write([number("in", 0, 1).key(vec![0xff, 0])]);
+    let with = format!("connector = 'kafka', brokers = '{}'", kafka.broker.bootstrap_servers());
+    let script = format!(
+        "CREATE SOURCE keyed (n BIGINT, kafka_key BYTES) WITH ({with}, topic = 'in', end = 'latest');
+         CREATE SINK copies WITH ({with}, topic = 'out', key = 'k') AS SELECT n, kafka_key AS k FROM keyed;"
+    );
+    let plan = sql::plan(&script).unwrap();
+    Local::new("keys", 1)
+        .run(move || plan.graph().unwrap(), &Handle::default())
+        .unwrap();
+    assert_eq!(kafka.committed("out")[0].key.as_deref(), Some(&[0xff, 0][..]));
 }

@@ -1,0 +1,112 @@
+//! Cleanup after a job that was cancelled or has failed: the work that a next attempt would do on its sinks before it reads.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use proffer_proto::causes::with_causes;
+
+use super::graph::{Body, Graph, OpenSink};
+use super::sink::restored_handles;
+use crate::connect::{ConnectError, SinkContext};
+use crate::state::Restore;
+use crate::state::manifest::Manifest;
+use crate::state::store::Store;
+use crate::{job_id, key};
+
+/// Commits what the job's newest committed snapshot names and discards the rest, in each sink that
+/// [needs it](crate::connect::Sink::needs_cleanup). `attempt` must be greater than that of the job's last workers, and these must be
+/// unable to commit another snapshot. The job can continue from the snapshot afterwards.
+///
+/// # Errors
+/// The first error, after all sinks were tried. [`ConnectError::Again`] if a retry may get further.
+pub fn clean_up(
+    graph: Graph,
+    job: &str,
+    attempt: u64,
+    snapshot: Option<(&Store, &Manifest)>,
+) -> Result<(), ConnectError> {
+    let mut errors = Vec::new();
+    for vertex in graph.vertices {
+        let Body::Sink { open } = vertex.body else { continue };
+        let context = SinkContext {
+            job: job_id::public(job).to_owned(),
+            attempt,
+            sink: vertex.name,
+            index: 0,
+            peers: 1,
+            restored: snapshot.map_or(0, |(_, manifest)| manifest.epoch),
+        };
+        errors.extend(clean_up_sink(open, &context, snapshot).err());
+    }
+    errors.sort_by_key(|error| !is_retriable(error));
+    errors.into_iter().next().map_or(Ok(()), Err)
+}
+
+fn clean_up_sink(
+    open: OpenSink,
+    context: &SinkContext,
+    snapshot: Option<(&Store, &Manifest)>,
+) -> Result<(), ConnectError> {
+    let mut sink = open(context)?;
+    if !sink.needs_cleanup() {
+        return Ok(());
+    }
+    let restore = match snapshot {
+        None => Restore::new(0, key::owned(0, 1)),
+        Some((store, manifest)) => {
+            let mut manifest = manifest.clone();
+            manifest.parts.retain(|part| part.participant == context.sink);
+            let restore = store.restore(&manifest, 0, 1);
+            restore.map_err(|error| ConnectError::again("cannot read the snapshot", with_causes(&error)))?
+        }
+    };
+    let mut committed = Ok(());
+    for handle in restored_handles(&context.sink, &restore).map_err(ConnectError::gone)? {
+        match sink.commit(&handle) {
+            // The sweep would abort it.
+            Err(error) if is_retriable(&error) => return Err(error),
+            result => committed = committed.and(result),
+        }
+    }
+    sink.sweep().and(committed)
+}
+
+fn is_retriable(error: &ConnectError) -> bool {
+    matches!(error, ConnectError::Again { .. } | ConnectError::Busy)
+}
+
+/// The sinks of a run in this process that need cleanup. No other sink is opened for it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OpenedSinks(Arc<Mutex<BTreeSet<String>>>);
+
+impl OpenedSinks {
+    /// Returns the graph with sinks that register here when they are opened.
+    pub(crate) fn watch(&self, mut graph: Graph) -> Graph {
+        for vertex in &mut graph.vertices {
+            let Body::Sink { open } = &mut vertex.body else {
+                continue;
+            };
+            let inner = std::mem::replace(open, Box::new(|_| Err(ConnectError::Busy)));
+            let names = Arc::clone(&self.0);
+            *open = Box::new(move |context| {
+                let sink = inner(context)?;
+                let mut names = names.lock().unwrap_or_else(PoisonError::into_inner);
+                names.extend(sink.needs_cleanup().then(|| context.sink.clone()));
+                Ok(sink)
+            });
+        }
+        graph
+    }
+
+    /// Returns the registered sinks, each as a graph of its own with its name.
+    pub(crate) fn graphs(&self, graph: impl FnOnce() -> Graph) -> Vec<(String, Graph)> {
+        let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let vertices = if names.is_empty() { Vec::new() } else { graph().vertices };
+        let sinks = vertices.into_iter().filter(|vertex| names.contains(&vertex.name));
+        let alone = |vertex| Graph {
+            vertices: vec![vertex],
+            ..Graph::default()
+        };
+        sinks.map(|vertex| (vertex.name.clone(), alone(vertex))).collect()
+    }
+}

@@ -1,0 +1,137 @@
+//! Retries of connectors that cannot be opened yet, such as Kafka during an outage.
+
+use std::rc::Rc;
+use std::thread;
+use std::time::Duration;
+
+use proffer_proto::causes::with_causes;
+
+use super::graph::{Body, Graph, Vertex};
+use crate::connect::ConnectError;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+type Open<C, T> = Box<dyn FnOnce(&C) -> Result<T, ConnectError>>;
+
+/// Returns a graph whose sources and sinks are opened again, without limit, while they fail with [`ConnectError::Again`].
+///
+/// `build` must return the same graph each time. `report` gets the vertex with each error, and with `None` when it is open.
+/// [`run`](super::run) takes no orders while it waits, so this is for workers that can be killed.
+///
+/// # Errors
+/// That of `build`.
+pub fn retry_opening(
+    build: impl Fn() -> Result<Graph, String> + 'static,
+    report: impl Fn(&str, Option<String>) + 'static,
+) -> Result<Graph, String> {
+    let mut graph = build()?;
+    let retries = Rc::new(Retries {
+        build: Box::new(build),
+        report: Box::new(report),
+    });
+    for Vertex { name, body, .. } in &mut graph.vertices {
+        match body {
+            Body::Source { open, .. } => retries.wrap(name, open, |body| match body {
+                Body::Source { open, .. } => Some(open),
+                _ => None,
+            }),
+            Body::Sink { open } => retries.wrap(name, open, |body| match body {
+                Body::Sink { open } => Some(open),
+                _ => None,
+            }),
+            Body::Operator { .. } => {}
+        }
+    }
+    Ok(graph)
+}
+
+type Report = dyn Fn(&str, Option<String>);
+
+struct Retries {
+    build: Box<dyn Fn() -> Result<Graph, String>>,
+    report: Box<Report>,
+}
+
+impl Retries {
+    /// An opener can be called once, so each retry takes a new one from a new graph with `opener`.
+    fn wrap<C: 'static, T: 'static>(
+        self: &Rc<Self>,
+        name: &str,
+        open: &mut Open<C, T>,
+        opener: fn(Body) -> Option<Open<C, T>>,
+    ) {
+        let first = std::mem::replace(open, Box::new(|_| Err(ConnectError::Busy)));
+        let (retries, name) = (Rc::clone(self), name.to_owned());
+        *open = Box::new(move |context| {
+            let (mut opened, mut backoff) = (first(context), BACKOFF_MIN);
+            while let Err(error @ (ConnectError::Again { .. } | ConnectError::Busy)) = &opened {
+                (retries.report)(&name, Some(with_causes(error)));
+                thread::sleep(backoff);
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+                let mut vertices = (retries.build)().map_err(ConnectError::gone)?.vertices.into_iter();
+                let open = vertices
+                    .find(|vertex| vertex.name == name)
+                    .and_then(|vertex| opener(vertex.body));
+                opened = open.ok_or_else(|| ConnectError::gone("the job's graph has changed"))?(context);
+            }
+            if backoff > BACKOFF_MIN {
+                (retries.report)(&name, None);
+            }
+            opened
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+    use crate::connect::SinkContext;
+
+    #[test]
+    fn only_retriable_errors_are_retried_and_each_is_reported() {
+        let again = |text: &str| ConnectError::again("cannot connect", text);
+        let errors = Rc::new(RefCell::new(vec![
+            ConnectError::gone("no topic"),
+            again("reset"),
+            again("refused"),
+        ]));
+        let build = move || {
+            let (mut graph, errors) = (Graph::new(), Rc::clone(&errors));
+            graph.add(Vertex {
+                name: "out".to_owned(),
+                inputs: Vec::new(),
+                outputs: Vec::new(),
+                body: Body::Sink {
+                    open: Box::new(move |_| Err(errors.borrow_mut().pop().unwrap())),
+                },
+            });
+            Ok(graph)
+        };
+        let (report, reports) = std::sync::mpsc::channel();
+        let mut graph = retry_opening(build, move |name, text| {
+            report.send(format!("{name} {text:?}")).unwrap()
+        })
+        .unwrap();
+        let Body::Sink { open } = graph.vertices.remove(0).body else {
+            unreachable!()
+        };
+        let context = SinkContext {
+            job: "job".to_owned(),
+            attempt: 1,
+            sink: "out".to_owned(),
+            index: 0,
+            peers: 1,
+            restored: 0,
+        };
+        assert_eq!(open(&context).unwrap_err().to_string(), "no topic");
+        let expected = [
+            r#"out Some("cannot connect: refused")"#,
+            r#"out Some("cannot connect: reset")"#,
+            "out None",
+        ];
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), expected);
+    }
+}
