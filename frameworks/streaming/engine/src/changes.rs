@@ -18,6 +18,9 @@ pub const OPERATION: &str = "\0operation";
 /// The name of a BOOLEAN column, which no declaration can have: it is TRUE for a record that deletes the row of its key.
 pub const DELETES: &str = "\0deletes";
 
+/// The prefix of the columns that hold the primary key of a row before an update. No declaration can have such a name.
+pub(crate) const BEFORE: &str = "\0before.";
+
 /// A row that comes.
 pub const INSERT: i8 = 1;
 /// A row that goes.

@@ -83,7 +83,21 @@ impl Batcher {
             intake.rejected.push(Rejected::new(&unfit, place(), record));
             return;
         }
-        self.bytes += record.len();
+        self.count(record.len(), intake);
+    }
+
+    /// Takes the key of a record without a value: see [`Decoder::tombstone`].
+    pub fn tombstone(&mut self, key: &[u8], intake: &mut Intake) {
+        if key.len() <= self.record_bytes_max {
+            self.decoder.tombstone(key);
+            self.count(key.len(), intake);
+        }
+    }
+
+    /// Ends the batch if it is full after a record of so many bytes.
+    #[inline]
+    fn count(&mut self, bytes: usize, intake: &mut Intake) {
+        self.bytes += bytes;
         if self.decoder.rows() >= ROWS_MAX || self.bytes >= BATCH_BYTES_MAX {
             self.finish(intake);
         }

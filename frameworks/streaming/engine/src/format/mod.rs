@@ -48,6 +48,11 @@ pub trait Decoder: fmt::Debug + Send {
         Ok(())
     }
 
+    /// Takes the key of a record without a value. A format of changes may make a deletion of it.
+    fn tombstone(&mut self, key: &[u8]) {
+        let _ = key;
+    }
+
     /// How many rows there are.
     fn rows(&self) -> usize;
 
@@ -168,7 +173,7 @@ pub fn check_types(schema: &SchemaRef) -> Result<(), OptionError> {
 enum Format {
     Json(Timestamps, Patterns),
     /// How rows of a database have changed; it is only read.
-    Debezium(Timestamps),
+    Debezium(json::DebeziumOptions),
     Csv(csv::Settings),
     Raw,
 }
@@ -178,7 +183,7 @@ impl Format {
         match options.text("format").as_deref() {
             None | Some("json") => Ok(Format::Json(Timestamps::parse(options)?, Patterns::parse(options)?)),
             Some("csv") => Ok(Format::Csv(csv::Settings::parse(options)?)),
-            Some("debezium") => Ok(Format::Debezium(Timestamps::parse(options)?)),
+            Some("debezium") => Ok(Format::Debezium(json::DebeziumOptions::parse(options)?)),
             Some("raw") => Ok(Format::Raw),
             Some(_) => Err(OptionError::new(
                 "format",
@@ -303,7 +308,7 @@ impl Decoding {
             Format::Json(timestamps, patterns) => {
                 Box::new(json::JsonDecoder::new(&self.columns, *timestamps, patterns)?)
             }
-            Format::Debezium(timestamps) => Box::new(json::DebeziumDecoder::new(&self.columns, *timestamps)?),
+            Format::Debezium(options) => Box::new(json::DebeziumDecoder::new(&self.columns, options)?),
             Format::Csv(settings) => Box::new(csv::CsvDecoder::new(&self.columns, settings)?),
             Format::Raw => Box::new(raw::RawDecoder::new(&self.columns)?),
         })

@@ -415,6 +415,13 @@ pub(super) fn write_time(micros: i64, bytes: &mut Vec<u8>) {
     }
 }
 
+/// A date as [`write_date`] writes it.
+pub(super) fn date_text(days: i64) -> String {
+    let mut bytes = Vec::new();
+    write_date(days, &mut bytes);
+    bytes.into_iter().map(char::from).collect()
+}
+
 /// A time as [`write_time`] writes it.
 pub(crate) fn time_text(micros: i64) -> String {
     let mut bytes = Vec::new();

@@ -1,6 +1,7 @@
 //! From JSON to rows, directed by the schema: what no column wants is passed over without being made anything.
 
 use super::scan::{Malformed, Number, Scanner, Text};
+use super::{not_json, unframed};
 use crate::batch::RecordBatch;
 use crate::format::names::{Meaning, Names};
 use crate::format::patterns::Patterns;
@@ -222,7 +223,11 @@ impl JsonDecoder {
     #[cold]
     fn refuse(&mut self, fault: &Fault, record: &[u8]) -> Unfit {
         self.rows.forget();
-        if let Err(unfit) = text::utf8(record) {
+        let json = unframed(record);
+        if json.len() < record.len() && json.trim_ascii_start().first() != Some(&b'{') {
+            return not_json(record);
+        }
+        if let Err(unfit) = text::utf8(json) {
             return unfit;
         }
         match fault {
@@ -263,7 +268,7 @@ fn put_number(column: &mut Column, number: &Number<'_>, timestamps: Timestamps) 
 
 impl Decoder for JsonDecoder {
     fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
-        let read = self.object(&mut Scanner::new(record));
+        let read = self.object(&mut Scanner::new(unframed(record)));
         read.map_err(|fault| self.refuse(&fault, record))
     }
 

@@ -12,7 +12,7 @@ mod tests;
 
 pub use self::array::ArrayLines;
 pub(super) use self::array::is_array;
-pub(super) use self::debezium::DebeziumDecoder;
+pub(super) use self::debezium::{DebeziumDecoder, DebeziumOptions};
 pub(super) use self::decode::JsonDecoder;
 pub(super) use self::encode::JsonEncoder;
 pub(crate) use self::nested::{Kind, Node};
@@ -20,3 +20,20 @@ pub(super) use self::nested::{fits, write as write_nested};
 pub(crate) use self::nested::{is_nested, nested_of, nested_texts};
 pub use self::path::Step;
 pub(crate) use self::path::json_value;
+use super::Unfit;
+
+/// A record without the prefix of Confluent's Schema Registry: a zero, which begins no JSON, and the schema's id in four bytes.
+#[inline]
+fn unframed(record: &[u8]) -> &[u8] {
+    match record {
+        [0, _, _, _, _, json @ ..] => json,
+        _ => record,
+    }
+}
+
+fn not_json(record: &[u8]) -> Unfit {
+    match unframed(record).len() < record.len() {
+        true => Unfit::new("not JSON behind the prefix of a schema registry: Avro and Protobuf are not supported"),
+        false => Unfit::new("not JSON"),
+    }
+}

@@ -112,10 +112,19 @@ impl<'a> Node<'a> {
     }
 
     /// The member of a name: the exact one, or else one that differs in the case of its letters.
-    fn member(&self, name: &str) -> Option<&Node<'a>> {
+    pub(super) fn member(&self, name: &str) -> Option<&Node<'a>> {
         let Kind::Object(members) = &self.kind else { return None };
         let find = |is: &dyn Fn(&str) -> bool| members.iter().rev().find(|(known, _)| is(known)).map(|(_, node)| node);
         find(&|known| known == name).or_else(|| find(&|known| known.eq_ignore_ascii_case(name)))
+    }
+
+    /// The content of a string, or the text of a number or a boolean.
+    pub(super) fn scalar(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Text(text) => Some(text),
+            Kind::Plain => Some(self.text),
+            _ => None,
+        }
     }
 
     fn is(&self, data_type: &DataType) -> bool {

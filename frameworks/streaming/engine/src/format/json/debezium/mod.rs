@@ -1,0 +1,194 @@
+//! Debezium's change records: the envelope with `op`, `before` and `after`, alone or as the `payload` beside a `schema`.
+//!
+//! A row is rewritten as plain JSON (`value`), by the types of the record's schema (`schema`), and then read by the JSON decoder.
+
+mod row;
+mod schema;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use self::row::{Part, RowWriter};
+pub(in crate::format) use self::schema::DebeziumOptions;
+use super::decode::JsonDecoder;
+use super::scan::{Malformed, Scanner};
+use super::{not_json, unframed};
+use crate::batch::RecordBatch;
+use crate::changes::DELETES;
+use crate::format::text::Timestamps;
+use crate::format::{Columns, Decoder, Patterns, Unfit};
+use crate::options::OptionError;
+
+/// Reads changes as rows. It fills the columns [`DELETES`] and [`crate::changes::BEFORE`] if they are wanted.
+#[derive(Debug)]
+pub(in crate::format) struct DebeziumDecoder {
+    rows: JsonDecoder,
+    writer: RowWriter,
+    wants_deletions: bool,
+    /// Whether the last record was a deletion, which the next tombstone only repeats.
+    has_deleted: bool,
+    unescaped: Vec<u8>,
+}
+
+/// The members of a record that matter, as JSON. A member that is `null` is left out.
+#[derive(Debug, Default)]
+struct Envelope<'a> {
+    schema: Option<&'a [u8]>,
+    payload: Option<&'a [u8]>,
+    /// Whether it is `null`, or its payload is.
+    is_tombstone: bool,
+    operation: Option<&'a [u8]>,
+    before: Option<&'a [u8]>,
+    after: Option<&'a [u8]>,
+}
+
+impl DebeziumDecoder {
+    pub(in crate::format) fn new(columns: &Columns, options: &DebeziumOptions) -> Result<DebeziumDecoder, OptionError> {
+        Ok(DebeziumDecoder {
+            rows: JsonDecoder::new(columns, Timestamps::Milliseconds, &Patterns::default())?,
+            writer: RowWriter::new(columns, options)?,
+            wants_deletions: columns.wanted().index_of(DELETES).is_ok(),
+            has_deleted: false,
+            unescaped: Vec::new(),
+        })
+    }
+
+    fn envelope<'a>(&mut self, text: &'a [u8]) -> Result<Envelope<'a>, Malformed> {
+        let mut found = Envelope::default();
+        if text.trim_ascii() == b"null" {
+            found.is_tombstone = true;
+            return Ok(found);
+        }
+        let mut members = Members::new(text)?;
+        while let Some(name) = members.next_name(&mut self.unescaped)? {
+            // The schema is most of a record. A known one is compared, not scanned.
+            let begin = members.scanner.at();
+            if name != b"\"schema\"" || !self.writer.schemas().any(|known| members.scanner.pass_over(known)) {
+                members.scanner.value(&mut self.unescaped)?;
+            }
+            let value = Some(members.scanner.since(begin)).filter(|value| *value != b"null");
+            match name {
+                b"\"schema\"" => found.schema = value,
+                b"\"payload\"" => (found.payload, found.is_tombstone) = (value, value.is_none()),
+                b"\"op\"" => found.operation = value,
+                b"\"before\"" => found.before = value,
+                b"\"after\"" => found.after = value,
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+
+    fn read(&mut self, parts: &[(Part, &[u8])]) -> Result<(), Unfit> {
+        self.rows.record(self.writer.write(parts)?)
+    }
+}
+
+impl Decoder for DebeziumDecoder {
+    fn record(&mut self, record: &[u8]) -> Result<(), Unfit> {
+        let malformed = |_| not_json(record);
+        let mut found = self.envelope(unframed(record)).map_err(malformed)?;
+        let schema = found.schema;
+        if let (None, Some(payload)) = (found.operation, found.payload) {
+            found = self.envelope(payload).map_err(malformed)?;
+        }
+        self.has_deleted = found.operation == Some(b"\"d\"");
+        let no_row = || Unfit::new("no row in `before` or `after`");
+        match found.operation.unwrap_or_default() {
+            b"\"c\"" | b"\"r\"" | b"\"u\"" => {
+                self.writer.select(schema);
+                let after = (Part::Row, found.after.ok_or_else(no_row)?);
+                // An old key that cannot be read belongs to no row of the table.
+                match found.before.filter(|_| self.writer.knows_key()) {
+                    Some(before) if self.read(&[after, (Part::OldKey, before)]).is_ok() => Ok(()),
+                    _ => self.read(&[after]),
+                }
+            }
+            b"\"d\"" if self.wants_deletions => {
+                self.writer.select(schema);
+                let before = found.before.ok_or_else(no_row)?;
+                // A value that cannot be read must not keep its row alive.
+                match self.read(&[(Part::DeletedRow, before)]) {
+                    Err(_) if self.writer.knows_key() => self.read(&[(Part::DeletedKey, before)]),
+                    read => read,
+                }
+            }
+            // `m` is a message that an application wrote into the database's log.
+            b"\"d\"" | b"\"m\"" => Ok(()),
+            b"\"t\"" => Err(Unfit::new(
+                "the table was truncated in its database, and its rows stay here: run the job again from a new snapshot",
+            )),
+            b"" if found.is_tombstone => Ok(()),
+            b"" => Err(Unfit::new("no record of Debezium: it has no `op`")),
+            _ => Err(Unfit::new("unknown `op`: Debezium's are c, r, u, d, t and m")),
+        }
+    }
+
+    fn tombstone(&mut self, key: &[u8]) {
+        let key = unframed(key);
+        // Compaction removes a `d` record before its tombstone.
+        if !std::mem::take(&mut self.has_deleted)
+            && self.wants_deletions
+            && self.writer.knows_key()
+            && let Ok(found) = self.envelope(key)
+        {
+            let wrapped = found.schema.and(found.payload);
+            self.writer.select(wrapped.and(found.schema));
+            // The record's key may have other columns than the table's. Then only the `d` before it deletes.
+            let _ = self.read(&[(Part::DeletedKey, wrapped.unwrap_or(key))]);
+        }
+    }
+
+    fn rows(&self) -> usize {
+        self.rows.rows()
+    }
+
+    fn take(&mut self) -> RecordBatch {
+        self.rows.take()
+    }
+}
+
+/// The members of a JSON object, one after the other.
+struct Members<'a> {
+    scanner: Scanner<'a>,
+    is_first: bool,
+}
+
+impl<'a> Members<'a> {
+    fn new(text: &'a [u8]) -> Result<Members<'a>, Malformed> {
+        let mut scanner = Scanner::new(text);
+        if scanner.space() != b'{' {
+            return Err(Malformed);
+        }
+        scanner.step();
+        Ok(Members {
+            scanner,
+            is_first: true,
+        })
+    }
+
+    /// Returns the next name with its quotes, or `None` at the end. The caller then reads the value from the scanner.
+    fn next_name(&mut self, unescaped: &mut Vec<u8>) -> Result<Option<&'a [u8]>, Malformed> {
+        let scanner = &mut self.scanner;
+        match (scanner.space(), std::mem::take(&mut self.is_first)) {
+            (b'}', _) => {
+                scanner.step();
+                scanner.space();
+                return if scanner.is_at_end() { Ok(None) } else { Err(Malformed) };
+            }
+            (b',', false) => scanner.step(),
+            (_, false) => return Err(Malformed),
+            (_, true) => {}
+        }
+        if scanner.space() != b'"' {
+            return Err(Malformed);
+        }
+        let name = scanner.value(unescaped)?;
+        if scanner.space() != b':' {
+            return Err(Malformed);
+        }
+        scanner.step();
+        scanner.space();
+        Ok(Some(name))
+    }
+}

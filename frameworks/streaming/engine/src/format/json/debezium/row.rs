@@ -1,0 +1,203 @@
+//! Rewrites Debezium's rows as plain JSON objects with the wanted columns, and caches the schemas of recent records.
+
+use arrow_schema::FieldRef;
+
+use super::Members;
+use super::schema::{DebeziumOptions, Encoding};
+use super::value::ValueWriter;
+use crate::changes::{BEFORE, DELETES};
+use crate::format::json::Node;
+use crate::format::json::encode::put_text;
+use crate::format::names::{Meaning, Names};
+use crate::format::{Columns, Unfit, text};
+use crate::options::OptionError;
+
+/// How many schemas are cached. Tables may share a topic, and keys have a schema of their own.
+const SCHEMAS_MAX: usize = 16;
+/// How many members are cached for each schema.
+const MEMBERS_MAX: usize = 4_096;
+
+/// What is taken from an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    /// All columns of a row that is inserted or replaced.
+    Row,
+    /// The primary key before an update, for the columns [`BEFORE`].
+    OldKey,
+    /// All columns of a row that is deleted.
+    DeletedRow,
+    /// The primary key of a row that is deleted.
+    DeletedKey,
+}
+
+#[derive(Debug)]
+pub(super) struct RowWriter {
+    columns: Vec<Column>,
+    names: Names,
+    /// The most recently used one comes first.
+    layouts: Vec<Layout>,
+    values: ValueWriter,
+    /// What the row ends with, without and with a deletion.
+    ends: [Vec<u8>; 2],
+    unescaped: Vec<u8>,
+}
+
+/// A declared column.
+#[derive(Debug)]
+struct Column {
+    field: FieldRef,
+    is_wanted: bool,
+    /// For a column of the primary key: the quoted name of the column that gets its old value.
+    before: Option<Vec<u8>>,
+    /// From the option `type.COLUMN`.
+    encoding: Encoding,
+}
+
+/// The members of the rows of one schema.
+#[derive(Debug)]
+struct Layout {
+    /// The schema as JSON. It is empty for records without one.
+    schema: Box<[u8]>,
+    encoding: Encoding,
+    members: Vec<Member>,
+}
+
+#[derive(Debug)]
+struct Member {
+    /// With its quotes.
+    name: Box<[u8]>,
+    column: Option<usize>,
+    encoding: Encoding,
+}
+
+impl RowWriter {
+    pub(super) fn new(columns: &Columns, options: &DebeziumOptions) -> Result<RowWriter, OptionError> {
+        let declared = columns.declared();
+        let column = |(field, encoding): (&FieldRef, Encoding)| {
+            let before = format!("{BEFORE}{}", field.name());
+            Column {
+                is_wanted: columns.wanted().index_of(field.name()).is_ok(),
+                before: declared.index_of(&before).is_ok().then(|| quoted(&before)),
+                field: field.clone(),
+                encoding,
+            }
+        };
+        Ok(RowWriter {
+            columns: declared
+                .fields()
+                .iter()
+                .zip(options.encodings(declared)?)
+                .map(column)
+                .collect(),
+            names: Names::new(&Columns::all(declared)),
+            layouts: Vec::new(),
+            values: ValueWriter::new(options.timestamps),
+            ends: [":false}", ":true}"].map(|end| [&quoted(DELETES), end.as_bytes()].concat()),
+            unescaped: Vec::new(),
+        })
+    }
+
+    /// Whether the columns of the primary key are known.
+    pub(super) fn knows_key(&self) -> bool {
+        self.columns.iter().any(|column| column.before.is_some())
+    }
+
+    /// The cached schemas that are objects.
+    pub(super) fn schemas(&self) -> impl Iterator<Item = &[u8]> {
+        let schemas = self.layouts.iter().map(|layout| &*layout.schema);
+        schemas.filter(|schema| schema.starts_with(b"{"))
+    }
+
+    /// Sets the schema for [`RowWriter::write`].
+    pub(super) fn select(&mut self, schema: Option<&[u8]>) {
+        let schema = schema.unwrap_or_default();
+        if let Some(index) = self.layouts.iter().position(|layout| *layout.schema == *schema) {
+            return self.layouts[..=index].rotate_right(1);
+        }
+        self.layouts.truncate(SCHEMAS_MAX - 1);
+        let layout = Layout {
+            schema: schema.into(),
+            encoding: Encoding::of_rows(schema),
+            members: Vec::new(),
+        };
+        self.layouts.insert(0, layout);
+    }
+
+    /// Returns one object with the parts of several.
+    pub(super) fn write(&mut self, parts: &[(Part, &[u8])]) -> Result<&[u8], Unfit> {
+        self.values.json.clear();
+        self.values.json.push(b'{');
+        let mut deletes = false;
+        for &(part, object) in parts {
+            let keys = self.write_part(part, object)?;
+            deletes = matches!(part, Part::DeletedRow | Part::DeletedKey);
+            if deletes && keys < self.columns.iter().filter(|column| column.before.is_some()).count() {
+                return Err(Unfit::new(
+                    "a deletion lacks the primary key: declare the database's key, or set REPLICA IDENTITY FULL there",
+                ));
+            }
+        }
+        self.values.json.extend_from_slice(&self.ends[usize::from(deletes)]);
+        Ok(&self.values.json)
+    }
+
+    /// Appends members, each with a comma behind it. Returns how many columns of the primary key have a value.
+    fn write_part(&mut self, part: Part, object: &[u8]) -> Result<usize, Unfit> {
+        let malformed = |_| Unfit::new("the row is not a JSON object");
+        let mut members = Members::new(object).map_err(malformed)?;
+        let (mut expected, mut keys) = (0, 0);
+        while let Some(name) = members.next_name(&mut self.unescaped).map_err(malformed)? {
+            let value = members.scanner.value(&mut self.unescaped).map_err(malformed)?;
+            let index = self.member(name, expected)?;
+            expected = index + 1;
+            let member = &self.layouts[0].members[index];
+            let Some(column) = member.column.map(|column| &self.columns[column]) else {
+                continue;
+            };
+            keys += usize::from(column.before.is_some() && value != b"null");
+            let name = match (part, &column.before) {
+                (Part::OldKey, Some(before)) => before,
+                (Part::Row | Part::DeletedRow, _) | (Part::DeletedKey, Some(_)) if column.is_wanted => name,
+                _ => continue,
+            };
+            self.values.json.extend_from_slice(name);
+            self.values.json.push(b':');
+            self.values.column(value, &member.encoding, &column.field)?;
+            self.values.json.push(b',');
+        }
+        Ok(keys)
+    }
+
+    /// Finds a member in the present layout, or adds it. Members mostly come in the same order.
+    fn member(&mut self, quoted: &[u8], expected: usize) -> Result<usize, Unfit> {
+        let Layout { encoding, members, .. } = &mut self.layouts[0];
+        let mut indexes = (expected..members.len()).chain(0..expected.min(members.len()));
+        if let Some(index) = indexes.find(|index| *members[*index].name == *quoted) {
+            return Ok(index);
+        }
+        let name = Node::read(text::utf8(quoted)?);
+        let name = name.as_ref().and_then(Node::scalar).unwrap_or_default();
+        let column = match self.names.find(name.as_bytes()) {
+            // Names that begin with NUL are the engine's own.
+            Meaning::Column(column) | Meaning::Like(column) if !name.starts_with('\0') => Some(column),
+            _ => None,
+        };
+        let encoding = match (encoding.field(name), column) {
+            (known, Some(column)) if matches!(known.innermost(), Encoding::Unknown) => &self.columns[column].encoding,
+            (known, _) => known,
+        };
+        members.truncate(MEMBERS_MAX - 1);
+        members.push(Member {
+            name: quoted.into(),
+            column,
+            encoding: encoding.clone(),
+        });
+        Ok(members.len() - 1)
+    }
+}
+
+fn quoted(name: &str) -> Vec<u8> {
+    let mut quoted = Vec::new();
+    put_text(name, &mut quoted);
+    quoted
+}

@@ -1,0 +1,194 @@
+//! The types of Kafka Connect's schemas, and the options that stand in for them.
+
+use std::collections::BTreeMap;
+
+use crate::batch::{DataType, Schema};
+use crate::format::json::{Kind, Node};
+use crate::format::text::Timestamps;
+use crate::options::{OptionError, Options};
+
+const PREFIX: &str = "type.";
+
+/// How a value is encoded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Encoding {
+    /// There is no schema, or it says no more than the JSON does.
+    Unknown,
+    Text,
+    /// Base64.
+    Bytes,
+    /// Days since the Unix epoch.
+    Date,
+    /// Units since the Unix epoch.
+    Timestamp(Unit),
+    /// Units since midnight, or a duration.
+    Time(Unit),
+    /// The base64 of a big-endian two's complement, of whose digits `scale` are behind the point.
+    Decimal {
+        scale: i32,
+    },
+    /// An object with the `scale` and the `value` of a decimal.
+    VariableScaleDecimal,
+    /// The base64 of a little-endian number.
+    Bits {
+        length: usize,
+    },
+    Array(Box<Encoding>),
+    Struct(Vec<(String, Encoding)>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unit {
+    Milliseconds,
+    Microseconds,
+    Nanoseconds,
+}
+
+impl Unit {
+    /// Converts to microseconds, rounding down.
+    pub(super) fn micros(self, count: i64) -> i128 {
+        match self {
+            Unit::Milliseconds => i128::from(count) * 1_000,
+            Unit::Microseconds => count.into(),
+            Unit::Nanoseconds => count.div_euclid(1_000).into(),
+        }
+    }
+}
+
+/// The temporal types by the last part of their names, which Debezium and Kafka Connect share.
+const TEMPORAL: [(&str, Encoding); 9] = [
+    ("Date", Encoding::Date),
+    ("Timestamp", Encoding::Timestamp(Unit::Milliseconds)),
+    ("MicroTimestamp", Encoding::Timestamp(Unit::Microseconds)),
+    ("NanoTimestamp", Encoding::Timestamp(Unit::Nanoseconds)),
+    ("Time", Encoding::Time(Unit::Milliseconds)),
+    ("MicroTime", Encoding::Time(Unit::Microseconds)),
+    ("NanoTime", Encoding::Time(Unit::Nanoseconds)),
+    ("MicroDuration", Encoding::Time(Unit::Microseconds)),
+    ("NanoDuration", Encoding::Time(Unit::Nanoseconds)),
+];
+
+fn temporal(name: &str) -> Option<Encoding> {
+    let known = TEMPORAL.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+    known.map(|(_, encoding)| encoding)
+}
+
+impl Encoding {
+    /// The encoding of the rows, from the schema of an envelope or of a key.
+    pub(super) fn of_rows(schema: &[u8]) -> Encoding {
+        let schema = std::str::from_utf8(schema).ok().and_then(Node::read);
+        let whole = schema.map_or(Encoding::Unknown, |schema| Encoding::parse(&schema));
+        let mut rows = ["after", "before"].into_iter().map(|name| whole.field(name));
+        let row = rows.find(|row| matches!(row, Encoding::Struct(_)));
+        row.unwrap_or(&whole).clone()
+    }
+
+    fn parse(schema: &Node<'_>) -> Encoding {
+        let name = text(schema, "name").unwrap_or_default();
+        let parameter = |name: &str| text(schema.member("parameters")?, name)?.parse::<i32>().ok();
+        let short = name
+            .strip_prefix("io.debezium.time.")
+            .or(name.strip_prefix("org.apache.kafka.connect.data."));
+        if let Some(encoding) = short.and_then(temporal) {
+            return encoding;
+        }
+        match (name, text(schema, "type").unwrap_or_default()) {
+            ("org.apache.kafka.connect.data.Decimal", _) => {
+                parameter("scale").map_or(Encoding::Unknown, |scale| Encoding::Decimal { scale })
+            }
+            ("io.debezium.data.VariableScaleDecimal", _) => Encoding::VariableScaleDecimal,
+            ("io.debezium.data.Bits", _) => {
+                // Without a maximum, `varbit` has the length 2^31 - 1.
+                let length = parameter("length").filter(|length| *length < i32::MAX);
+                let length = length.and_then(|length| length.try_into().ok()).unwrap_or(0);
+                Encoding::Bits { length }
+            }
+            (_, "string") => Encoding::Text,
+            (_, "bytes") => Encoding::Bytes,
+            (_, "array") => Encoding::Array(Box::new(
+                schema.member("items").map_or(Encoding::Unknown, Encoding::parse),
+            )),
+            (_, "struct") => {
+                let Some(Kind::List(fields)) = schema.member("fields").map(|fields| &fields.kind) else {
+                    return Encoding::Unknown;
+                };
+                let field = |field: &Node<'_>| Some((text(field, "field")?.to_owned(), Encoding::parse(field)));
+                Encoding::Struct(fields.iter().filter_map(field).collect())
+            }
+            _ => Encoding::Unknown,
+        }
+    }
+
+    /// The encoding of a field of a struct.
+    pub(super) fn field(&self, name: &str) -> &Encoding {
+        let Encoding::Struct(fields) = self else {
+            return &Encoding::Unknown;
+        };
+        let field = fields.iter().find(|(known, _)| known == name);
+        field.map_or(&Encoding::Unknown, |(_, encoding)| encoding)
+    }
+
+    /// The encoding within all levels of arrays.
+    pub(super) fn innermost(&self) -> &Encoding {
+        match self {
+            Encoding::Array(element) => element.innermost(),
+            other => other,
+        }
+    }
+
+    /// The encoding of the elements of an array.
+    pub(super) fn element(&self) -> &Encoding {
+        match self {
+            Encoding::Array(element) => element,
+            _ => &Encoding::Unknown,
+        }
+    }
+}
+
+/// A member that is a string or a number.
+fn text<'a>(object: &'a Node<'_>, name: &str) -> Option<&'a str> {
+    object.member(name)?.scalar()
+}
+
+/// The options of the format: what numbers and strings mean where no schema says it.
+#[derive(Debug, Clone)]
+pub(in crate::format) struct DebeziumOptions {
+    pub(super) timestamps: Timestamps,
+    /// The options `type.COLUMN`.
+    types: BTreeMap<String, String>,
+}
+
+impl DebeziumOptions {
+    pub(in crate::format) fn parse(options: &mut Options) -> Result<DebeziumOptions, OptionError> {
+        Ok(DebeziumOptions {
+            timestamps: Timestamps::parse(options)?,
+            types: options.prefixed(PREFIX),
+        })
+    }
+
+    /// The encodings that the options name, one for each column.
+    pub(super) fn encodings(&self, columns: &Schema) -> Result<Vec<Encoding>, OptionError> {
+        let mut encodings = vec![Encoding::Unknown; columns.fields().len()];
+        for (column, name) in &self.types {
+            let wrong = |expected: &str| OptionError::new(format!("{PREFIX}{column}"), expected);
+            let (index, field) = columns
+                .column_with_name(column)
+                .ok_or_else(|| wrong("the name of a column behind the point"))?;
+            encodings[index] = named(name, field.data_type()).ok_or_else(|| {
+                let names = TEMPORAL.map(|(name, _)| name).join(", ");
+                wrong(&format!("one of {names}, or Decimal for a DECIMAL"))
+            })?;
+        }
+        Ok(encodings)
+    }
+}
+
+fn named(name: &str, data_type: &DataType) -> Option<Encoding> {
+    match data_type {
+        DataType::List(element) => named(name, element.data_type()).map(Box::new).map(Encoding::Array),
+        DataType::Decimal128(_, scale) if name.eq_ignore_ascii_case("Decimal") => {
+            Some(Encoding::Decimal { scale: (*scale).into() })
+        }
+        _ => temporal(name),
+    }
+}

@@ -1,0 +1,350 @@
+//! Rewrites Debezium's values as the plain JSON of a declared type. A value whose meaning is uncertain is rejected.
+
+use std::fmt::Write as _;
+
+use super::schema::{Encoding, Unit};
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, type_name};
+use crate::calendar::DAY;
+use crate::format::json::encode::put_text;
+use crate::format::json::{Kind, Node};
+use crate::format::text::{self, Timestamps};
+use crate::format::{Unfit, unavailable};
+
+/// 0001-01-01 and 9999-12-31, which stand for `-infinity` and `infinity`.
+const FIRST_DAY: i64 = -719_162;
+const LAST_DAY: i64 = 2_932_896;
+/// The days that PostgreSQL's `date` can have, and what the connector writes for the infinite ones.
+const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
+const DATE_INFINITY: i64 = 2_146_033_979;
+const DATE_NEGATIVE_INFINITY: i64 = -2_147_472_691;
+/// In any unit, the connector writes an infinite timestamp as a number at least this large.
+const TIMESTAMP_INFINITY: u64 = 9_223_372_036_825_200_000;
+/// A number below this is plausible as milliseconds: the years 1739 to 2200. As microseconds it is within 85 days of 1970.
+const PLAUSIBLE_MS: u64 = 7_289_654_400_000;
+/// Conversion to decimal digits takes quadratic time. This is enough for 2,400 of them.
+const DECIMAL_BYTES_MAX: usize = 1_024;
+const SCALE_MAX: u32 = 2_400;
+/// A bit string is padded with zeros up to this length.
+const BITS_PADDED_MAX: usize = 4_096;
+
+/// Why a value is rejected.
+#[derive(Debug, Clone, Copy)]
+enum Problem {
+    Mistyped,
+    TimestampUnit,
+    TimeUnit,
+    DecimalScale,
+    BytesAsText,
+    Unavailable,
+}
+
+/// Appends values to a JSON text.
+#[derive(Debug)]
+pub(super) struct ValueWriter {
+    pub(super) json: Vec<u8>,
+    /// The unit of timestamps for which neither the schema nor an option names one.
+    timestamps: Timestamps,
+}
+
+impl ValueWriter {
+    pub(super) fn new(timestamps: Timestamps) -> ValueWriter {
+        ValueWriter {
+            json: Vec::new(),
+            timestamps,
+        }
+    }
+
+    /// Appends the value of a column.
+    pub(super) fn column(&mut self, value: &[u8], encoding: &Encoding, field: &Field) -> Result<(), Unfit> {
+        let target = field.data_type();
+        let written = if unavailable::is_in_json(value) {
+            unavailable::write_json(target, &mut self.json).ok_or(Problem::Unavailable)
+        } else if is_plain(value, encoding, target) {
+            self.json.extend_from_slice(value);
+            Ok(())
+        } else {
+            let node = Node::read(text::utf8(value)?).ok_or(Problem::Mistyped);
+            node.and_then(|node| self.value(&node, encoding, target))
+        };
+        written.map_err(|problem| problem.reason(field))
+    }
+
+    fn value(&mut self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<(), Problem> {
+        match (&node.kind, target) {
+            (Kind::Null, _) => self.json.extend_from_slice(b"null"),
+            (Kind::List(elements), DataType::List(item)) => {
+                self.json.push(b'[');
+                for element in elements {
+                    self.value(element, encoding.element(), item.data_type())?;
+                    self.json.push(b',');
+                }
+                self.close(b']');
+            }
+            (Kind::Object(members), DataType::Struct(fields)) => {
+                self.json.push(b'{');
+                for (name, member) in members {
+                    let exact = fields.iter().find(|field| field.name() == name);
+                    let like = || fields.iter().find(|field| field.name().eq_ignore_ascii_case(name));
+                    let Some(field) = exact.or_else(like) else { continue };
+                    put_text(name, &mut self.json);
+                    self.json.push(b':');
+                    self.value(member, encoding.field(name), field.data_type())?;
+                    self.json.push(b',');
+                }
+                self.close(b'}');
+            }
+            // A document of a `json` column is a string.
+            (Kind::Text(_), DataType::List(_) | DataType::Struct(_)) => {
+                self.json.extend_from_slice(node.text.as_bytes())
+            }
+            _ => {
+                let plain = self.scalar(node, encoding, target)?;
+                // Within an ARRAY or a ROW, the JSON decoder would make it NULL.
+                if !fits(plain.as_bytes(), target) {
+                    return Err(Problem::Mistyped);
+                }
+                put_text(&plain, &mut self.json);
+            }
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.json.pop_if(|last| *last == b',');
+        self.json.push(bracket);
+    }
+
+    /// The text from which a column of the type reads the value.
+    fn scalar(&self, node: &Node<'_>, encoding: &Encoding, target: &DataType) -> Result<String, Problem> {
+        let given = node.scalar().unwrap_or(node.text);
+        let is_text = matches!(node.kind, Kind::Text(_));
+        let count = text::integer(text::whole(given.as_bytes()));
+        let trimmed = |mut digits: String| {
+            if target.is_integer() {
+                digits.truncate(text::whole(digits.as_bytes()).len());
+            }
+            digits
+        };
+        let converted = match (encoding, target, count) {
+            (Encoding::Text, DataType::Binary, _) => return Err(Problem::BytesAsText),
+            (Encoding::Bytes | Encoding::Bits { .. } | Encoding::Unknown, DataType::Binary, _) if is_text => {
+                Some(given.to_owned())
+            }
+            (_, DataType::Binary, _) => None,
+            (Encoding::Bytes, ..) => (*target == DataType::Utf8).then(|| given.to_owned()),
+            (Encoding::Bits { length }, ..) => bits(given, *length, target),
+            (Encoding::Decimal { scale }, ..) if is_text => decimal(given, *scale).map(trimmed),
+            (Encoding::VariableScaleDecimal, ..) => variable_scale_decimal(node).map(trimmed),
+            (Encoding::Unknown, ..) if target.is_numeric() && matches!(node.kind, Kind::Object(_)) => {
+                variable_scale_decimal(node).map(trimmed)
+            }
+            (Encoding::Unknown, ..) if target.is_numeric() && is_text && looks_like_decimal(given) => {
+                return Err(Problem::DecimalScale);
+            }
+            (Encoding::Text | Encoding::Unknown, DataType::Float64, _) => Some(special_double(given).to_owned()),
+            // A number column gets the count as it is.
+            _ if target.is_numeric() => Some(given.to_owned()),
+            (Encoding::Timestamp(unit), _, Some(count)) => timestamp(count, *unit, target),
+            (Encoding::Time(unit), _, Some(count)) => time(count, *unit),
+            (Encoding::Date, _, Some(count)) => date(count),
+            (_, &EVENT_TIME, _) => Some(self.untyped_timestamp(given)?),
+            (_, &TIME, Some(_)) => return Err(Problem::TimeUnit),
+            (_, DataType::Date32, Some(count)) if !is_text && self.timestamps != Timestamps::Iso => date(count),
+            // `IsoDate` ends with a Z.
+            (_, DataType::Date32, _) => Some(given.trim_end_matches('Z').to_owned()),
+            _ => Some(given.to_owned()),
+        };
+        converted.ok_or(Problem::Mistyped)
+    }
+
+    /// A timestamp that is a text, or a number whose unit is only the default for the table.
+    fn untyped_timestamp(&self, given: &str) -> Result<String, Problem> {
+        let count = match given {
+            "infinity" => Some(i64::MAX),
+            "-infinity" => Some(i64::MIN),
+            _ => text::integer(text::whole(given.as_bytes())),
+        };
+        if let Some(micros) = count.and_then(infinite_timestamp) {
+            return Ok(micros.div_euclid(1_000).to_string());
+        }
+        let Some(ms) = self.timestamps.number(text::whole(given.as_bytes())) else {
+            return text::timestamp(given.as_bytes())
+                .map(|ms| ms.to_string())
+                .ok_or(Problem::Mistyped);
+        };
+        let day = ms.div_euclid(DAY);
+        let is_plausible = match self.timestamps {
+            Timestamps::Iso => true,
+            Timestamps::Microseconds => {
+                (FIRST_DAY..=LAST_DAY).contains(&day) && (ms == 0 || ms.unsigned_abs() >= PLAUSIBLE_MS / 1_000)
+            }
+            // Tables use the first and the last day for "always" and "never".
+            _ => ms.unsigned_abs() < PLAUSIBLE_MS || day == FIRST_DAY || day == LAST_DAY,
+        };
+        is_plausible.then(|| ms.to_string()).ok_or(Problem::TimestampUnit)
+    }
+}
+
+/// Whether the JSON decoder reads the value rightly as it is.
+fn is_plain(value: &[u8], encoding: &Encoding, target: &DataType) -> bool {
+    let is_number = matches!(value.first(), Some(b'-' | b'0'..=b'9'));
+    let is_untyped = matches!(encoding, Encoding::Unknown | Encoding::Text);
+    value == b"null"
+        || (is_number && target.is_numeric())
+        || (is_untyped && matches!(target, DataType::Utf8 | DataType::Boolean))
+}
+
+fn fits(plain: &[u8], target: &DataType) -> bool {
+    let integer = || text::integer(plain).or_else(|| text::integer(text::bare(plain)));
+    match target {
+        DataType::Utf8 => true,
+        DataType::Boolean => text::boolean(plain).is_some(),
+        DataType::Int32 => integer().is_some_and(|number| i32::try_from(number).is_ok()),
+        DataType::Int64 => integer().is_some(),
+        DataType::Float64 => text::double(text::bare(plain)).is_some(),
+        DataType::Decimal128(precision, scale) => text::decimal(text::bare(plain), *precision, *scale).is_some(),
+        DataType::Binary => text::base64(plain).is_some(),
+        DataType::Date32 => text::date(plain).is_some(),
+        &TIME => text::time(plain).is_some(),
+        &EVENT_TIME => Timestamps::Milliseconds.text(plain).is_some(),
+        _ => false,
+    }
+}
+
+/// The microseconds that stand for an infinite timestamp, if the count is one.
+fn infinite_timestamp(count: i64) -> Option<i128> {
+    let micros = if count > 0 {
+        (LAST_DAY + 1) * DAY * 1_000 - 1
+    } else {
+        FIRST_DAY * DAY * 1_000
+    };
+    (count.unsigned_abs() >= TIMESTAMP_INFINITY).then_some(micros.into())
+}
+
+/// Milliseconds for a TIMESTAMP, and otherwise ISO 8601 with microseconds.
+fn timestamp(count: i64, unit: Unit, target: &DataType) -> Option<String> {
+    let micros = infinite_timestamp(count).unwrap_or_else(|| unit.micros(count));
+    let ms = i64::try_from(micros.div_euclid(1_000)).ok()?;
+    if *target == EVENT_TIME {
+        return Some(ms.to_string());
+    }
+    let time = text::time_text(micros.rem_euclid(i128::from(DAY) * 1_000) as i64);
+    Some(format!("{}T{time}", date(ms.div_euclid(DAY))?))
+}
+
+/// A duration may be negative or longer than a day.
+fn time(count: i64, unit: Unit) -> Option<String> {
+    let sign = if count < 0 { "-" } else { "" };
+    Some(format!(
+        "{sign}{}",
+        text::time_text(unit.micros(count).abs().try_into().ok()?)
+    ))
+}
+
+fn date(days: i64) -> Option<String> {
+    let days = match days {
+        DATE_INFINITY => LAST_DAY,
+        DATE_NEGATIVE_INFINITY => FIRST_DAY,
+        days => Some(days).filter(|days| DAYS.contains(days))?,
+    };
+    Some(text::date_text(days))
+}
+
+/// With `decimal.handling.mode=string`, the infinities have other names than those of a DOUBLE.
+fn special_double(given: &str) -> &str {
+    match given {
+        "POSITIVE_INFINITY" => "Infinity",
+        "NEGATIVE_INFINITY" => "-Infinity",
+        other => other,
+    }
+}
+
+/// Whether a string is base64 and no number.
+fn looks_like_decimal(given: &str) -> bool {
+    let given = given.as_bytes();
+    given.len().is_multiple_of(4)
+        && text::double(given).is_none()
+        && text::base64(given).is_some_and(|bytes| !bytes.is_empty())
+}
+
+fn variable_scale_decimal(node: &Node<'_>) -> Option<String> {
+    decimal(
+        node.member("value")?.scalar()?,
+        node.member("scale")?.scalar()?.parse().ok()?,
+    )
+}
+
+/// The digits of a decimal, with its point.
+fn decimal(base64: &str, scale: i32) -> Option<String> {
+    let mut bytes = text::base64(base64.as_bytes())?;
+    let is_negative = *bytes.first()? >= 0x80;
+    if bytes.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > SCALE_MAX {
+        return None;
+    }
+    if is_negative {
+        let mut carry = true;
+        for byte in bytes.iter_mut().rev() {
+            (*byte, carry) = (!*byte).overflowing_add(u8::from(carry));
+        }
+    }
+    // The least significant digit comes first.
+    let mut digits = vec![b'0'; usize::try_from(-scale).unwrap_or(0)];
+    while let Some(first) = bytes.iter().position(|byte| *byte != 0) {
+        let mut rest = 0;
+        for byte in &mut bytes[first..] {
+            let part = rest << 8 | u32::from(*byte);
+            (*byte, rest) = ((part / 10) as u8, part % 10);
+        }
+        digits.push(b'0' + rest as u8);
+    }
+    let places = usize::try_from(scale).unwrap_or(0);
+    digits.resize(digits.len().max(places + 1), b'0');
+    if places > 0 {
+        digits.insert(places, b'.');
+    }
+    digits.extend(is_negative.then_some(b'-'));
+    Some(digits.into_iter().rev().map(char::from).collect())
+}
+
+/// A bit string as its digits for a VARCHAR, and otherwise as a number.
+fn bits(base64: &str, length: usize, target: &DataType) -> Option<String> {
+    let mut digits = String::new();
+    for byte in text::base64(base64.as_bytes())?.iter().rev() {
+        write!(digits, "{byte:08b}").ok()?;
+    }
+    let digits = digits.trim_start_matches('0');
+    match target {
+        DataType::Utf8 => Some("0".repeat(length.clamp(1, BITS_PADDED_MAX).saturating_sub(digits.len())) + digits),
+        _ => u128::from_str_radix(&format!("0{digits}"), 2)
+            .ok()
+            .filter(|_| target.is_numeric())
+            .map(|number| number.to_string()),
+    }
+}
+
+impl Problem {
+    fn reason(self, field: &Field) -> Unfit {
+        let name = field.name();
+        let remedy = |what: &str| format!("let the converter write schemas, or set 'type.{name}' to {what}");
+        let reason = match self {
+            Problem::Mistyped => format!("not a value of {}", type_name(field.data_type())),
+            Problem::TimestampUnit => format!(
+                "the number is implausible in the unit of `timestamps`: {}",
+                remedy("Timestamp, MicroTimestamp or NanoTimestamp")
+            ),
+            Problem::TimeUnit => format!("a time without a unit: {}", remedy("Time, MicroTime or NanoTime")),
+            Problem::DecimalScale => format!(
+                "a binary decimal without a scale: {} and declare the database's DECIMAL(p, s), or use decimal.handling.mode=string",
+                remedy("Decimal")
+            ),
+            Problem::BytesAsText => {
+                "a string, not bytes: declare VARCHAR, or use binary.handling.mode=bytes".to_owned()
+            }
+            Problem::Unavailable => format!(
+                "an unchanged TOAST value was left out, which {} cannot mark: declare VARCHAR, or set REPLICA IDENTITY FULL in the database",
+                type_name(field.data_type())
+            ),
+        };
+        Unfit::new(format!("{name}: {reason}"))
+    }
+}
