@@ -232,7 +232,7 @@ mod tests {
             (7, 7),
             (0, 9),
             ((1_i64 << 53) - 1, 10),
-            (2, 1 << 52),
+            (2, 1_i64 << 52),
         ] {
             let found = ratio(
                 wide.wrapping_mul(numerator.into()),
