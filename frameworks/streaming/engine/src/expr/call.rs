@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use arrow_cast::can_cast_types;
 
-use super::function::{Change, Comparison, Ends, Function, Keys, Math, Part, Set, Step, Unit};
+use super::function::{Change, Comparison, Ends, Function, Keys, Math, Part, Set, Unit};
 use super::matcher::Matcher;
 use super::replacement::Replacement;
 use super::types::{DIGITS_MAX, common_type, decimal_result, is_number, is_whole};
 use super::value::{INTERVAL, Value, type_name};
 use super::zone::Zone;
-use super::{Expr, accepted, bytes, nested, time_of_day};
+use super::{Expr, accepted, bytes, json_path, library, nested, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
 use crate::calendar::TimePattern;
 use crate::format::is_nested;
@@ -50,7 +50,7 @@ use Takes::{Float, Text, Time, Whole};
 
 /// What an argument must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Takes {
+pub(super) enum Takes {
     Text,
     Whole,
     Float,
@@ -284,6 +284,7 @@ pub fn function_names() -> Vec<&'static str> {
         .map(|plain| plain.name)
         .chain(SPECIAL.iter().copied())
         .chain(nested::NAMES)
+        .chain(library::names())
         .collect();
     names.sort_unstable();
     names
@@ -337,7 +338,7 @@ impl Expr {
         if SPECIAL.contains(&name.as_str()) {
             checked?;
         }
-        match nested::call(&name, &arguments) {
+        match nested::call(&name, &arguments).or_else(|| library::call(&name, &arguments)) {
             Some(made) => made,
             None => special(&name, arguments),
         }
@@ -847,7 +848,7 @@ fn common<'a>(exprs: impl Iterator<Item = &'a Expr> + Clone, what: &str) -> Resu
     Ok(common)
 }
 
-fn constant_text(expr: &Expr, argument: usize, what: &str) -> Result<String, CallError> {
+pub(super) fn constant_text(expr: &Expr, argument: usize, what: &str) -> Result<String, CallError> {
     match expr.as_literal() {
         Some(Value::Text(text)) => Ok(text.clone()),
         _ => {
@@ -879,7 +880,7 @@ fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
 }
 
 impl Takes {
-    fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
+    pub(super) fn take(self, expr: Expr, argument: usize, name: &str) -> Result<Expr, CallError> {
         if self.accepts(&expr.data_type) {
             return Ok(expr.cast_to(&self.data_type()));
         }
@@ -996,13 +997,7 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         }
         "JSON_VALUE" | "JSON_QUERY" => {
             let text = Takes::Text.take(next(), 0, name)?;
-            let path = constant_text(&next(), 1, &format!("the path of {name}"))?;
-            let steps = steps(&path).ok_or_else(|| {
-                CallError::at(
-                    1,
-                    format!("'{path}' is no path; '$.name.list[0]' and '$[\"a name\"]' are some"),
-                )
-            })?;
+            let steps = json_path::of_argument(&next(), name)?;
             let whole = name == "JSON_QUERY";
             Ok(Expr::typed(
                 Function::Json { steps, whole },
@@ -1025,18 +1020,14 @@ fn special(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
             let moment = next();
             match given.next() {
                 None => moment.floored(unit),
-                Some(zone) => {
-                    let zone = constant_zone(&zone, 2)?;
-                    Ok(moment.in_zone(zone.clone())?.floored(unit)?.out_of_zone(zone))
-                }
+                Some(zone) => moment.local_time(&zone, 2)?.floored(unit)?.utc_time(&zone, 2),
             }
         }
         "CONVERT_TZ" => {
             let moment = next();
             let is_text = moment.data_type == DataType::Utf8;
             let moment = moment.cast(&EVENT_TIME)?;
-            let (from, to) = (constant_zone(&next(), 1)?, constant_zone(&next(), 2)?);
-            let made = moment.out_of_zone(from).in_zone(to)?;
+            let made = moment.utc_time(&next(), 1)?.local_time(&next(), 2)?;
             match is_text {
                 true => formatted(made, "yyyy-MM-dd HH:mm:ss"),
                 false => Ok(made),
@@ -1181,11 +1172,6 @@ fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result<Expr, Call
     Ok(Expr::typed(function, vec![number], data_type, true))
 }
 
-fn constant_zone(expr: &Expr, argument: usize) -> Result<Zone, CallError> {
-    let name = constant_text(expr, argument, "the time zone")?;
-    Zone::new(&name).map_err(|message| CallError::at(argument, message))
-}
-
 /// A moment as a text.
 fn formatted(moment: Expr, pattern: &str) -> Result<Expr, CallError> {
     let pattern = Expr::literal(Value::Text(pattern.to_owned()));
@@ -1276,48 +1262,5 @@ impl Expr {
             }
         }
         Ok(Expr::typed(Function::Join, parts, DataType::Utf8, true))
-    }
-}
-
-/// Takes a path like `$.name.list[0]` apart.
-fn steps(path: &str) -> Option<Vec<Step>> {
-    let mut rest = path.trim().strip_prefix('$')?;
-    let mut steps = Vec::new();
-    while !rest.is_empty() {
-        let (step, behind) = match (rest.strip_prefix('.'), rest.strip_prefix('[')) {
-            (Some(member), _) if member.starts_with(['"', '\'']) => quoted(member)?,
-            (Some(member), _) => {
-                let (name, behind) = member.split_at(member.find(['.', '[']).unwrap_or(member.len()));
-                (Step::Key((!name.is_empty()).then(|| name.to_owned())?), behind)
-            }
-            (None, inner) => {
-                let inner = inner?.trim_start();
-                let (step, behind) = match inner.starts_with(['"', '\'']) {
-                    true => quoted(inner)?,
-                    false => {
-                        let (place, behind) = inner.split_at(inner.find(']')?);
-                        (Step::Index(place.trim().parse().ok()?), behind)
-                    }
-                };
-                (step, behind.trim_start().strip_prefix(']')?)
-            }
-        };
-        steps.push(step);
-        rest = behind;
-    }
-    Some(steps)
-}
-
-/// A member's name in quotes, in which a backslash is before a quote or a backslash, and what follows it.
-fn quoted(text: &str) -> Option<(Step, &str)> {
-    let mut characters = text.chars();
-    let quote = characters.next()?;
-    let mut name = String::new();
-    loop {
-        match characters.next()? {
-            '\\' => name.push(characters.next()?),
-            character if character == quote => return Some((Step::Key(name), characters.as_str())),
-            character => name.push(character),
-        }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use super::library::Library;
 use super::matcher::Matcher;
 use super::nested::Nested;
 use super::zone::Zone;
@@ -153,6 +154,9 @@ pub enum Function {
     Now,
     /// A random number from 0 to less than 1.
     Random,
+
+    /// A function for JSON, maps, URLs, base64 or time zones.
+    Library(Library),
 }
 
 impl Function {
@@ -167,7 +171,7 @@ impl Function {
             Function::Matches(matcher) | Function::Extract(matcher, _) | Function::ReplaceMatches(matcher) => {
                 2 * matcher.text.len()
             }
-            Function::Json { steps, .. } => {
+            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps)) => {
                 let bytes = |step: &Step| match step {
                     Step::Key(key) => size_of_val(step) + key.len(),
                     Step::Index(_) => size_of_val(step),

@@ -167,7 +167,7 @@ pub(crate) fn percentile(list: Expr, fraction: f64) -> Result<Expr, CallError> {
     }
 }
 
-fn element_type(list: &Expr, name: &str) -> Result<DataType, CallError> {
+pub(super) fn element_type(list: &Expr, name: &str) -> Result<DataType, CallError> {
     match list.data_type() {
         DataType::List(item) => Ok(item.data_type().clone()),
         other => {

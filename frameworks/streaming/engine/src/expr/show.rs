@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::function::{Change, Comparison, Ends, Function, Math, Part, Step, Unit};
+use super::library::Library;
 use super::nested::Nested;
 use super::value::type_name;
 use super::{Expr, Kind, Value};
@@ -131,7 +132,7 @@ impl fmt::Display for Constants<'_> {
             Function::Format(pattern) | Function::Parse(pattern) => write!(f, ", {}", Quoted(pattern.as_str())),
             Function::Clock(zone) | Function::Moment(zone) => write!(f, ", {}", Quoted(zone.name())),
             Function::Nested(Nested::Percentile(fraction)) => write!(f, ", {fraction}"),
-            Function::Json { steps, .. } => {
+            Function::Json { steps, .. } | Function::Library(Library::JsonExists(steps)) => {
                 f.write_str(", '$")?;
                 for step in steps {
                     match step {
@@ -146,6 +147,10 @@ impl fmt::Display for Constants<'_> {
                     }
                 }
                 f.write_str("'")
+            }
+            Function::Library(function) => {
+                let mut constants = function.constants().into_iter();
+                constants.try_for_each(|text| write!(f, ", {}", Quoted(text)))
             }
             _ => Ok(()),
         }
@@ -266,6 +271,7 @@ impl Function {
             Function::Uuid => "UUID",
             Function::Random => "RAND",
             Function::Nested(nested) => nested.sign(),
+            Function::Library(function) => function.sign(),
             Function::Clock(_) => "AT_TIME_ZONE",
             Function::Moment(_) => "FROM_TIME_ZONE",
             Function::Length => "LENGTH",

@@ -27,7 +27,7 @@ pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
 use self::charset::Charset;
 pub use self::json::{ArrayLines, Step};
 pub(crate) use self::json::{Kind as JsonKind, Node};
-pub(crate) use self::json::{is_nested, json_value, nested_of, nested_texts};
+pub(crate) use self::json::{is_nested, json_exists, json_members, json_value, nested_of, nested_texts};
 pub use self::lines::{Lines, Mark, Piece};
 use self::patterns::Patterns;
 pub use self::reader::LineReader;

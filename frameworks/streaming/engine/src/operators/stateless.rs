@@ -14,7 +14,7 @@ use crate::changes;
 use crate::expr::Expr;
 use crate::operator::{Fault, Operator, Output};
 
-/// Lets through the rows for which an expression is TRUE.
+/// Lets through the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
 #[derive(Debug)]
 pub struct Filter(pub Expr);
 
@@ -28,6 +28,9 @@ impl Operator for Filter {
         if chosen.true_count() == batch.num_rows() {
             output.give(batch);
         } else {
+            if let Some(message) = self.0.failed_assertion(&batch) {
+                return Err(Fault(message.to_owned()));
+            }
             output.give(filter_record_batch(&batch, chosen).map_err(defect)?);
         }
         Ok(())

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
+use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
+
+use crate::expr::CallError;
 
 /// Why a script cannot be planned. Its text shows the line, with a caret below the place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +40,8 @@ impl fmt::Display for SqlError {
 pub(super) struct Refusal {
     pub(super) message: String,
     pub(super) at: Location,
+    /// The name that is no column here, if that is the cause. It may be one of an outer query.
+    pub(super) unresolved: Option<Vec<Ident>>,
 }
 
 impl Refusal {
@@ -45,7 +50,14 @@ impl Refusal {
         Refusal {
             message: message.into(),
             at: at.into().0,
+            unresolved: None,
         }
+    }
+
+    /// The same, caused by a name that is no column here.
+    pub(super) fn unresolved(mut self, path: &[Ident]) -> Refusal {
+        self.unresolved = Some(path.to_vec());
+        self
     }
 
     /// The same place, unless there was none: then that one.
@@ -68,6 +80,13 @@ impl Refusal {
             column,
             text: text.to_owned(),
         }
+    }
+}
+
+impl From<CallError> for Refusal {
+    /// A refusal without a place: see [`Refusal::or_at`].
+    fn from(error: CallError) -> Refusal {
+        Refusal::new(Span::empty(), error.message)
     }
 }
 

@@ -3,7 +3,7 @@
 use sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField,
     DuplicateTreatment, ExactNumberInfo, Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, InTarget, Interval, OrderByExpr, OrderBySort, Query, Spanned, StructField, Subscript,
+    FunctionArguments, Ident, InTarget, Interval, OrderByExpr, OrderBySort, Spanned, StructField, Subscript,
     TrimWhereField, UnaryOperator, Value as SqlValue, WindowType,
 };
 use sqlparser::tokenizer::Span;
@@ -13,11 +13,12 @@ use super::collect::is_collected;
 use super::error::Refusal;
 use super::over::{Overs, is_over};
 use super::relation::{self, Column, Ranking};
+use super::single::Subquery;
 use super::window;
 use crate::batch::{DataType, EVENT_TIME, Field, TIME};
 use crate::expr::{
-    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, Zone, accepted, budget, list_of, unit,
-    unit_names, whole,
+    CallError, Comparison, Expr, Function, INTERVAL, Part, Unit, Value, accepted, budget, list_of, unit, unit_names,
+    whole,
 };
 use crate::plan::Descending;
 
@@ -30,8 +31,8 @@ pub(super) struct Binder<'a> {
     pub(super) ranking: Option<&'a mut Option<Ranking>>,
     /// The functions with OVER that were asked for, where there may be some.
     pub(super) overs: Option<&'a mut Overs>,
-    /// The queries that are values and are not planned yet, where there may be some.
-    pub(super) queries: Option<&'a mut Vec<Query>>,
+    /// The subqueries that are not planned yet, where there may be some.
+    pub(super) queries: Option<&'a mut Vec<Subquery>>,
 }
 
 impl<'a> Binder<'a> {
@@ -129,10 +130,7 @@ impl<'a> Binder<'a> {
                 expr, target, negated, ..
             } => {
                 let InTarget::List(list) = target else {
-                    return Err(Refusal::new(
-                        ast.span(),
-                        "IN takes a list of values; with a query it stands between the ANDs of WHERE",
-                    ));
+                    return self.subquery_predicate(ast);
                 };
                 if let Ast::Tuple(values) = &**expr {
                     return self.rows_in(values, list, *negated);
@@ -341,24 +339,11 @@ impl<'a> Binder<'a> {
                 negate(*negated, Expr::call("REGEXP_LIKE", arguments).or_at(&[expr, pattern])?)
             }
             Ast::AtTimeZone { timestamp, time_zone } => {
-                let (moment, name) = (self.bind(timestamp)?, self.bind(time_zone)?);
-                let zone = match name.as_literal() {
-                    Some(Value::Text(name)) => Zone::new(name),
-                    _ => Err("the time zone is a text in single quotes, the same for all rows".to_owned()),
-                };
-                let zone = zone.map_err(|message| Refusal::new(time_zone.span(), message))?;
-                moment.in_zone(zone).or_at(&[timestamp])
+                let (moment, zone) = (self.bind(timestamp)?, self.bind(time_zone)?);
+                moment.local_time(&zone, 1).or_at(&[timestamp, time_zone])
             }
             Ast::Subquery(query) => self.single(query),
-            Ast::Exists { .. } => Err(Refusal::new(
-                ast.span(),
-                "EXISTS stands between the ANDs of WHERE; elsewhere there is (SELECT COUNT(*) FROM ...) > 0",
-            )),
-            Ast::AnyOp { .. } | Ast::AllOp { .. } => Err(Refusal::new(
-                ast.span(),
-                "ANY and ALL compare with an ARRAY, by =; of a query there is IN (SELECT ...), or the greatest or least value: > (SELECT \
-                 MAX(price) FROM ...)",
-            )),
+            Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
             Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => Err(Refusal::new(ast.span(), "* is no value")),
             _ => Err(Refusal::new(
                 ast.span(),
@@ -537,6 +522,9 @@ impl<'a> Binder<'a> {
     fn function(&mut self, call: &Call) -> Result<Expr, Refusal> {
         let name = call.name.to_string().to_ascii_uppercase();
         let span = call.name.span();
+        if super::json::is_constructor(&name) {
+            return self.json_constructor(&name, call);
+        }
         super::modifiers::check(&name, call)?;
         if let Some(over) = &call.over {
             let numbers = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());

@@ -17,7 +17,7 @@ const WORDS: &[(&str, &str)] = &[
     ),
     (
         "MATCH_RECOGNIZE",
-        "rows that follow each other are found by a join of the stream with itself by time, or by a program in Rust",
+        "there is no pattern matching: LAG and LEAD with OVER compare neighbouring rows, and a program in Rust can match longer patterns",
     ),
     ("MULTISET", "a list of values is an ARRAY<...>"),
     (

@@ -3,9 +3,11 @@
 use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
 use sqlparser::tokenizer::Span;
 
+use super::correlated::{self, Usage};
 use super::error::Refusal;
 use super::expr::Binder;
 use super::factor::{Alias, Factor, Rows, join_of};
+use super::join::Joined;
 use super::join_order::{Constraint, Part};
 use super::planner::{Planner, conjuncts};
 use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
@@ -102,7 +104,7 @@ impl Planner {
     ) -> Result<(), Refusal> {
         let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
         let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
-        let (mut versions, mut sought) = (None, Vec::new());
+        let (mut versions, mut lateral) = (None, Vec::new());
         let relation = match factor.rows {
             Rows::Unnest { array, number } => {
                 let array = Unnested { array, alias, number };
@@ -131,7 +133,7 @@ impl Planner {
             Rows::Query { query, lateral: true } => {
                 let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
                 let relation;
-                (relation, sought) = self.lateral(query, &tables.parts, near, &inner)?;
+                (relation, lateral) = self.lateral(query, tables, near, &inner)?;
                 relation.named("")
             }
         };
@@ -141,7 +143,7 @@ impl Planner {
             constraint,
             is_listed,
             versions,
-            sought,
+            lateral,
             span,
         });
         Ok(())
@@ -156,19 +158,11 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<(), Refusal> {
-        let mut parts = std::mem::take(&mut tables.parts);
-        let before = match parts.len() {
-            0 => {
-                let message = "UNNEST stands behind the table whose array it takes apart";
-                return Err(Refusal::new(span, message));
-            }
-            1 => parts.remove(0).relation,
-            _ => {
-                let early = tables.early.and_then(|condition| known_part(condition, &parts));
-                self.joined(parts, early.as_ref(), scope)?
-            }
-        };
-        let before = self.settled(before, scope).map_err(|refusal| refusal.or_at(span))?;
+        if tables.parts.is_empty() {
+            let message = "UNNEST stands behind the table whose array it takes apart";
+            return Err(Refusal::new(span, message));
+        }
+        let before = self.joined_so_far(tables, span, scope)?;
         let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
         let condition = match constraint {
             Constraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
@@ -191,23 +185,52 @@ impl Planner {
         Ok(())
     }
 
-    /// A query behind LATERAL. If it names the tables before it, its last columns say for which of their rows it is.
+    /// A query behind LATERAL, and the conditions that join its keys to the tables before it.
     fn lateral(
         &mut self,
         query: &Query,
-        parts: &[Part<'_>],
+        tables: &mut Tables<'_>,
         near: &Near,
         scope: &str,
     ) -> Result<(Relation, Vec<Expr>), Refusal> {
-        let around = within::numbered(&columns_of(parts), 0);
-        let Some(mut found) = self.correlated(query, &around, near, scope)? else {
-            return Ok((self.query(query, near, scope)?, Vec::new()));
+        if let Ok(relation) = self.attempt(|planner| planner.query(query, near, scope)) {
+            return Ok((relation, Vec::new()));
+        }
+        let outer = within::numbered(&columns_of(&tables.parts), 0);
+        let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+        let mut rows = match plan.rows {
+            correlated::Rows::Keyed(rows) => *rows,
+            _ => {
+                // The domain is taken from the joined tables.
+                let before = self.joined_so_far(tables, query.span(), scope)?;
+                let outer = within::numbered(&before.columns, 0);
+                plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+                let joined = Joined::new(before.clone());
+                let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
+                let rows = self.keyed_rows(&plan, &before, &values, scope)?;
+                tables.parts.push(Part::listed(before, query.span()));
+                rows
+            }
         };
-        let own = found.relation.columns.len() - found.sought.len();
-        found.relation.columns[own..]
-            .iter_mut()
-            .for_each(|key| key.hidden = true);
-        Ok((found.relation, found.sought))
+        let columns = within::numbered(&rows.relation.columns, columns_of(&tables.parts).len());
+        let columns: Vec<Expr> = columns.into_iter().map(|column| column.expr).collect();
+        let on = rows.condition(&plan.outer, &columns);
+        let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
+        keys.for_each(|key| key.hidden = true);
+        Ok((rows.relation, on.map_err(|refusal| refusal.or_at(query.span()))?))
+    }
+
+    /// Takes the tables that are planned so far, of which there is at least one, and joins them.
+    fn joined_so_far(&mut self, tables: &mut Tables<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
+        let mut parts = std::mem::take(&mut tables.parts);
+        let joined = match parts.len() {
+            1 => parts.remove(0).relation,
+            _ => {
+                let early = tables.early.and_then(|condition| known_part(condition, &parts));
+                self.joined(parts, early.as_ref(), scope)?
+            }
+        };
+        self.settled(joined, scope).map_err(|refusal| refusal.or_at(span))
     }
 
     /// The rows of one relation for which the condition is TRUE.

@@ -30,8 +30,8 @@ pub(super) struct Part<'a> {
     pub(super) is_listed: bool,
     /// The event time at which the table is looked at, over the columns before it.
     pub(super) versions: Option<Expr>,
-    /// What the last columns are compared with, over the columns before them, where a query behind LATERAL names these.
-    pub(super) sought: Vec<Expr>,
+    /// The conditions that join a correlated query behind LATERAL, over the numbered columns.
+    pub(super) lateral: Vec<Expr>,
     pub(super) span: Span,
 }
 
@@ -52,7 +52,7 @@ impl Part<'_> {
             constraint: Constraint::None,
             is_listed: true,
             versions: None,
-            sought: Vec::new(),
+            lateral: Vec::new(),
             span,
         }
     }
@@ -105,10 +105,7 @@ impl Numbering {
             Constraint::Using(names) => on = self.using(names, part)?,
             Constraint::Natural => on = self.using(&self.common_names(begin, part.span), part)?,
         }
-        let keys = &self.columns[self.columns.len() - part.sought.len()..];
-        for (value, key) in part.sought.iter().zip(keys) {
-            on.push(equal(value, &key.expr, part.span)?);
-        }
+        on.extend(part.lateral.iter().cloned());
         Ok(on)
     }
 
@@ -126,7 +123,9 @@ impl Numbering {
         let mut on = Vec::with_capacity(names.len());
         for name in names {
             let (begin, end) = (self.columns.len() - part.relation.columns.len(), self.columns.len());
-            let left = self.find(self.item..begin, name).or_else(|_| self.find(0..begin, name))?;
+            let left = self
+                .find(self.item..begin, name)
+                .or_else(|_| self.find(0..begin, name))?;
             let right = self.find(begin..end, name)?;
             let both = [left, right].map(|place| self.columns[place].expr.clone());
             on.push(equal(&both[0], &both[1], name.span)?);

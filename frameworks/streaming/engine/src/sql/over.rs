@@ -9,6 +9,7 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::aggregate::{self, Wanted};
+use super::correlated::KEY_WINDOW;
 use super::error::Refusal;
 use super::expr::{Binder, Length, arguments, is_star, length_of};
 use super::planner::Planner;
@@ -168,19 +169,23 @@ pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: 
             }
         }
     };
-    match over {
-        WindowType::NamedWindow(name) => find(name),
+    let mut spec = match over {
+        WindowType::NamedWindow(name) => find(name)?,
         WindowType::WindowSpec(spec) => match &spec.window_name {
-            None => Ok(spec.clone()),
+            None => spec.clone(),
             Some(name) => {
                 let mut whole = find(name)?;
                 whole.partition_by.extend(spec.partition_by.iter().cloned());
                 whole.order_by.extend(spec.order_by.iter().cloned());
                 whole.window_frame = spec.window_frame.clone().or(whole.window_frame);
-                Ok(whole)
+                whole
             }
         },
+    };
+    if let Ok(keys) = find(&sqlparser::ast::Ident::new(KEY_WINDOW)) {
+        spec.partition_by.extend(keys.partition_by);
     }
+    Ok(spec)
 }
 
 fn is_clock(expr: &Expr) -> bool {
@@ -306,7 +311,7 @@ impl Planner {
     }
 
     /// Whether the input of a node has an end.
-    fn has_end(&self, node: usize) -> bool {
+    pub(super) fn has_end(&self, node: usize) -> bool {
         match &self.nodes[node].kind {
             Kind::Source(spec) => crate::connect::has_end(&spec.options),
             _ => self.nodes[node].inputs.iter().all(|input| self.has_end(*input)),

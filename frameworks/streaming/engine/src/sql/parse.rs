@@ -50,12 +50,12 @@ impl Dialect for Streams {
         true
     }
 
-    /// CAST, so that it takes the types that declarations take.
+    /// CAST, so that it takes the types that declarations take, and the JSON constructors.
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         let kind = match &parser.peek_token_ref().token {
             Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
             Token::Word(word) if word.keyword == Keyword::TRY_CAST => CastKind::TryCast,
-            _ => return None,
+            _ => return super::json::parse(parser, self),
         };
         if parser.peek_nth_token_ref(1).token != Token::LParen {
             return None;

@@ -265,10 +265,27 @@ impl Planner {
 
     /// Does something of which nothing is left but what it returns.
     pub(super) fn tried<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.undone(of, |_| true)
+    }
+
+    /// Does something of which nothing is left if it is refused.
+    pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.undone(of, Result::is_err)
+    }
+
+    fn undone<T>(&mut self, of: impl FnOnce(&mut Planner) -> T, is_undone: impl FnOnce(&T) -> bool) -> T {
         let (count, names, window_ends) = (self.nodes.len(), self.names.clone(), self.window_ends.clone());
+        let written: Vec<usize> = self.sinks.iter().map(|sink| sink.inputs.len()).collect();
         let made = of(self);
-        self.nodes.truncate(count);
-        (self.names, self.window_ends) = (names, window_ends);
+        if is_undone(&made) {
+            self.nodes.truncate(count);
+            (self.names, self.window_ends) = (names, window_ends);
+            // A window may have written its late rows to a sink.
+            for (sink, count) in self.sinks.iter_mut().zip(written) {
+                sink.inputs.truncate(count);
+                sink.places.truncate(count);
+            }
+        }
         made
     }
 

@@ -208,7 +208,7 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
         [table, name] => (Some(table), name),
         _ => {
             let at = path.first().map_or(Span::empty(), |ident| ident.span);
-            return Err(Refusal::new(at, "a column is named `column` or `table.column`"));
+            return Err(Refusal::new(at, "a column is named `column` or `table.column`").unresolved(path));
         }
     };
     let same = |ident: &Ident, name: &str, exact: bool| {
@@ -256,5 +256,5 @@ pub(super) fn column<'a>(columns: &'a [Column], path: &[Ident]) -> Result<&'a Co
         Some(table) => format!("{table} has no column {name}; it has: {}", listed(names)),
         None => format!("there is no column {name}; there is: {}", listed(names)),
     };
-    Err(Refusal::new(name.span, message))
+    Err(Refusal::new(name.span, message).unresolved(path))
 }

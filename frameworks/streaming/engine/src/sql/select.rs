@@ -55,11 +55,11 @@ impl Planner {
             SetExpr::Select(select) => self.select(select, order, &known, scope)?,
             body => self.set(body, &known, scope)?,
         };
-        self.first_rows(relation, query, order, scope)
+        self.first_rows(relation, query, order, 0, scope)
     }
 
     /// Plans the queries of WITH. Returns them behind those that were named before.
-    fn with(&mut self, with: Option<&With>, near: &Near, scope: &str) -> Result<Vec<(String, Relation)>, Refusal> {
+    pub(super) fn with(&mut self, with: Option<&With>, near: &Near, scope: &str) -> Result<Vec<(String, Relation)>, Refusal> {
         let mut known = near.to_vec();
         let Some(with) = with else { return Ok(known) };
         let With {
@@ -105,12 +105,13 @@ impl Planner {
         Ok(known)
     }
 
-    /// `ORDER BY ... LIMIT n OFFSET m`.
-    fn first_rows(
+    /// `ORDER BY ... LIMIT n OFFSET m`, for each value of the last `keys` columns.
+    pub(super) fn first_rows(
         &mut self,
         relation: Relation,
         query: &Query,
         order: &[OrderByExpr],
+        keys: usize,
         scope: &str,
     ) -> Result<Relation, Refusal> {
         let is_cut = is_cut(query);
@@ -130,12 +131,14 @@ impl Planner {
             add_order(chosen(&relation, &ast.expr)?, ast, &mut by)?;
         }
         let mut relation = without_added(relation);
+        let partition = relation.shown().skip(relation.shown().count() - keys);
+        let partition = partition.map(|key| key.expr.clone()).collect();
         if before == 0 {
-            self.rank(&mut relation, Vec::new(), by, rows, scope)?;
+            self.rank(&mut relation, partition, by, rows, scope)?;
             return Ok(relation);
         }
         relation.columns.push(Column::new("number", number()));
-        self.rank(&mut relation, Vec::new(), by, rows.saturating_add(before), scope)?;
+        self.rank(&mut relation, partition, by, rows.saturating_add(before), scope)?;
         let number = relation.columns.pop().map(|column| column.expr);
         let before = Expr::literal(Value::BigInt(i64::try_from(before).unwrap_or(i64::MAX)));
         let behind = number.map(|number| Expr::compare(Comparison::Greater, number, before));
@@ -194,29 +197,24 @@ impl Planner {
         self.count_select(select.span())?;
         let mut relation = self.from(select, near, scope)?;
         let keys = self.group_by(select, set, &mut relation, scope)?;
-        // The types of values follow from those of the queries that some of them are.
-        let mut queries = Vec::new();
-        let _ = Asked::of(select, order, &relation, Some(&mut queries));
-        let mut singles = self.singles(&mut relation, queries, near, scope)?;
+        // Subqueries are planned first, since the types of the expressions depend on theirs.
+        let find = |relation: &Relation| {
+            let mut queries = Vec::new();
+            let _ = Asked::of(select, order, relation, Some(&mut queries));
+            queries
+        };
+        let singles = self.singles(&mut relation, find, near, scope)?;
         let mut asked = Asked::of(select, order, &relation, None)?;
         countable(asked.items.len(), select.span())?;
         let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
         let Asked {
             items,
             mut having,
-            wanted,
+            mut wanted,
             mut ranking,
             mut overs,
         } = asked;
-        let is_single = |expr: &Expr| uses(expr, |column| column >= SINGLES);
-        let mut inside = wanted
-            .iter()
-            .flat_map(|wanted| wanted.argument.iter().chain(&wanted.filter));
-        if inside.any(is_single) {
-            let message =
-                "a query that is a value stands outside of an aggregate: a query in FROM can have it as a column";
-            return Err(Refusal::new(select.span(), message));
-        }
+        self.join_aggregated_singles(&mut relation, &singles, &mut wanted, scope)?;
         let spans: Vec<_> = items.iter().map(|item| item.span).collect();
         let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
         if keys.is_grouped || !wanted.is_empty() || having.is_some() {
@@ -235,7 +233,6 @@ impl Planner {
                 others.extend(ranking.order.iter_mut().map(|(by, _)| by));
             }
             others.extend(overs.iter_mut().flat_map(WantedOver::exprs));
-            others.extend(singles.iter_mut().flat_map(|single| &mut single.sought));
             let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
             for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
                 *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
@@ -245,8 +242,9 @@ impl Planner {
         relation.columns = columns;
         relation.ranking = ranking;
         relation.table.clear();
+        self.add_empty_groups(&mut relation, select, near, scope)?;
         let others = having.iter_mut().chain(overs.iter_mut().flat_map(WantedOver::exprs));
-        self.join_singles(&mut relation, singles, others.collect(), scope)?;
+        self.join_singles(&mut relation, &singles, others.collect(), scope)?;
         let mut parts = Vec::new();
         having.into_iter().for_each(|having| conjuncts(having, &mut parts));
         relation.node = self.filter(relation.node, parts, scope)?;
@@ -378,7 +376,7 @@ fn supported(select: &Select) -> Result<(), Refusal> {
 }
 
 /// What is said of a LIMIT that says not enough.
-pub(super) const LIMIT: &str = "LIMIT takes a whole number from 1, and ORDER BY says which rows are the first";
+const LIMIT: &str = "LIMIT takes a whole number from 1, and ORDER BY says which rows are the first";
 
 /// Whether a query says how many rows are wanted.
 pub(super) fn is_cut(query: &Query) -> bool {
@@ -450,7 +448,7 @@ fn added(ast: &Ast) -> String {
 }
 
 /// What is ordered by: a column by its number, or what it says of the result, or of the rows that this is made of.
-pub(super) fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
+fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
     if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
         let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
         let message = || format!("there is no column {place}: there are {}", relation.shown().count());
@@ -470,7 +468,7 @@ pub(super) fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
 }
 
 /// The same without the columns that were added for the order.
-pub(super) fn without_added(mut relation: Relation) -> Relation {
+fn without_added(mut relation: Relation) -> Relation {
     relation.columns.retain(|column| !is_added(column));
     relation
 }

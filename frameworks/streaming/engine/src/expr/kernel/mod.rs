@@ -2,6 +2,8 @@
 
 mod bytes;
 mod cast;
+mod json;
+mod library;
 mod logic;
 mod nested;
 mod number;
@@ -9,6 +11,7 @@ mod text;
 pub(super) mod time;
 mod time_of_day;
 mod truth;
+mod url;
 
 use std::sync::Arc;
 
@@ -19,6 +22,7 @@ use arrow_array::{
 };
 
 use super::function::{Change, Function};
+use super::library::Library;
 use super::nested::Nested;
 use crate::batch::{DataType, TIME};
 
@@ -126,6 +130,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
             | Function::Concat
             | Function::ConcatWith
             | Function::Nested(Nested::Array | Nested::Row)
+            | Function::Library(Library::JsonObject { .. } | Library::JsonArray { .. })
     );
     if strict && operands.iter().any(Operand::is_null) {
         return new_null_array(data_type, rows);
@@ -179,6 +184,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize, data_
         | Function::Now => time::call(function, operands, rows),
         Function::Random | Function::Uuid => random(function, rows),
         Function::Nested(function) => nested::call(*function, operands, rows, data_type),
+        Function::Library(function) => library::call(function, operands, rows, data_type),
         _ => text::call(function, operands, rows),
     }
 }

@@ -16,7 +16,7 @@ use crate::format;
 use crate::format::text::hex;
 
 /// The longest text that a function gives, in bytes.
-const BYTES_MAX: usize = 1 << 20;
+pub(super) const BYTES_MAX: usize = 1 << 20;
 /// The most that all texts of a column have together: less than what its offsets can tell.
 const COLUMN_BYTES_MAX: usize = 1 << 30;
 

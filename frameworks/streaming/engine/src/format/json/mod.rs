@@ -19,7 +19,7 @@ pub(crate) use self::nested::{Kind, Node};
 pub(super) use self::nested::{fits, write as write_nested};
 pub(crate) use self::nested::{is_nested, nested_of, nested_texts};
 pub use self::path::Step;
-pub(crate) use self::path::json_value;
+pub(crate) use self::path::{json_exists, json_members, json_value};
 use super::Unfit;
 
 /// A record without the prefix of Confluent's Schema Registry: a zero, which begins no JSON, and the schema's id in four bytes.

@@ -18,20 +18,33 @@ pub enum Step {
 /// array as it stands. Of members of one name the last
 /// counts. There is none where the text is not JSON.
 pub(crate) fn json_value(text: &str, steps: &[Step], whole: bool, into: &mut String) -> Option<()> {
-    if steps.len() > DEPTH_MAX {
-        return None;
-    }
-    let begin = into.len();
-    let mut search = Search {
-        scanner: Scanner::new(text.as_bytes()),
-        unescaped: Vec::new(),
-        into,
-        begin,
-        whole,
-    };
-    let found = search.value(steps).ok()?;
+    let wanted = if whole { Wanted::Container } else { Wanted::Scalar };
+    Search::new(text, wanted, into).finds(steps).then_some(())
+}
+
+/// Whether a text is JSON and has a value at a path, be it `null`.
+pub(crate) fn json_exists(text: &str, steps: &[Step]) -> bool {
+    Search::new(text, Wanted::Presence, &mut String::new()).finds(steps)
+}
+
+/// The members of a text that is a JSON object. Strings are unescaped, `null` is None, and other values are as they were written.
+pub(crate) fn json_members(text: &str) -> Option<Vec<(String, Option<String>)>> {
+    let mut value = String::new();
+    let mut search = Search::new(text, Wanted::Any, &mut value);
+    let members = search.members().ok()?;
     search.scanner.space();
-    (found && search.scanner.is_at_end()).then_some(())
+    search.scanner.is_at_end().then_some(members)
+}
+
+/// Which values at the end of a path count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Scalar,
+    Container,
+    /// All but `null`.
+    Any,
+    /// All, and none is copied.
+    Presence,
 }
 
 struct Search<'a, 'b> {
@@ -40,10 +53,50 @@ struct Search<'a, 'b> {
     into: &'b mut String,
     /// Where in `into` the value is.
     begin: usize,
-    whole: bool,
+    wanted: Wanted,
 }
 
-impl Search<'_, '_> {
+impl<'a, 'b> Search<'a, 'b> {
+    fn new(text: &'a str, wanted: Wanted, into: &'b mut String) -> Search<'a, 'b> {
+        Search {
+            scanner: Scanner::new(text.as_bytes()),
+            unescaped: Vec::new(),
+            begin: into.len(),
+            into,
+            wanted,
+        }
+    }
+
+    /// Whether the whole text is JSON and has a wanted value at the path.
+    fn finds(&mut self, steps: &[Step]) -> bool {
+        let found = steps.len() <= DEPTH_MAX && self.value(steps).is_ok_and(|found| found);
+        self.scanner.space();
+        found && self.scanner.is_at_end()
+    }
+
+    fn members(&mut self) -> Result<Vec<(String, Option<String>)>, Malformed> {
+        let mut members = Vec::new();
+        self.expect(b'{')?;
+        let mut is_done = self.expect(b'}').is_ok();
+        while !is_done {
+            if self.scanner.space() != b'"' {
+                return Err(Malformed);
+            }
+            self.take()?;
+            let key = self.into.clone();
+            self.expect(b':')?;
+            members.push((key, self.value(&[])?.then(|| self.into.clone())));
+            is_done = self.ends(b'}')?;
+        }
+        Ok(members)
+    }
+
+    fn expect(&mut self, byte: u8) -> Result<(), Malformed> {
+        (self.scanner.space() == byte)
+            .then(|| self.scanner.step())
+            .ok_or(Malformed)
+    }
+
     /// Passes over a value, and says whether it has something at the path.
     fn value(&mut self, steps: &[Step]) -> Result<bool, Malformed> {
         match (steps.split_first(), self.scanner.space()) {
@@ -63,15 +116,16 @@ impl Search<'_, '_> {
     fn take(&mut self) -> Result<bool, Malformed> {
         self.into.truncate(self.begin);
         let next = self.scanner.peek();
-        if self.whole && !matches!(next, b'{' | b'[') {
-            return self.pass();
+        match (self.wanted, matches!(next, b'{' | b'[')) {
+            (Wanted::Presence, _) => return self.pass().map(|_| true),
+            (Wanted::Scalar, true) | (Wanted::Container, false) => return self.pass(),
+            _ => {}
         }
         let found = match next {
             b'"' => match self.scanner.string(&mut self.unescaped)? {
                 Text::Plain(text) => text,
                 Text::Escaped => &self.unescaped,
             },
-            b'{' | b'[' if !self.whole => return self.pass(),
             b'n' => return self.pass(),
             _ => self.scanner.value(&mut self.unescaped)?,
         };

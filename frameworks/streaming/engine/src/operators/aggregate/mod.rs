@@ -327,7 +327,9 @@ impl WindowAggregate {
                 columns.extend([bound(window), bound(slices.end_of_window(window))]);
             }
             columns.extend(pane.results(slots));
-            let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
+            // DISTINCT of constants has no columns.
+            let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(slots.len()));
+            let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows);
             output.give(batch.expect("the columns are those that were planned"));
         }
     }

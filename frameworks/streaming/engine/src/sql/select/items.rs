@@ -1,12 +1,13 @@
 //! The select list, with the expressions of HAVING, QUALIFY and ORDER BY.
 
 use sqlparser::ast::{
-    Distinct, Expr as Ast, Ident, ObjectName, OrderByExpr, Query, Select, SelectItem, SelectItemQualifiedWildcardKind,
+    Distinct, Expr as Ast, Ident, ObjectName, OrderByExpr, Select, SelectItem, SelectItemQualifiedWildcardKind,
     Spanned, WildcardAdditionalOptions,
 };
 use sqlparser::tokenizer::Span;
 
 use super::{QUALIFY, added, has_over, plain_text, whole_number};
+use crate::sql::single::Subquery;
 use crate::expr::{Expr, Value, accepted};
 use crate::sql::aggregate::Wanted;
 use crate::sql::error::Refusal;
@@ -42,12 +43,12 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    /// `queries` takes the queries that are values and are not planned yet.
+    /// `queries` collects the subqueries that are not planned yet.
     pub(super) fn of(
         select: &Select,
         order: &[OrderByExpr],
         relation: &Relation,
-        queries: Option<&mut Vec<Query>>,
+        queries: Option<&mut Vec<Subquery>>,
     ) -> Result<Asked, Refusal> {
         let (mut wanted, mut ranking) = (Vec::new(), None);
         let mut overs = Overs {
@@ -83,7 +84,7 @@ impl Asked {
             binder.columns = &relation.columns;
         }
         binder.ranking = None;
-        items.extend(ordered_by(select, order, &items, &mut binder));
+        items.extend(ordered_by(select, order, &items, &mut binder)?);
         binder.overs = None;
         binder.columns = &columns;
         let having = select
@@ -180,7 +181,7 @@ impl Outer {
 }
 
 /// What rows are told apart or ordered by that is no column of the result.
-fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &mut Binder<'_>) -> Vec<Item> {
+fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &mut Binder<'_>) -> Result<Vec<Item>, Refusal> {
     let result: Vec<Column> = items
         .iter()
         .filter(|item| !item.hidden)
@@ -194,9 +195,9 @@ fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &m
     // A name of the result comes before one of the rows that it is made of.
     let others = all.filter(|ast| whole_number(ast).is_none() && Binder::new(&result).bind(ast).is_err());
     let item = |ast: &Ast| {
-        Some(Item {
+        Ok(Item {
             name: added(ast),
-            expr: binder.bind(ast).ok()?,
+            expr: binder.bind(ast)?,
             span: ast.span(),
             hidden: true,
         })
@@ -205,7 +206,8 @@ fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &m
     let is_known = |item: &Item| {
         select.distinct != Some(Distinct::Distinct) || result.iter().any(|column| column.expr == item.expr)
     };
-    others.filter_map(item).filter(is_known).collect()
+    let others = others.map(item).collect::<Result<Vec<Item>, Refusal>>()?;
+    Ok(others.into_iter().filter(is_known).collect())
 }
 
 fn items(select: &Select, relation: &Relation, binder: &mut Binder<'_>) -> Result<Vec<Item>, Refusal> {

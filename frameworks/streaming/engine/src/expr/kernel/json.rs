@@ -1,0 +1,119 @@
+//! Functions that build and inspect JSON. A MAP is a JSON object.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use arrow_array::builder::{ListBuilder, StringBuilder};
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef, BooleanArray, ListArray};
+use arrow_buffer::OffsetBuffer;
+
+use super::text::{BYTES_MAX, texts};
+use super::{Operand, Texts};
+use crate::batch::Field;
+use crate::expr::{Matcher, Step};
+use crate::format;
+
+/// Objects of keys and JSON values, in turn. An object with a NULL key is NULL.
+pub(super) fn objects(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
+    texts(rows, |row, into| {
+        into.push('{');
+        for member in operands.chunks_exact(2) {
+            let key = member[0].texts().get(row)?;
+            if let Some(value) = member[1].texts().get(row).or(keeps_nulls.then_some("null")) {
+                push_key(key, into)?;
+                into.push_str(value);
+            }
+        }
+        into.push('}');
+        Some(())
+    })
+}
+
+/// Arrays of JSON values.
+pub(super) fn arrays(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
+    texts(rows, |row, into| {
+        into.push('[');
+        for element in operands {
+            if let Some(value) = element.texts().get(row).or(keeps_nulls.then_some("null")) {
+                push_comma(into)?;
+                into.push_str(value);
+            }
+        }
+        into.push(']');
+        Some(())
+    })
+}
+
+/// Starts the next entry of an object or array. None once the text is too long.
+fn push_comma(into: &mut String) -> Option<()> {
+    if into.len() > 1 {
+        into.push(',');
+    }
+    (into.len() <= BYTES_MAX).then_some(())
+}
+
+fn push_key(key: &str, into: &mut String) -> Option<()> {
+    push_comma(into)?;
+    into.push_str(&serde_json::to_string(key).ok()?);
+    into.push(':');
+    Some(())
+}
+
+/// Values as JSON, as they are written within an array.
+pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
+    let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
+    let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
+    let arrays = format::nested_texts(&ListArray::new(item, offsets, Arc::clone(values), None));
+    let arrays = arrays.as_string::<i32>();
+    texts(values.len(), |row, into| {
+        let element = arrays.value(row).strip_prefix('[')?.strip_suffix(']')?;
+        values.is_valid(row).then(|| into.push_str(element))
+    })
+}
+
+pub(super) fn exists(json: Texts<'_>, steps: &[Step], rows: usize) -> ArrayRef {
+    let found = (0..rows).map(|row| Some(format::json_exists(json.get(row)?, steps)));
+    Arc::new(found.collect::<BooleanArray>())
+}
+
+/// Appends the map of a text like `a=1,b=2`. A key without a delimiter has the value NULL, and empty pairs are skipped.
+pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, into: &mut String) -> Option<()> {
+    let (pairs, keys) = (pairs.as_regex()?, keys.as_regex()?);
+    let entries = pairs.split(text).filter(|pair| !pair.is_empty()).map(|pair| {
+        let mut parts = keys.splitn(pair, 2);
+        (parts.next().unwrap_or_default(), parts.next())
+    });
+    into.push('{');
+    for (key, value) in last_of_each(entries) {
+        push_key(key, into)?;
+        into.push_str(&serde_json::to_string(&value).ok()?);
+    }
+    into.push('}');
+    Some(())
+}
+
+/// The keys or the values of maps. A text that is no JSON object gives NULL.
+pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
+    let mut builder = ListBuilder::new(StringBuilder::new());
+    for row in 0..rows {
+        let entries = maps.get(row).and_then(format::json_members).map(last_of_each);
+        let part = |(key, value)| if wants_keys { Some(key) } else { value };
+        builder.append_option(entries.map(|entries| entries.into_iter().map(part)));
+    }
+    Arc::new(builder.finish())
+}
+
+/// Each key once, where it first comes, with its last value.
+fn last_of_each<K: Clone + Eq + Hash, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
+    let (mut kept, mut places) = (Vec::<(K, V)>::new(), HashMap::new());
+    for (key, value) in entries {
+        let place = *places.entry(key.clone()).or_insert(kept.len());
+        match kept.get_mut(place) {
+            Some(known) => known.1 = value,
+            None => kept.push((key, value)),
+        }
+    }
+    kept
+}

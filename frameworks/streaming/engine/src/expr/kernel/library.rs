@@ -1,0 +1,96 @@
+//! The kernels of the library: base64, arrays and time zones here, JSON and URLs in files of their own.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::TimestampMillisecondType;
+use arrow_array::{Array, ArrayRef, BinaryArray, ListArray, TimestampMillisecondArray, UInt32Array, new_null_array};
+use arrow_buffer::OffsetBuffer;
+use arrow_row::{RowConverter, SortField};
+use arrow_schema::ArrowError;
+use arrow_select::take::take;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::text::texts;
+use super::{Operand, json, url};
+use crate::batch::DataType;
+use crate::expr::library::Library;
+use crate::expr::zone::Zone;
+use crate::format;
+
+pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
+    let text = |place: usize, row: usize| operands[place].texts().get(row);
+    match function {
+        Library::Assert(_) => operands[0].spread(rows),
+        Library::JsonObject { keeps_nulls } => json::objects(operands, *keeps_nulls, rows),
+        Library::JsonArray { keeps_nulls } => json::arrays(operands, *keeps_nulls, rows),
+        Library::JsonString => json::serialized(&operands[0].spread(rows)),
+        Library::Json => texts(rows, |row, into| {
+            let text = text(0, row)?;
+            format::json_exists(text, &[]).then(|| into.push_str(text.trim()))
+        }),
+        Library::JsonExists(steps) => json::exists(operands[0].texts(), steps, rows),
+        Library::StrToMap(pairs, keys) => texts(rows, |row, into| json::map_of(text(0, row)?, pairs, keys, into)),
+        Library::MapKeys => json::map_entries(operands[0].texts(), true, rows),
+        Library::MapValues => json::map_entries(operands[0].texts(), false, rows),
+        Library::ArrayDistinct => {
+            distinct(operands[0].spread(rows).as_list()).unwrap_or_else(|_| new_null_array(data_type, rows))
+        }
+        Library::ParseUrl(part) => texts(rows, |row, into| {
+            let found = url::part(text(0, row)?, *part)?;
+            into.push_str(match operands.len() {
+                1 => found,
+                _ => url::parameter(found, text(1, row)?)?,
+            });
+            Some(())
+        }),
+        Library::UrlEncode => texts(rows, |row, into| text(0, row).map(|text| url::encode(text, into))),
+        Library::UrlDecode => texts(rows, |row, into| url::decode(text(0, row)?, into)),
+        Library::ToBase64 => {
+            let bytes = operands[0].spread(rows);
+            let bytes = bytes.as_binary::<i32>();
+            texts(rows, |row, into| {
+                bytes
+                    .is_valid(row)
+                    .then(|| STANDARD.encode_string(bytes.value(row), into))
+            })
+        }
+        Library::FromBase64 => {
+            let decoded = (0..rows).map(|row| format::text::base64(text(0, row)?.as_bytes()));
+            Arc::new(decoded.collect::<BinaryArray>())
+        }
+        Library::ToLocalTime => by_zone(operands, rows, Zone::clock),
+        Library::FromLocalTime => by_zone(operands, rows, Zone::moment),
+    }
+}
+
+/// Converts timestamps by the zones that the second operand names. An unknown zone gives NULL.
+fn by_zone(operands: &[Operand], rows: usize, convert: fn(&Zone, i64) -> Option<i64>) -> ArrayRef {
+    let (times, names) = (operands[0].values::<TimestampMillisecondType>(), operands[1].texts());
+    let mut zones: HashMap<&str, Option<Zone>> = HashMap::new();
+    let converted = (0..rows).map(|row| {
+        let zone = zones
+            .entry(names.get(row)?)
+            .or_insert_with_key(|name| Zone::new(name).ok());
+        convert(zone.as_ref()?, times.get(row)?)
+    });
+    Arc::new(converted.collect::<TimestampMillisecondArray>())
+}
+
+fn distinct(lists: &ListArray) -> Result<ArrayRef, ArrowError> {
+    let (item, offsets, values, nulls) = lists.clone().into_parts();
+    let converter = RowConverter::new(vec![SortField::new(values.data_type().clone())])?;
+    let elements = converter.convert_columns(std::slice::from_ref(&values))?;
+    let (mut kept, mut lengths, mut seen) = (Vec::new(), Vec::with_capacity(lists.len()), HashSet::new());
+    for range in offsets.windows(2) {
+        let places = range[0] as u32..range[1] as u32;
+        kept.extend(places.filter(|place| seen.insert(elements.row(*place as usize))));
+        lengths.push(seen.len());
+        seen.clear();
+    }
+    let values = take(&values, &UInt32Array::from(kept), None)?;
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    Ok(Arc::new(ListArray::try_new(item, offsets, values, nulls)?))
+}
