@@ -173,7 +173,7 @@ struct KafkaSplit {
     split: String,
     layout: Layout,
     batcher: Batcher,
-    /// Values say which rows are deleted; a record without one follows for Kafka alone, and says nothing more.
+    /// Values say which rows are deleted; the format also reads the key of a tombstone.
     has_changes: bool,
     records: vec::IntoIter<ConsumerRecord>,
     /// Behind the last record that was given; none until it is known where the partition begins.
@@ -212,9 +212,6 @@ impl Split for KafkaSplit {
             if !deletions.is_empty() {
                 intake.batches.push(self.layout.deletions(&deletions));
                 deletions.clear();
-            }
-            if self.has_changes && record.value.is_none() {
-                continue;
             }
             if self.record(&record, &mut decoded) && !self.layout.is_plain() {
                 kept.push(record);
@@ -276,24 +273,23 @@ impl KafkaSplit {
         let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
         let value = record.value.as_deref();
         decoded.bytes += (key_bytes + value.map_or(0, <[u8]>::len)) as u64;
-        let checked = self
-            .layout
-            .check(record)
-            .and_then(|()| value.ok_or_else(|| Unfit::new("no value")));
-        match checked {
-            Ok(value) => {
-                let known = |batcher: &Batcher, decoded: &Intake| (batcher.rows(), decoded.batches.len());
-                let before = known(&self.batcher, decoded);
-                self.batcher.record(value, place, decoded);
-                known(&self.batcher, decoded) != before
+        let known = |batcher: &Batcher, decoded: &Intake| (batcher.rows(), decoded.batches.len());
+        let before = known(&self.batcher, decoded);
+        match (self.layout.check(record), value) {
+            (Ok(()), Some(value)) => self.batcher.record(value, place, decoded),
+            (checked, None) if self.has_changes => {
+                if let (Ok(()), Some(key)) = (checked, &record.key) {
+                    self.batcher.tombstone(key, decoded);
+                }
             }
-            Err(unfit) => {
+            (checked, _) => {
+                let unfit = checked.err().unwrap_or_else(|| Unfit::new("no value"));
                 decoded
                     .rejected
                     .push(Rejected::new(&unfit, place(), value.unwrap_or_default()));
-                false
             }
         }
+        known(&self.batcher, decoded) != before
     }
 
     fn refill(&mut self) -> Result<Progress, ConnectError> {
