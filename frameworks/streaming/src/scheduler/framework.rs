@@ -71,6 +71,8 @@ pub struct Streaming {
     pub(super) framework: Framework,
     pub(super) store: Store,
     clock: Clock,
+    /// The time of the last tick.
+    ticked_at: Millis,
     pub(super) jobs: BTreeMap<String, Job>,
     /// What was last seen to count of the jobs' snapshots, with its version.
     pub(super) counts: HashMap<String, (Current, u64)>,
@@ -137,6 +139,7 @@ impl Streaming {
             config,
             framework,
             store,
+            ticked_at: clock.now(),
             clock,
             jobs,
             counts: HashMap::new(),
@@ -534,6 +537,11 @@ impl Scheduler for Streaming {
 
     async fn tick(&mut self, context: &mut Context<Message>) {
         let now = self.now();
+        // Timeouts are counted in ticks, so that workers are not blamed for a pause of this process or its event loop.
+        let late = now.saturating_sub(std::mem::replace(&mut self.ticked_at, now) + whole_millis(TICK));
+        if late > whole_millis(TICK) {
+            self.jobs.values_mut().for_each(|job| job.paused(now, late));
+        }
         if !context.is_connected() {
             self.jobs.values_mut().for_each(|job| job.is_deaf(now));
         }

@@ -7,6 +7,7 @@
 //! Each of the three has as long as the job says (`silence_ms`). Where only a start was slow, it must not be ended again and
 //! again: an attempt that never came to compute gives the next one twice the time, and whatever a start once took, twice that
 //! is granted from then on. A host that answers, though its agent says nothing of a task, has more time for the same reason.
+//! So has a silent worker 0 while all hosts answer: it is more often overloaded than hung.
 
 use super::{Active, Effect, Job, Knock, Stage, Task};
 use crate::report::Stop;
@@ -22,7 +23,7 @@ const STOP_MS: Millis = 10_000;
 const FAREWELL_MS: Millis = 5_000;
 /// The longest that workers may take to start, however often less was too short.
 const START_MAX_MS: Millis = 60_000;
-/// So many times longer may a launch take on a host that answers.
+/// So many times longer may a launch or a silence last on hosts that answer.
 const ANSWERING_HOST: Millis = 3;
 /// After so long without a sign of life it is looked whether the hosts answer.
 const DOUBT_MS: Millis = 1_000;
@@ -54,6 +55,22 @@ impl Job {
     pub fn is_doubtful(&self, now: Millis) -> bool {
         self.active()
             .is_some_and(|active| !active.connected || now.saturating_sub(active.heard) >= DOUBT_MS)
+    }
+
+    /// Extends its timeouts by a time in which the scheduler did not run.
+    pub(crate) fn paused(&mut self, now: Millis, pause: Millis) {
+        let Stage::Active(active) = &mut self.stage else { return };
+        let stopping = active.stopping.as_mut().map(|stopping| &mut stopping.since);
+        let starts = [
+            Some(&mut active.launched),
+            active.begun.as_mut(),
+            Some(&mut active.heard),
+            active.done.as_mut(),
+            stopping,
+        ];
+        for start in starts.into_iter().flatten() {
+            *start = (*start + pause).min(now);
+        }
     }
 
     /// Time has passed.
@@ -94,8 +111,10 @@ impl Job {
         }
         if active.connected {
             let silent_ms = since(active.heard);
+            let hosts_answer = active.knocks.iter().all(|knock| *knock == Some(Knock::Answered));
+            let timeout = self.record.spec().silence_ms * if hosts_answer { ANSWERING_HOST } else { 1 };
             // Of workers that never answered here nothing else was to be expected.
-            let is_silent = active.answered && silent_ms >= self.record.spec().silence_ms;
+            let is_silent = active.answered && silent_ms >= timeout;
             return is_silent.then(|| Expired {
                 why: format!("no sign of life for {silent_ms} ms"),
                 silent: active.on_silent_hosts(),
