@@ -16,6 +16,11 @@ pub const ASSIGNMENT_VARIABLE: &str = "PROFFER_STREAM_ASSIGNMENT";
 /// The environment variable that holds the secret of an attempt. Its workers know each other by it, and encrypt what they say from host to host.
 pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 
+/// The environment variable that holds the version of the job's entry at which a user last chose the job's state, by a savepoint or
+/// by a new run; 0 if nobody did. Workers ignore the commit records of attempts that began earlier. An older scheduler does not set
+/// it, and then workers neither read nor write commit records.
+pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
+
 /// What a worker is to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {

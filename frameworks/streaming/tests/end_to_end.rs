@@ -303,6 +303,29 @@ async fn a_job_goes_on_without_its_scheduler_and_with_another_script() {
 }
 
 #[tokio::test]
+async fn a_pause_of_the_scheduler_restarts_nothing_and_a_savepoint_still_goes_back() {
+    let mut scene = Scene::start("silence_ms: 1000").await;
+    let before = scene.until_running_after(0).await;
+    scene.until("a report", |job| job.report.is_some()).await;
+    // This blocks the runtime of the scheduler and the master, for longer than a silent worker is tolerated.
+    std::thread::sleep(Duration::from_millis(3_300));
+    let committed = scene.status().unwrap().committed;
+    let after = scene.until("snapshots", |job| job.committed > committed + 8).await;
+    assert_eq!((&after.attempt, after.restarts), (&before.attempt, before.restarts));
+
+    // The commit records in the store do not override the user's choice.
+    scene.change(Change::Stop).await;
+    let stopped = scene.until("the end", |job| job.outcome.is_some()).await;
+    let savepoint = stopped.savepoints[0].epoch;
+    scene.change(Change::Restart(None)).await;
+    scene.until("snapshots", |job| job.committed > savepoint + 8).await;
+    scene.change(Change::Restart(Some(savepoint))).await;
+    scene.until("the savepoint", |job| job.committed == savepoint).await;
+    let resumed = scene.until("a snapshot", |job| job.committed > savepoint).await;
+    assert!(!resumed.last_failure.unwrap_or_default().contains("backup"));
+}
+
+#[tokio::test]
 async fn a_worker_that_is_stopped_before_it_connects_is_replaced() {
     let mut scene = Scene::start("workers: 2, silence_ms: 1500").await;
     scene.agent.stops_next = true;

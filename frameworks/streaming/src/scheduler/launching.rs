@@ -17,7 +17,7 @@ use super::job::{Need, Outlook};
 use super::record::{Attempt, Millis, Worker};
 use super::shortfall::{Search, Shortfall};
 use super::{StoreError, script, worker};
-use crate::assignment::{Assignment, snapshot_key};
+use crate::assignment::{Assignment, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::last_words_key;
 
 /// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
@@ -232,7 +232,11 @@ impl Streaming {
             self.now(),
             &places,
         );
-        let record = job.with(attempt.clone());
+        let mut record = job.with(attempt.clone());
+        // The first attempt of a new id discards no state. Any commit record that it finds is newer than a restored backup.
+        if job.record().begin.is_some() && job.record().attempt.is_some() {
+            record.reset_version = version;
+        }
         if let Err(error) = self.store.keep(&record).await {
             return self.postpone(context, name, offers, Err(error));
         }
@@ -261,7 +265,8 @@ impl Streaming {
         for (index, (worker, place)) in attempt.workers.iter().zip(&places).enumerate() {
             assignment.index = index;
             let task = worker::task(spec, &self.config, &assignment, &worker.task_id, place);
-            let task = worker::with_secret(task, &secret);
+            let task = worker::with_secret(task, SECRET_VARIABLE, &secret);
+            let task = worker::with_secret(task, RESET_VARIABLE, &record.reset_version.to_string());
             gang = gang.info(worker::with_credential(task, credential.clone()));
         }
         tracing::info!(

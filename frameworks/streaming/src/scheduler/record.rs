@@ -47,6 +47,9 @@ pub struct Record {
     /// Earlier planner versions, oldest first, each after the last attempt that had it. Savepoints outlive a change of the version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_planners: Vec<(u64, u32)>,
+    /// The value of [`RESET_VARIABLE`](crate::assignment::RESET_VARIABLE) for its workers.
+    #[serde(default)]
+    pub reset_version: u64,
 }
 
 /// What is wanted of a job, and what was before.
@@ -208,6 +211,7 @@ impl Record {
             outcome: None,
             ended_ms: None,
             former_planners: Vec::new(),
+            reset_version: 0,
         }
     }
 

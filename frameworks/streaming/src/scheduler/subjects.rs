@@ -214,7 +214,18 @@ fn told(job: &JobStatus, past: &Past) -> Told {
                 )
             }
         }
-        (None, JobPhase::Starting) => says(Condition::Changing, "starting", format!("{name} starts.")),
+        (None, JobPhase::Starting) => match job.report.as_ref().and_then(|report| report.troubles.first()) {
+            None => says(Condition::Changing, "starting", format!("{name} starts.")),
+            Some(trouble) => Told {
+                finding: Some("job-behind"),
+                reason: Some(trouble.text.clone()),
+                ..says(
+                    Condition::Troubled,
+                    "starting",
+                    format!("{name} does not run: its start is delayed."),
+                )
+            },
+        },
         (None, JobPhase::Draining) => says(
             Condition::Changing,
             "draining",

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use super::Config;
 use super::record::Worker;
 use super::spec::JobSpec;
-use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, SECRET_VARIABLE, Savepoint, Tuning};
+use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Savepoint, Tuning};
 use crate::report::{Status, Stop, StopRequest};
 
 /// How long a worker may take to end when somebody else kills its task.
@@ -144,11 +144,11 @@ pub(super) fn with_credential(mut task: TaskInfo, credential: Option<String>) ->
     task
 }
 
-/// The task with what only the workers of its attempt know.
-pub(super) fn with_secret(mut task: TaskInfo, secret: &str) -> TaskInfo {
+/// The task with a variable that only its worker sees.
+pub(super) fn with_secret(mut task: TaskInfo, name: &str, secret: &str) -> TaskInfo {
     let command = task.command.as_mut();
     if let Some(environment) = command.and_then(|command| command.environment.as_mut()) {
-        environment.variables.push(secret_variable(SECRET_VARIABLE, secret));
+        environment.variables.push(secret_variable(name, secret));
     }
     task
 }

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::lead::Counted;
 use super::rates::now_ms;
+use super::recovery::{Ahead, Recorder};
 use super::shell::Input;
 use super::snapshots::Chore;
 use crate::assignment::{Assignment, Current, Ended, Savepoint, Total, snapshot_key};
@@ -31,6 +32,8 @@ pub(super) enum Wish {
     },
     /// The job has ended, and its steps had done this.
     End(Ended, Vec<Total>),
+    /// The masters have lost this. The attempt ends when they have it again.
+    CatchUp(Ahead),
 }
 
 /// Writes the entry of the job.
@@ -41,6 +44,7 @@ pub(super) struct Committer {
     attempt: u64,
     current: Current,
     version: u64,
+    recorder: Option<Recorder>,
     chores: blocking::Sender<Chore>,
     tell: mpsc::UnboundedSender<Input>,
 }
@@ -74,6 +78,7 @@ impl Committer {
             attempt: assignment.attempt,
             current: assignment.begin.clone(),
             version: assignment.version,
+            recorder: Recorder::of(assignment),
             chores,
             tell,
         }
@@ -93,8 +98,11 @@ impl Committer {
                         current.ended = Some(ended);
                         current.totals.clone_from(&totals);
                     };
-                    let written = self.write(end).await;
-                    written.map(|()| Input::EndKnown).map_err(Stuck::from)
+                    self.commit(end).await.map(|()| Input::EndKnown).map_err(Stuck::from)
+                }
+                Wish::CatchUp(ahead) => {
+                    let written = self.write(|current| ahead.apply(current)).await;
+                    written.map(|()| Input::CaughtUp).map_err(Stuck::from)
                 }
             };
             let input = match done {
@@ -119,7 +127,7 @@ impl Committer {
         };
         let before = self.current.epoch;
         let at_ms = now_ms();
-        self.write(|current| {
+        self.commit(|current| {
             current.epoch = manifest.epoch;
             // An earlier attempt may have ended, and the job was started again.
             current.ended = None;
@@ -145,6 +153,17 @@ impl Committer {
         };
         let _ = self.chores.send(Chore::Sweep(manifest, kept.collect()));
         Ok(Input::Counted(counted))
+    }
+
+    /// Changes the entry, and then the [commit record](super::recovery) in the store.
+    async fn commit(&mut self, change: impl Fn(&mut Current)) -> Result<(), Fenced> {
+        self.write(change).await?;
+        let Some(recorder) = self.recorder else { return Ok(()) };
+        let (tell, written) = oneshot::channel();
+        let _ = self.chores.send(Chore::Record(recorder.record(&self.current), tell));
+        written
+            .await
+            .map_err(|_| Fenced("the thread that writes manifests has ended".to_owned()))
     }
 
     /// Changes the entry. `change` may be called again on what somebody else has made of it.
@@ -197,7 +216,11 @@ impl Committer {
         if current.attempt != self.attempt {
             return Err(Fenced(format!("attempt {} has the job", current.attempt)));
         }
-        (self.current, self.version) = (current, entry.version);
+        // Masters that were restored from a backup lack the commits and savepoints since.
+        if current.epoch >= self.current.epoch {
+            self.current = current;
+        }
+        self.version = entry.version;
         Ok(())
     }
 

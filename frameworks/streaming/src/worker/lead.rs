@@ -11,7 +11,7 @@ use super::control_messages::{Tally, Up};
 use super::coordination::{Crew, Effect};
 use super::pages::Refusal;
 use super::shell::Input;
-use super::snapshots;
+use super::{snapshots, troubles_of};
 use crate::assignment::{Assignment, Savepoint};
 use crate::report::Snapshot;
 
@@ -45,11 +45,7 @@ pub(super) struct Lead {
 impl Lead {
     /// Starts what commits snapshots.
     pub(super) fn new(assignment: &Assignment, state: &State, tell: &mpsc::UnboundedSender<Input>) -> Lead {
-        let troubles = tell.clone();
-        let chores = snapshots::keeper(assignment, move |text| {
-            let place = "manifests".to_owned();
-            let _ = troubles.send(Input::Trouble { place, text });
-        });
+        let chores = snapshots::keeper(assignment, troubles_of("manifests", tell));
         let (wishes, wished) = mpsc::unbounded_channel();
         tokio::spawn(Committer::new(assignment, state.clone(), chores, tell.clone()).serve(wished));
         Lead {
@@ -98,7 +94,9 @@ impl Lead {
     pub(super) fn stands_still(&mut self, computes: bool) -> Duration {
         // Whoever waits for a store, for the masters or for another system has said so.
         let is_known = self.tallies.iter().any(|tally| !tally.troubles.is_empty());
-        if is_known || !computes || self.crew.is_committing() {
+        // A worker sends its first measures when it has loaded its state, which takes as long as the state is large.
+        let is_loading = self.tallies.iter().any(|tally| tally.vertices.is_empty());
+        if is_known || is_loading || !computes || self.crew.is_committing() {
             self.moved_at = Instant::now();
         }
         self.moved_at.elapsed()

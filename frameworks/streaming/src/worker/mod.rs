@@ -13,7 +13,8 @@
 //! | `shell` | the loop that hears of everything |
 //! | `lead`, `coordination` | manage the whole job, on worker 0 |
 //! | `commit` | tells the masters what counts |
-//! | `snapshots`, `sharing`, `watchdog` | write and read snapshots, check that others find them, and report a store that hangs |
+//! | `recovery` | reads the snapshot from which the attempt begins |
+//! | `snapshots`, `sharing`, `watchdog` | write snapshots, check that others find them, and report a store that hangs |
 //! | `port`, `handshake`, `connections` | connect the workers |
 //! | `encryption`, `data_stream` | keep others out of these connections |
 //! | `control_messages` | what workers tell each other |
@@ -48,6 +49,7 @@ mod lead;
 mod pages;
 mod port;
 mod rates;
+mod recovery;
 mod sharing;
 mod shell;
 mod snapshots;
@@ -65,7 +67,7 @@ use proffer_sdk::proto::causes::with_causes;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
 use proffer_stream_engine::dataflow::{self, End, Event, Graph, Order, Restore, Settings, WrittenEpoch};
-use proffer_stream_engine::sql::{self, PlannerVersion};
+use proffer_stream_engine::sql;
 use timely::CommunicationConfig;
 use timely::communication::Hooks;
 use timely::communication::allocator::zero_copy::initialize::initialize_networking_from_sockets;
@@ -78,6 +80,7 @@ use self::data_stream::DataStream;
 use self::handshake::{JOB_BYTES_MAX, Member};
 use self::pages::Pages;
 use self::port::Door;
+use self::recovery::Start;
 use self::shell::{Input, Over, Shell};
 pub use self::snapshots::SNAPSHOT_WRITE;
 use crate::assignment::{ASSIGNMENT_VARIABLE, Assignment, Program, SECRET_VARIABLE};
@@ -228,15 +231,18 @@ async fn start(
     };
     tokio::spawn(Door::new(me.clone(), arrive, pages).serve(listener));
 
-    let restored = restore(assignment.clone(), deadline);
+    let restored = restore(assignment.clone(), deadline, &tell);
     let silence = Duration::from_millis(assignment.tuning.silence_ms);
     let connecting = connections::connect(&me, &assignment.peers, &mut arrivals, deadline, silence);
     let mesh = shell.during(connecting).await?.map_err(no_mesh)?;
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?begun.elapsed(), "connected to all peers");
     shell.connect(mesh.control);
     let restored = shell.during(restored).await?;
-    let restored = restored.unwrap_or_else(|_| Err("the thread that reads it has ended".to_owned()));
-    let (restore, state_version) = restored.map_err(|error| Over::because(Exit::Restore, error))?;
+    let restored = restored.map_err(|_| Over::because(Exit::Defect, "the thread that reads the snapshot has ended"))?;
+    let (restore, state_version) = match restored? {
+        Start::Restored(restore, version) => (restore, version),
+        Start::Outdated(ahead) => return Err(shell.catch_up(ahead).await),
+    };
     let build = move || {
         let (graph, version) = sql::for_state(state_version, &*build).map_err(|mismatch| mismatch.to_string())?;
         Ok((graph?, version))
@@ -248,18 +254,25 @@ async fn start(
     compute(assignment, mesh.data, restore, build, tell, orders)
 }
 
+/// Reads the snapshot on a thread of its own.
 fn restore(
     assignment: Assignment,
     deadline: Instant,
-) -> oneshot::Receiver<Result<(Restore, Option<PlannerVersion>), String>> {
+    tell: &mpsc::UnboundedSender<Input>,
+) -> oneshot::Receiver<Result<Start, Over>> {
     let (done, restored) = oneshot::channel();
-    let read = move || {
-        let restore = snapshots::restore(&assignment, deadline.into_std());
-        let place = assignment.begin.manifest.as_deref().unwrap_or_default();
-        done.send(restore.map_err(|error| format!("cannot read the snapshot {place}: {}", with_causes(&error))))
-    };
-    thread::spawn(read);
+    let trouble = troubles_of("restore", tell);
+    thread::spawn(move || drop(done.send(recovery::restore(&assignment, deadline.into_std(), trouble))));
     restored
+}
+
+/// A function that reports the trouble of a place, or its end.
+fn troubles_of(place: &'static str, tell: &mpsc::UnboundedSender<Input>) -> impl Fn(Option<String>) + use<> {
+    let tell = tell.clone();
+    move |text| {
+        let place = place.to_owned();
+        let _ = tell.send(Input::Trouble { place, text });
+    }
 }
 
 fn no_mesh(error: MeshError) -> Over {
@@ -330,12 +343,8 @@ fn compute(
 }
 
 fn writer(assignment: &Assignment, tell: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {
-    let (troubled, done) = (tell.clone(), tell.clone());
-    let trouble = move |text| {
-        let place = "snapshots".to_owned();
-        let _ = troubled.send(Input::Trouble { place, text });
-    };
-    snapshots::writer(assignment, trouble, move |report| {
+    let done = tell.clone();
+    snapshots::writer(assignment, troubles_of("snapshots", tell), move |report| {
         drop(done.send(Input::Written(report)))
     })
 }

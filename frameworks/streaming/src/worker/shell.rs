@@ -30,6 +30,7 @@ use super::exit;
 use super::lead::{Counted, Lead};
 use super::pages::{Question, Refusal};
 use super::rates::{self, Gauge, now_ms};
+use super::recovery::Ahead;
 use crate::assignment::{Assignment, Ended, Total};
 use crate::report::{Exit, LastWords, Phase, Status, Stop, Trouble, Vertex, last_words_key};
 
@@ -61,6 +62,8 @@ pub(super) enum Input {
     Counted(Counted),
     /// It is written that the job has ended.
     EndKnown,
+    /// The masters have again what a restore had lost.
+    CaughtUp,
     /// Somebody else has the job.
     Fenced(String),
     /// Nobody else finds the snapshots.
@@ -207,10 +210,18 @@ impl Shell {
             Phase::Running
         };
         self.committed_at = Instant::now();
-        match self.during(pending::<Infallible>()).await {
-            Err(over) => over,
-            Ok(never) => match never {},
-        }
+        self.until_over().await
+    }
+
+    /// Writes to the masters what they have lost, and ends the attempt.
+    pub(super) async fn catch_up(&mut self, ahead: Ahead) -> Over {
+        self.wish(Wish::CatchUp(ahead));
+        self.until_over().await
+    }
+
+    async fn until_over(&mut self) -> Over {
+        let Err(over) = self.during(pending::<Infallible>()).await;
+        over
     }
 
     /// Lets the others end first: to them, worker 0 would be lost.
@@ -270,6 +281,10 @@ impl Shell {
                 return self.carry_out(effects.unwrap_or_default());
             }
             Input::EndKnown => return self.carry_out(vec![Effect::Tell(Down::Home)]),
+            Input::CaughtUp => {
+                let why = "the masters were restored from a backup; the next attempt continues from the newest snapshot in the store";
+                return Err(Over::because(Exit::Fenced, why));
+            }
             Input::Fenced(why) => {
                 tracing::warn!(why, "fenced: ends");
                 return Err(Exit::Fenced.into());

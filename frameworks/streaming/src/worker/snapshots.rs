@@ -3,15 +3,13 @@
 //! What cannot be written is tried again for as long as the worker lives: the job goes on meanwhile, and its epochs wait.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use proffer_faults::Place;
 use proffer_sdk::proto::causes::with_causes;
-use proffer_stream_engine::dataflow::{Restore, WrittenEpoch};
-use proffer_stream_engine::key;
+use proffer_stream_engine::dataflow::WrittenEpoch;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report};
 use proffer_stream_engine::state::store::{Store, StoreError};
@@ -24,53 +22,11 @@ use crate::assignment::Assignment;
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 const AGAIN_AFTER_MAX: Duration = Duration::from_secs(2);
 /// An operation on the store that takes longer is reported.
-const SLOW_AFTER: Duration = Duration::from_secs(5);
+pub(super) const SLOW_AFTER: Duration = Duration::from_secs(5);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 /// Where a worker writes its part of a snapshot, so that a test can make the disk slow.
 pub const SNAPSHOT_WRITE: Place = Place("streaming-snapshot-before-write");
-
-/// Reads what this worker needs of the snapshot from which the attempt begins. Tries again until `deadline`.
-pub(super) fn restore(
-    assignment: &Assignment,
-    deadline: Instant,
-) -> Result<(Restore, Option<PlannerVersion>), StoreError> {
-    let (index, peers) = (assignment.index, assignment.peers.len());
-    if index == 0 {
-        protect(assignment)?;
-    }
-    let Some(path) = &assignment.begin.manifest else {
-        return Ok((Restore::new(0, key::owned(index, peers)), None));
-    };
-    loop {
-        let restored = Store::open(&assignment.store).and_then(|store| {
-            let (manifest, version) = store.read_snapshot(path)?;
-            Ok((store.restore(&manifest, index, peers)?, Some(version)))
-        });
-        match restored {
-            Err(error) if Instant::now() < deadline && !matches!(error, StoreError::Place { .. }) => {
-                tracing::warn!(error = with_causes(&error), "cannot read the snapshot yet");
-                thread::sleep(AGAIN_AFTER * 4);
-            }
-            restored => return restored,
-        }
-    }
-}
-
-/// Makes the job's existing snapshots private. Fails only for lack of permission: a store that is away is retried later.
-fn protect(assignment: &Assignment) -> Result<(), StoreError> {
-    let Ok(store) = Store::open(&assignment.store) else {
-        return Ok(());
-    };
-    match store.protect(&assignment.job) {
-        Err(StoreError::Directory { path, source }) if source.kind() == ErrorKind::PermissionDenied => {
-            return Err(StoreError::Directory { path, source });
-        }
-        Err(error) => tracing::warn!(error = with_causes(&error), "cannot make older snapshots private"),
-        Ok(()) => {}
-    }
-    Ok(())
-}
 
 /// Retries until it succeeds. The watchdog reports each failure, and an attempt that hangs.
 fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreError>) -> T {
@@ -80,7 +36,7 @@ fn insist<T>(watchdog: &Watchdog, mut attempt: impl FnMut() -> Result<T, StoreEr
         match attempt() {
             Ok(done) => return done,
             Err(error) => {
-                operation.failed(with_causes(&error));
+                operation.report(with_causes(&error));
                 thread::sleep(after);
                 after = (after * 2).min(AGAIN_AFTER_MAX);
             }
@@ -111,7 +67,7 @@ pub(super) fn writer(
     sender
 }
 
-fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a Store, StoreError> {
+pub(super) fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a Store, StoreError> {
     match store {
         Some(store) => Ok(store),
         none => Ok(none.insert(Store::open(place)?)),
@@ -123,6 +79,8 @@ fn open<'a>(store: &'a mut Option<Store>, place: &str) -> Result<&'a Store, Stor
 pub(super) enum Chore {
     /// Writes a manifest, and says where it is; or why it would be of no use.
     Keep(Manifest, PlannerVersion, oneshot::Sender<Result<String, String>>),
+    /// Writes the attempt's commit record.
+    Record(Vec<u8>, oneshot::Sender<()>),
     /// Removes what neither this snapshot needs nor those whose manifests are at these paths.
     Sweep(Manifest, Vec<String>),
 }
@@ -133,7 +91,7 @@ pub(super) fn keeper(
     trouble: impl Fn(Option<String>) + Send + 'static,
 ) -> mpsc::Sender<Chore> {
     let (sender, chores) = mpsc::channel::<Chore>();
-    let place = assignment.store.clone();
+    let (place, job, attempt) = (assignment.store.clone(), assignment.job.clone(), assignment.attempt);
     let mut witness = Witness::new(assignment);
     let watchdog = Watchdog::start(&place, SLOW_AFTER, trouble);
     spawn("manifests", move || {
@@ -150,6 +108,11 @@ pub(super) fn keeper(
                         let write = || open(&mut store, &place)?.write_snapshot(&manifest, version);
                         insist(&watchdog, write)
                     }));
+                }
+                Chore::Record(record, tell) => {
+                    let write = || open(&mut store, &place)?.write_commit_record(&job, attempt, record.clone());
+                    insist(&watchdog, write);
+                    let _ = tell.send(());
                 }
                 Chore::Sweep(manifest, savepoints) => {
                     if swept.is_some_and(|swept| swept.elapsed() < SWEEP_EVERY) {

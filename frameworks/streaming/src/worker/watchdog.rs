@@ -15,12 +15,12 @@ pub(super) struct Operation<'a>(&'a Watchdog);
 #[derive(Debug)]
 enum Progress {
     Began,
-    Failed(String),
+    Reported(String),
     Ended,
 }
 
 impl Watchdog {
-    /// `report` gets each failure, a text for every `timeout` without an answer, and `None` when such an operation has ended.
+    /// `report` gets each report of an operation, a text for every `timeout` without an answer, and `None` when such an operation has ended.
     pub(super) fn start(store: &str, timeout: Duration, report: impl Fn(Option<String>) + Send + 'static) -> Self {
         let (sender, progress) = mpsc::channel();
         let store = store.to_owned();
@@ -29,7 +29,7 @@ impl Watchdog {
                 let (mut since, mut is_reported) = (Instant::now(), false);
                 loop {
                     report(Some(match progress.recv_timeout(timeout) {
-                        Ok(Progress::Failed(text)) => {
+                        Ok(Progress::Reported(text)) => {
                             since = Instant::now();
                             text
                         }
@@ -59,9 +59,9 @@ impl Watchdog {
 }
 
 impl Operation<'_> {
-    /// Reports a failed attempt; the operation goes on with a retry.
-    pub(super) fn failed(&self, text: String) {
-        let _ = self.0.0.send(Progress::Failed(text));
+    /// Reports a failure that is retried, or slow progress.
+    pub(super) fn report(&self, text: String) {
+        let _ = self.0.0.send(Progress::Reported(text));
     }
 }
 

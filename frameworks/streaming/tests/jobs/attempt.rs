@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use proffer_sdk::state::{Outcome, State};
 use proffer_sdk::testing::FakeMaster;
 use proffer_streaming::assignment::{
-    ASSIGNMENT_VARIABLE, Assignment, Current, Program, SECRET_VARIABLE, Savepoint, Tuning, snapshot_key,
+    ASSIGNMENT_VARIABLE, Assignment, Current, Program, RESET_VARIABLE, SECRET_VARIABLE, Savepoint, Tuning, snapshot_key,
 };
 use proffer_streaming::report::{Exit, LastWords, Status, last_words_key};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -120,6 +120,15 @@ impl Job {
         })
     }
 
+    /// Returns the masters' entry to an earlier value, as the restore of a backup does.
+    pub(crate) fn restore_backup(&mut self, backup: &Current) {
+        let put = self
+            .state
+            .put(snapshot_key("bids"), serde_json::to_vec(backup).unwrap());
+        self.runtime.block_on(put).unwrap();
+        self.attempt = backup.attempt;
+    }
+
     fn spawn(&self, index: usize, begin: &Current, version: u64) -> Child {
         let own = || (self.store_directory().display().to_string(), Vec::new());
         let (mut store, environment) = self.store.clone().unwrap_or_else(own);
@@ -158,6 +167,7 @@ impl Job {
             .envs(environment)
             .envs(self.secrets.get(index).map(|secret| (SECRET_VARIABLE, secret)))
             .env(ASSIGNMENT_VARIABLE, serde_json::to_string(&assignment).unwrap())
+            .env(RESET_VARIABLE, "0")
             .env(BIDS_VARIABLE, serde_json::to_string(&self.bids).unwrap())
             .env("PROFFER_STREAM_LOG_LEVEL", "debug,hyper=info,h2=info,tower=info")
             .stdin(Stdio::null())

@@ -18,7 +18,7 @@ pub(crate) const PLACE: &str = "s3://data/streams";
 
 pub(crate) struct Bucket {
     objects: Objects,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Bucket {

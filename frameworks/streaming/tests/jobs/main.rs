@@ -3,6 +3,7 @@
 mod attempt;
 mod bids;
 mod bucket;
+mod recovery;
 mod relay;
 mod secrecy;
 mod upgrades;

@@ -8,10 +8,11 @@
 //! block: key group u16 (4096: common) · length u32 · bytes        all little-endian
 //! ```
 
-#[cfg(feature = "s3")]
-mod ca_bundle;
 pub mod codec;
 mod directory;
+mod download;
+#[cfg(feature = "s3")]
+mod http;
 pub mod manifest;
 mod manifest_file;
 pub mod place;
@@ -22,6 +23,7 @@ mod written;
 use std::ops::Range;
 
 pub use self::directory::SHARED_STORE_MODE;
+pub use self::download::Download;
 pub use self::restore::Restore;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 use crate::key::{KEY_GROUPS, KeyGroup};

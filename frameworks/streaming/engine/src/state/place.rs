@@ -65,18 +65,19 @@ fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_stor
     // Another one may have been chosen by the program that the engine is in.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = object_store::RetryConfig {
-        // After that it is told as trouble, and who writes snapshots tries on.
+        // After that the caller reports a trouble, and retries.
         retry_timeout: std::time::Duration::from_secs(5),
         ..object_store::RetryConfig::default()
     };
-    let mut bucket = AmazonS3Builder::from_env()
+    let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
+    let bucket = AmazonS3Builder::from_env()
         .with_bucket_name(name)
         .with_retry(retry)
         // Not every store that speaks this protocol can remove several objects by one request.
-        .with_disable_bulk_delete(true);
-    if let Some(file) = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()) {
-        bucket = bucket.with_http_connector(super::ca_bundle::CaBundle(file.into()));
-    }
+        .with_disable_bulk_delete(true)
+        .with_http_connector(super::http::Connector {
+            ca_bundle: ca_bundle.map(PathBuf::from),
+        });
     Ok(Arc::new(PrefixStore::new(bucket.build()?, prefix.clone())))
 }
 

@@ -3,22 +3,24 @@
 //! ```text
 //! <store>/<job id>/attempt-<n>/<epoch>-<worker>   the parts of one worker and epoch
 //! <store>/<job id>/attempt-<n>/<epoch>.json       the manifest of an epoch
+//! <store>/<job id>/attempt-<n>/committed          the commit record: which snapshot the attempt has committed last
 //! ```
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, WriteMultipart};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _, PutPayload, WriteMultipart};
+use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
-use super::manifest::{Manifest, PartPlace, Report};
+use super::manifest::{Manifest, PartPlace, Report, attempt_of};
 use super::place::Place;
-use super::{Restore, WrittenEpoch, concerns, directory, manifest_file};
+use super::{Download, Restore, WrittenEpoch, directory, manifest_file};
 use crate::expr::accepted::PlannerVersion;
-use crate::key;
 use crate::modes::PRIVATE;
 
 /// Why snapshots could not be written or read.
@@ -61,6 +63,19 @@ pub enum StoreError {
     },
 }
 
+impl StoreError {
+    /// Whether the store answered, and does not have the object.
+    pub fn is_not_found(&self) -> bool {
+        matches!(
+            self,
+            StoreError::Object {
+                source: object_store::Error::NotFound { .. },
+                ..
+            }
+        )
+    }
+}
+
 /// The snapshots of jobs. Its methods block.
 pub struct Store {
     runtime: Runtime,
@@ -69,9 +84,12 @@ pub struct Store {
     directory: Option<PathBuf>,
 }
 
-/// How large a part is of an object that is sent in parts, and how many are under way at a time.
+/// The least size of the parts of a multipart upload, how many are in flight, and how many S3 accepts.
 const PART_BYTES: usize = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
+const PARTS_MAX: usize = 10_000;
+
+const COMMIT_RECORD: &str = "committed";
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -169,12 +187,7 @@ impl Store {
     /// # Errors
     /// It could not be read, or is invalid.
     pub fn read_snapshot(&self, path: &str) -> Result<(Manifest, PlannerVersion), StoreError> {
-        let object = Path::from(path);
-        let bytes = self
-            .runtime
-            .block_on(async { self.objects.get(&object).await?.bytes().await })
-            .map_err(|source| failed("read", path, source))?;
-        manifest_file::decode(&bytes).map_err(|why| StoreError::Broken {
+        manifest_file::decode(&self.get(&Path::from(path))?).map_err(|why| StoreError::Broken {
             path: path.to_owned(),
             why,
         })
@@ -185,22 +198,70 @@ impl Store {
     /// # Errors
     /// An object of it could not be read.
     pub fn restore(&self, manifest: &Manifest, index: usize, peers: usize) -> Result<Restore, StoreError> {
-        let owned = key::owned(index, peers);
-        let mut restore = match manifest.epoch {
-            u64::MAX => Restore::finished(owned.clone()),
-            epoch => Restore::new(epoch, owned.clone()),
-        };
-        for part in &manifest.parts {
-            if concerns(part.groups, &owned) {
-                let object = Path::from(&*part.path);
-                let bytes = self
-                    .runtime
-                    .block_on(self.objects.get_range(&object, part.offset..part.offset + part.length))
-                    .map_err(|source| failed("read", &part.path, source))?;
-                restore.add(&part.participant, part.base, bytes.to_vec());
+        self.download(&mut Download::new(manifest, index, peers), |_| {})
+    }
+
+    /// Continues a download to its end. `progressed` is called whenever bytes have arrived.
+    ///
+    /// # Errors
+    /// An object could not be read. The next call resumes the download.
+    pub fn download(
+        &self,
+        download: &mut Download,
+        mut progressed: impl FnMut(&Download),
+    ) -> Result<Restore, StoreError> {
+        while let Some((path, range)) = download.next() {
+            let (before, wanted) = (download.progress().0, range.end - range.start);
+            let read = async {
+                let options = GetOptions::new().with_range(Some(range));
+                let object = self.objects.get_opts(&Path::from(&*path), options).await?;
+                let mut chunks = match self.directory {
+                    // The stream of a file has small chunks, each read by another task.
+                    Some(_) => stream::once(object.bytes()).boxed(),
+                    None => object.into_stream(),
+                };
+                while let Some(chunk) = chunks.try_next().await? {
+                    download.receive(&chunk);
+                    progressed(download);
+                }
+                Ok(())
+            };
+            self.runtime
+                .block_on(read)
+                .map_err(|source| failed("read", &path, source))?;
+            if download.progress().0 - before != wanted {
+                let why = "it is shorter than its manifest says".to_owned();
+                return Err(StoreError::Broken { path, why });
             }
         }
-        Ok(restore)
+        Ok(download.finish())
+    }
+
+    /// Replaces the commit record of an attempt.
+    ///
+    /// # Errors
+    /// It could not be written.
+    pub fn write_commit_record(&self, job: &str, attempt: u64, record: Vec<u8>) -> Result<(), StoreError> {
+        self.put(&format!("{job}/attempt-{attempt}/{COMMIT_RECORD}"), record.into())
+    }
+
+    /// Returns the highest attempt that has written anything, or 0, and the commit record of the highest attempt that has one.
+    ///
+    /// # Errors
+    /// The objects could not be listed, or the record could not be read or is invalid.
+    pub fn read_commit_record<T: DeserializeOwned>(&self, job: &str) -> Result<(u64, Option<T>), StoreError> {
+        let objects = self.list(job)?;
+        let attempt = |path: &&Path| attempt_of(path.as_ref());
+        let highest = objects.iter().filter_map(|path| attempt(&path)).max().unwrap_or(0);
+        let records = objects.iter().filter(|path| path.filename() == Some(COMMIT_RECORD));
+        let Some(path) = records.max_by_key(attempt) else {
+            return Ok((highest, None));
+        };
+        let record = serde_json::from_slice(&self.get(path)?).map_err(|error| StoreError::Broken {
+            path: path.to_string(),
+            why: error.to_string(),
+        })?;
+        Ok((highest, Some(record)))
     }
 
     /// Removes all objects of a job but those of a manifest, of the newer epochs of its attempt, of later attempts, and of the
@@ -217,7 +278,10 @@ impl Store {
         let may_go = |path: &str| {
             let rest = path.strip_prefix(&*manifest.job)?.strip_prefix("/attempt-")?;
             let (attempt, name) = rest.split_once('/')?;
-            let epoch = name.split(['-', '.']).next()?.parse::<u64>().ok()?;
+            let epoch = match name {
+                COMMIT_RECORD => u64::MAX,
+                _ => name.split(['-', '.']).next()?.parse().ok()?,
+            };
             Some((attempt.parse::<u64>().ok()?, epoch) < (manifest.attempt, manifest.epoch))
         };
         self.remove(&manifest.job, |path| {
@@ -233,14 +297,26 @@ impl Store {
         self.remove(job, |_| true)
     }
 
-    fn remove(&self, job: &str, is_unneeded: impl Fn(&str) -> bool) -> Result<usize, StoreError> {
-        let prefix = Path::from(job);
-        let listed = self.objects.list(Some(&prefix)).map_ok(|object| object.location);
-        let all: Vec<Path> = self
+    fn get(&self, object: &Path) -> Result<Bytes, StoreError> {
+        let read = self
             .runtime
+            .block_on(async { self.objects.get(object).await?.bytes().await });
+        read.map_err(|source| failed("read", object.as_ref(), source))
+    }
+
+    fn list(&self, job: &str) -> Result<Vec<Path>, StoreError> {
+        let listed = self
+            .objects
+            .list(Some(&Path::from(job)))
+            .map_ok(|object| object.location);
+        self.runtime
             .block_on(listed.try_collect())
-            .map_err(|source| failed("list", job, source))?;
-        let unneeded: Vec<_> = all
+            .map_err(|source| failed("list", job, source))
+    }
+
+    fn remove(&self, job: &str, is_unneeded: impl Fn(&str) -> bool) -> Result<usize, StoreError> {
+        let unneeded: Vec<_> = self
+            .list(job)?
             .into_iter()
             .filter(|path| is_unneeded(path.as_ref()))
             .map(Ok)
@@ -281,7 +357,8 @@ impl Store {
                 return self.objects.put(&object, bytes).await;
             }
             let upload = self.objects.put_multipart(&object).await?;
-            let mut upload = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
+            let part_bytes = PART_BYTES.max(bytes.content_length().div_ceil(PARTS_MAX));
+            let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes);
             for bytes in bytes {
                 for piece in (0..bytes.len()).step_by(PART_BYTES) {
                     if let Err(error) = upload.wait_for_capacity(PARTS_AT_ONCE).await {
@@ -316,6 +393,7 @@ fn failed(what: &'static str, path: &str, source: object_store::Error) -> StoreE
 mod tests {
     use super::*;
     use crate::dataflow::WrittenPart;
+    use crate::key;
     use crate::state::manifest::Gathering;
 
     fn written(epoch: u64, base: bool, group: u16) -> WrittenEpoch {

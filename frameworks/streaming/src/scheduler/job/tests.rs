@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::*;
 use crate::assignment::{Ended, Savepoint};
-use crate::report::Phase;
+use crate::report::{Phase, Trouble};
 use crate::scheduler::record::Begin;
 use crate::scheduler::record::Worker;
 use crate::scheduler::spec::JobSpec;
@@ -79,6 +79,18 @@ impl Script {
                 (status.phase, status.workers, status.alive) = (Phase::Starting, 2, alive);
                 job.heard(now, status, &mut effects);
             }
+            ["restores"] => {
+                let mut status = status(attempt);
+                status.phase = Phase::Starting;
+                status.troubles.push(Trouble {
+                    worker: 0,
+                    place: "restore".to_owned(),
+                    text: String::new(),
+                    since_ms: 0,
+                });
+                job.heard(now, status, &mut effects);
+            }
+            ["paused", pause] => job.paused(now, pause.parse().unwrap()),
             ["task", index] => job.task(now, &task(index, attempt), News::Running, &mut effects),
             ["failed", index, code] => {
                 let failure = Failure::exited(code.parse().unwrap(), code);
@@ -333,7 +345,37 @@ fn a_job_leaves_the_agent_that_was_lost_and_stays_where_only_a_worker_was_stoppe
          3100 runs
          4200 host 0 answers
          4200 host 1 answers
-         6100 tick           => kill(t0.2 t1.2) launch(a2 a3)",
+         12099 tick
+         12100 tick          => kill(t0.2 t1.2) launch(a2 a3)",
+    );
+}
+
+#[test]
+fn a_pause_of_the_scheduler_extends_timeouts() {
+    check(
+        "workers: 1, silence_ms: 2000",
+        "0 places 0          => launch(a0)
+         10 task 0
+         5000 paused 4900
+         6909 tick
+         6909 runs
+         7000 tick
+         60000 paused 52900
+         61808 tick
+         61809 tick          => kill(t0.1) launch(a0)",
+    );
+}
+
+#[test]
+fn a_job_that_waits_for_its_store_does_so_until_it_is_changed() {
+    check(
+        "workers: 1",
+        "0 places 0          => launch(a0)
+         10 restores
+         900000 restores
+         900010 tick
+         900020 restart      => kill(t0.1)
+         900030 places 0     => launch(a0)",
     );
 }
 

@@ -133,6 +133,13 @@ impl Job {
     /// Looks what an attempt that runs is to be told.
     pub(super) fn look(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let Stage::Active(active) = &self.stage else { return };
+        if active.running.is_none() && self.status().is_some_and(|status| !status.troubles.is_empty()) {
+            // It waits for its store, perhaps for ever, and has computed nothing that a savepoint would keep.
+            let program = self.record.attempt.as_ref().map(|attempt| attempt.program_version);
+            if self.record.wish == Wish::Stop || program != Some(self.record.versions.program_version) {
+                return self.stop_hard(now, effects);
+            }
+        }
         if active.running.is_none() || active.stopping.is_some() {
             return;
         }

@@ -1,0 +1,71 @@
+//! The download of a worker's share of a snapshot. After a failure it resumes at the byte where it stopped.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use super::manifest::{Manifest, PartPlace};
+use super::{LAST, Restore, concerns};
+use crate::key;
+
+/// The most bytes of one request.
+const RANGE_BYTES: u64 = 32 << 20;
+
+/// A download in progress; [`Store::download`](super::store::Store::download) drives it.
+#[derive(Debug)]
+pub struct Download {
+    restore: Restore,
+    missing: VecDeque<PartPlace>,
+    /// The start of the first missing part.
+    partial: Vec<u8>,
+    received_bytes: u64,
+    total_bytes: u64,
+}
+
+impl Download {
+    /// Begins the download for the worker `index` of `peers`.
+    pub fn new(manifest: &Manifest, index: usize, peers: usize) -> Download {
+        let owned = key::owned(index, peers);
+        let needed = manifest.parts.iter().filter(|part| concerns(part.groups, &owned));
+        let missing: VecDeque<PartPlace> = needed.cloned().collect();
+        Download {
+            restore: match manifest.epoch {
+                LAST => Restore::finished(owned),
+                epoch => Restore::new(epoch, owned),
+            },
+            total_bytes: missing.iter().map(|part| part.length).sum(),
+            missing,
+            partial: Vec::new(),
+            received_bytes: 0,
+        }
+    }
+
+    /// The bytes that were received, and those of the whole download.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.received_bytes, self.total_bytes)
+    }
+
+    /// The object and the range to request next; `None` at the end.
+    pub(super) fn next(&mut self) -> Option<(String, Range<u64>)> {
+        let received = self.partial.len() as u64;
+        let part = self.missing.front()?;
+        if received >= part.length {
+            self.restore
+                .add(&part.participant, part.base, std::mem::take(&mut self.partial));
+            self.missing.pop_front();
+            return self.next();
+        }
+        let start = part.offset + received;
+        let length = (part.length - received).min(RANGE_BYTES);
+        self.partial.reserve_exact(length as usize);
+        Some((part.path.clone(), start..start + length))
+    }
+
+    pub(super) fn receive(&mut self, bytes: &[u8]) {
+        self.partial.extend_from_slice(bytes);
+        self.received_bytes += bytes.len() as u64;
+    }
+
+    pub(super) fn finish(&mut self) -> Restore {
+        std::mem::take(&mut self.restore)
+    }
+}

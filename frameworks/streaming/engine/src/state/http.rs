@@ -1,0 +1,255 @@
+//! The HTTP client for S3. It replaces the default one of `object_store`, which limits the duration of a request whatever its size,
+//! and takes no certificate verifier. This one limits the time in which no byte moves.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{TryStreamExt as _, stream};
+use http_body_util::{BodyExt as _, StreamBody};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+};
+use object_store::{ClientConfigKey, ClientOptions, PutPayload};
+use proffer_identity::trust::Trust;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+/// The unit in which the progress of an upload is noticed.
+const CHUNK_BYTES: usize = 16 << 10;
+/// Socket buffers hide the progress of an upload, so its idle timeout grows with its chunks, up to this factor.
+const UPLOAD_FACTOR_MAX: usize = 10;
+
+/// Makes clients.
+#[derive(Debug)]
+pub(super) struct Connector {
+    /// A PEM file that replaces the host's certificates.
+    pub(super) ca_bundle: Option<PathBuf>,
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = self.client(options);
+        let client = client.map_err(|source| object_store::Error::Generic { store: "S3", source })?;
+        Ok(HttpClient::new(client))
+    }
+}
+
+impl Connector {
+    fn client(&self, options: &ClientOptions) -> Result<Client, Box<dyn std::error::Error + Send + Sync>> {
+        let value = |key| options.get_config_value(&key);
+        let flag = |key| ["1", "true", "on", "yes", "y"].contains(&&*value(key).unwrap_or_default().to_lowercase());
+        let duration = |key| {
+            let duration: jiff::SignedDuration = value(key).unwrap_or_default().parse()?;
+            Duration::try_from(duration)
+        };
+        let mut client = reqwest::Client::builder()
+            .https_only(!flag(ClientConfigKey::AllowHttp))
+            .http1_only()
+            .connect_timeout(duration(ClientConfigKey::ConnectTimeout)?)
+            .danger_accept_invalid_certs(flag(ClientConfigKey::AllowInvalidCertificates));
+        if let Some(file) = &self.ca_bundle {
+            let trust = Trust::read([file]).map_err(|error| format!("AWS_CA_BUNDLE: {error}"))?;
+            client = client.tls_backend_preconfigured(trust.client().with_no_client_auth());
+        }
+        if let Some(url) = value(ClientConfigKey::ProxyUrl) {
+            let excluded = value(ClientConfigKey::ProxyExcludes).and_then(|list| reqwest::NoProxy::from_string(&list));
+            client = client.proxy(reqwest::Proxy::all(url)?.no_proxy(excluded));
+        }
+        if let Some(pem) = value(ClientConfigKey::ProxyCaCertificate) {
+            client = client.tls_certs_merge([reqwest::Certificate::from_pem(pem.as_bytes())?]);
+        }
+        Ok(Client {
+            inner: HttpClient::new(client.build()?),
+            idle_timeout: duration(ClientConfigKey::Timeout)?,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Client {
+    inner: HttpClient,
+    idle_timeout: Duration,
+}
+
+impl HttpService for Client {
+    fn call<'a: 'b, 'b>(&'a self, request: HttpRequest) -> BoxFuture<'b, Result<HttpResponse, HttpError>>
+    where
+        Self: 'b,
+    {
+        Box::pin(async move {
+            let response = self.send(request).await?;
+            Ok(response.map(|body| with_idle_timeout(body, self.idle_timeout)))
+        })
+    }
+}
+
+impl Client {
+    /// Sends a request, and waits for the head of the response.
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let sent = Arc::new(Notify::new());
+        let mut limit = self.idle_timeout;
+        if request.body().as_bytes().is_none() {
+            let frames: Vec<Bytes> = request.body_mut().into_data_stream().try_collect().await?;
+            let chunks: PutPayload = frames.iter().flat_map(|frame| Chunk::split(frame, &sent)).collect();
+            limit *= (1 + chunks.content_length() / CHUNK_BYTES).min(UPLOAD_FACTOR_MAX) as u32;
+            *request.body_mut() = chunks.into();
+        }
+        let mut response = std::pin::pin!(self.inner.execute(request));
+        loop {
+            tokio::select! {
+                biased;
+                response = &mut response => return response,
+                () = sent.notified() => {}
+                () = sleep(limit) => return Err(timed_out(limit)),
+            }
+        }
+    }
+}
+
+/// A part of a request's body. The connection drops it when it is written.
+struct Chunk {
+    bytes: Bytes,
+    sent: Arc<Notify>,
+}
+
+impl Chunk {
+    fn split(frame: &Bytes, sent: &Arc<Notify>) -> impl Iterator<Item = Bytes> {
+        frame.chunks(CHUNK_BYTES).map(|chunk| {
+            Bytes::from_owner(Chunk {
+                bytes: frame.slice_ref(chunk),
+                sent: Arc::clone(sent),
+            })
+        })
+    }
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.sent.notify_one();
+    }
+}
+
+fn with_idle_timeout(body: HttpResponseBody, limit: Duration) -> HttpResponseBody {
+    let frames = stream::try_unfold(body, move |mut body| async move {
+        let frame = timeout(limit, body.frame()).await.map_err(|_| timed_out(limit))?;
+        Ok(frame.transpose()?.map(|frame| (frame, body)))
+    });
+    HttpResponseBody::new(StreamBody::new(frames))
+}
+
+fn timed_out(limit: Duration) -> HttpError {
+    let text = format!("no byte was sent or received for {limit:?}");
+    HttpError::new(HttpErrorKind::Timeout, io::Error::new(io::ErrorKind::TimedOut, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::ObjectStoreExt as _;
+    use object_store::aws::AmazonS3Builder;
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+
+    use super::*;
+
+    /// The upload is larger than the socket buffers, and takes longer than its timeout of 1 s.
+    #[tokio::test]
+    async fn an_upload_times_out_only_when_it_stands_still() {
+        const MIB: usize = 1 << 20;
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri = format!("http://{}/", listener.local_addr().unwrap());
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            for _ in 0..96 {
+                stream.read_exact(&mut vec![0; MIB]).await.unwrap();
+                sleep(Duration::from_millis(20)).await;
+            }
+            stream
+                .write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+                .await
+                .unwrap();
+            (stream, listener.accept().await)
+        });
+        let options = ClientOptions::new()
+            .with_allow_http(true)
+            .with_timeout(Duration::from_millis(100));
+        let client = Connector { ca_bundle: None }.connect(&options).unwrap();
+        let upload = || {
+            let body: PutPayload = vec![Bytes::from(vec![0; MIB]); 96].into_iter().collect();
+            client.execute(hyper::Request::put(&uri).body(body.into()).unwrap())
+        };
+        assert_eq!(upload().await.unwrap().status(), 204);
+        assert_eq!(upload().await.unwrap_err().kind(), HttpErrorKind::Timeout);
+        drop(server);
+    }
+
+    #[tokio::test]
+    async fn a_store_with_a_self_signed_certificate_is_trusted_if_the_bundle_has_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let recipe = "for name in own other; do openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+                      -subj /CN=store -addext subjectAltName=IP:127.0.0.1 -keyout $name.key -out $name.crt || exit; done";
+        let mut openssl = std::process::Command::new("sh");
+        if !openssl
+            .args(["-c", recipe])
+            .current_dir(&directory)
+            .output()
+            .unwrap()
+            .status
+            .success()
+        {
+            proffer_skip::skip!("no openssl");
+            return;
+        }
+        let path = |name: &str| directory.path().join(name);
+        let chain = vec![CertificateDer::from_pem_file(path("own.crt")).unwrap()];
+        let config = rustls::ServerConfig::builder_with_provider(proffer_identity::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, PrivateKeyDer::from_pem_file(path("own.key")).unwrap());
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("https://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let Ok(stream) = acceptor.accept(stream).await else {
+                    continue;
+                };
+                let mut lines = BufReader::new(stream).lines();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                let mut stream = lines.into_inner();
+                stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+                stream.shutdown().await.unwrap();
+            }
+        });
+        for (bundle, is_trusted) in [("own.crt", true), ("other.crt", false)] {
+            let retry = object_store::RetryConfig {
+                max_retries: 0,
+                ..Default::default()
+            };
+            let bucket = AmazonS3Builder::new()
+                .with_endpoint(&endpoint)
+                .with_bucket_name("data")
+                .with_access_key_id("id")
+                .with_secret_access_key("secret")
+                .with_retry(retry)
+                .with_disable_bulk_delete(true)
+                .with_http_connector(Connector {
+                    ca_bundle: Some(path(bundle)),
+                });
+            let deleted = bucket.build().unwrap().delete(&"a".into()).await;
+            assert_eq!(deleted.is_ok(), is_trusted, "{deleted:?}");
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! The snapshot from which an attempt begins, also after the masters were restored from a backup.
+//!
+//! The masters commit a snapshot. Worker 0 then copies their entry into the store as its attempt's *commit record*, and only after
+//! that do sinks show output and are older snapshots removed. So a record names only committed snapshots, and is never behind
+//! visible output. An attempt also writes a record when it begins, because it shows the output that its snapshot has staged.
+//!
+//! Every worker reads the newest record before it writes anything. If the store is ahead of the masters, worker 0 corrects their
+//! entry and ends the attempt. The next one has the newer snapshot, and a number that no attempt had before.
+
+use std::io::ErrorKind;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use proffer_sdk::proto::causes::with_causes;
+use proffer_stream_engine::dataflow::Restore;
+use proffer_stream_engine::sql::PlannerVersion;
+use proffer_stream_engine::state::Download;
+use proffer_stream_engine::state::manifest::attempt_of;
+use proffer_stream_engine::state::store::{Store, StoreError};
+use proffer_stream_engine::{job_id, key};
+use serde::{Deserialize, Serialize};
+
+use super::shell::Over;
+use super::snapshots::{SLOW_AFTER, open};
+use super::watchdog::{Operation, Watchdog};
+use crate::assignment::{Assignment, Current, Ended, RESET_VARIABLE};
+use crate::report::Exit;
+
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long worker 0 looks for a missing object: a shared file system may show it late.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// The masters' entry of a job after a commit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CommitRecord {
+    /// The version of the entry at which the attempt began. Unlike its number, that is not repeated after a restore.
+    began: u64,
+    current: Current,
+}
+
+/// Makes the commit records of an attempt.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Recorder {
+    began: u64,
+    /// See [`RESET_VARIABLE`].
+    reset: u64,
+}
+
+/// What the store has and the masters have lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Ahead {
+    /// An attempt number above all that were used.
+    attempt: u64,
+    committed: Option<Current>,
+}
+
+/// How an attempt goes on.
+#[derive(Debug)]
+pub(super) enum Start {
+    /// With this state, which has a planner version unless it is empty.
+    Restored(Restore, Option<PlannerVersion>),
+    /// Not at all: worker 0 corrects the masters' entry.
+    Outdated(Ahead),
+}
+
+impl Recorder {
+    /// `None` under an older scheduler.
+    pub(super) fn of(assignment: &Assignment) -> Option<Recorder> {
+        Some(Recorder {
+            began: assignment.version,
+            reset: std::env::var(RESET_VARIABLE).ok()?.parse().ok()?,
+        })
+    }
+
+    pub(super) fn record(self, current: &Current) -> Vec<u8> {
+        let (began, current) = (self.began, current.clone());
+        serde_json::to_vec(&CommitRecord { began, current }).expect("it has only text and numbers")
+    }
+
+    /// Compares the start of this attempt with the highest attempt and the newest record in the store.
+    fn ahead(self, begin: &Current, highest: u64, record: Option<CommitRecord>) -> Option<Ahead> {
+        let other = record.filter(|record| record.began != self.began);
+        let is_reused = highest > begin.attempt
+            || other
+                .as_ref()
+                .is_some_and(|other| other.current.attempt == begin.attempt);
+        let committed = other
+            .filter(|other| other.began >= self.reset)
+            .map(|other| other.current);
+        let committed = committed.filter(|committed| supersedes(committed, begin));
+        let attempt = begin.attempt.max(highest.saturating_add(1));
+        (is_reused || committed.is_some()).then_some(Ahead { attempt, committed })
+    }
+}
+
+/// Whether a record names a later commit than an entry. The attempt of the record may have begun at an older savepoint.
+fn supersedes(record: &Current, entry: &Current) -> bool {
+    let written_by = entry.manifest.as_deref().and_then(attempt_of).unwrap_or(0);
+    record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
+}
+
+impl Ahead {
+    /// Corrects the masters' entry.
+    pub(super) fn apply(&self, entry: &mut Current) {
+        if let Some(committed) = self.committed.as_ref().filter(|committed| supersedes(committed, entry)) {
+            entry.clone_from(committed);
+            // Whether a stopped job runs is for the scheduler to decide.
+            entry.ended = entry.ended.filter(|ended| *ended == Ended::Finished);
+        }
+        entry.attempt = self.attempt;
+    }
+}
+
+/// Reads what this worker needs of the snapshot from which the attempt begins. Blocks for as long as the store fails or is slow, and
+/// reports that as trouble. Workers other than the first wait until `deadline` for what is missing.
+pub(super) fn restore(
+    assignment: &Assignment,
+    deadline: Instant,
+    trouble: impl Fn(Option<String>) + Send + 'static,
+) -> Result<Start, Over> {
+    let watchdog = Watchdog::start(&assignment.store, SLOW_AFTER, trouble);
+    let operation = watchdog.begin();
+    let is_first = assignment.index == 0;
+    let (mut store, mut download, mut missing_since) = (None, None, None);
+    loop {
+        let tried = open(&mut store, &assignment.store);
+        match tried.and_then(|store| try_restore(assignment, store, &mut download, &operation)) {
+            Ok(Start::Outdated(_)) if !is_first && Instant::now() >= deadline => return Err(Exit::Fenced.into()),
+            // To end now would end worker 0 before it has written the entry.
+            Ok(Start::Outdated(_)) if !is_first => {}
+            Ok(start) => return Ok(start),
+            Err(error) if error.is_not_found() => {
+                let since = *missing_since.get_or_insert_with(Instant::now);
+                if is_first && since.elapsed() >= MISSING_TIMEOUT {
+                    return Err(unusable(assignment, Exit::Usage, &error));
+                } else if !is_first && Instant::now() >= deadline.max(since + MISSING_TIMEOUT) {
+                    return Err(unusable(assignment, Exit::Restore, &error));
+                }
+            }
+            Err(error @ StoreError::Broken { .. }) => return Err(unusable(assignment, Exit::Usage, &error)),
+            Err(error) if is_permanent(&error) => return Err(Over::because(Exit::Restore, with_causes(&error))),
+            Err(error) => operation.report(with_causes(&error)),
+        }
+        thread::sleep(RETRY_AFTER);
+    }
+}
+
+fn try_restore(
+    assignment: &Assignment,
+    store: &Store,
+    download: &mut Option<(Download, PlannerVersion)>,
+    operation: &Operation<'_>,
+) -> Result<Start, StoreError> {
+    let Assignment { job, begin, index, .. } = assignment;
+    let peers = assignment.peers.len();
+    if *index == 0 {
+        match store.protect(job) {
+            Err(error) if is_permanent(&error) => return Err(error),
+            Err(error) => tracing::warn!(error = with_causes(&error), "cannot make older snapshots private"),
+            Ok(()) => {}
+        }
+    }
+    let recorder = Recorder::of(assignment);
+    if let Some(recorder) = recorder {
+        let (highest, record) = store.read_commit_record(job)?;
+        if let Some(ahead) = recorder.ahead(begin, highest, record) {
+            return Ok(Start::Outdated(ahead));
+        }
+    }
+    if let (None, Some(path)) = (&download, &begin.manifest) {
+        let (manifest, version) = store.read_snapshot(path)?;
+        *download = Some((Download::new(&manifest, *index, peers), version));
+    }
+    if let Some(recorder) = recorder.filter(|_| *index == 0) {
+        store.write_commit_record(job, assignment.attempt, recorder.record(begin))?;
+    }
+    let Some((download, version)) = download else {
+        return Ok(Start::Restored(Restore::new(0, key::owned(*index, peers)), None));
+    };
+    let mut report_at = Instant::now() + PROGRESS_EVERY;
+    let restore = store.download(download, |download| {
+        if Instant::now() >= report_at {
+            report_at = Instant::now() + PROGRESS_EVERY;
+            let (received, total) = download.progress();
+            operation.report(format!("the snapshot is still being read: {received} of {total} bytes"));
+        }
+    })?;
+    Ok(Start::Restored(restore, Some(*version)))
+}
+
+fn is_permanent(error: &StoreError) -> bool {
+    match error {
+        StoreError::Place { .. } => true,
+        StoreError::Directory { source, .. } => source.kind() == ErrorKind::PermissionDenied,
+        _ => false,
+    }
+}
+
+fn unusable(assignment: &Assignment, exit: Exit, error: &StoreError) -> Over {
+    let (name, store) = (job_id::name(&assignment.job), &assignment.store);
+    let savepoint = match assignment.begin.savepoints.last() {
+        Some(savepoint) if assignment.begin.manifest.as_ref() != Some(&savepoint.manifest) => {
+            format!(
+                "`proffer stream restart {name} --savepoint {}` repeats later results, and ",
+                savepoint.epoch
+            )
+        }
+        _ => String::new(),
+    };
+    let text = format!(
+        "cannot read the snapshot, and {store} has no newer committed one: {}. If the store was moved or is not mounted, bring it \
+         back and run `proffer stream restart {name}`. Otherwise {savepoint}`proffer stream run` starts the job without state",
+        with_causes(error)
+    );
+    Over::because(exit, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The entry of `attempt`, with the snapshot that `written_by` made of `epoch`.
+    fn entry(attempt: u64, written_by: u64, epoch: u64) -> Current {
+        Current {
+            attempt,
+            epoch,
+            manifest: (epoch > 0).then(|| format!("job/attempt-{written_by}/{epoch}.json")),
+            ..Current::default()
+        }
+    }
+
+    /// The corrected entry for an attempt that begins at version 900, after a user chose the state at version 100.
+    fn corrected(mut begin: Current, highest: u64, began: u64, current: Current) -> Option<Current> {
+        let recorder = Recorder { began: 900, reset: 100 };
+        recorder
+            .ahead(&begin, highest, Some(CommitRecord { began, current }))?
+            .apply(&mut begin);
+        Some(begin)
+    }
+
+    #[test]
+    fn masters_that_lost_nothing_are_not_corrected() {
+        // The record is of the same commit, of the one before, of a failed start, and of this attempt.
+        assert_eq!(corrected(entry(4, 3, 50), 3, 200, entry(3, 3, 50)), None);
+        assert_eq!(corrected(entry(4, 3, 50), 3, 200, entry(3, 3, 49)), None);
+        assert_eq!(corrected(entry(5, 3, 50), 4, 200, entry(4, 3, 50)), None);
+        assert_eq!(corrected(entry(4, 3, 50), 4, 900, entry(4, 4, 51)), None);
+        // A user went back to a savepoint, and to no state.
+        assert_eq!(corrected(entry(4, 1, 7), 3, 99, entry(3, 3, 50)), None);
+        assert_eq!(corrected(entry(4, 0, 0), 3, 99, entry(3, 3, 50)), None);
+    }
+
+    #[test]
+    fn restored_masters_get_the_newest_commit_and_an_unused_attempt() {
+        let backup = || entry(4, 3, 50);
+        assert_eq!(corrected(backup(), 3, 200, entry(3, 3, 60)), Some(entry(4, 3, 60)));
+        assert_eq!(corrected(backup(), 4, 300, entry(4, 3, 50)), Some(entry(5, 3, 50)));
+        assert_eq!(corrected(backup(), 8, 300, entry(7, 7, 90)), Some(entry(9, 7, 90)));
+        assert_eq!(corrected(entry(2, 0, 0), 1, 100, entry(1, 1, 5)), Some(entry(2, 1, 5)));
+        // After the backup, a user went back to a savepoint.
+        assert_eq!(corrected(backup(), 6, 300, entry(6, 1, 7)), Some(entry(7, 1, 7)));
+        // After the restore, a user did.
+        assert_eq!(corrected(entry(4, 1, 7), 6, 99, entry(6, 6, 90)), Some(entry(7, 1, 7)));
+    }
+
+    #[test]
+    fn a_recorded_commit_record_is_read() {
+        let record: CommitRecord = serde_json::from_str(include_str!("../../tests/fixtures/committed-1.json")).unwrap();
+        assert_eq!((record.began, record.current), (12, entry(2, 2, 40)));
+    }
+}
