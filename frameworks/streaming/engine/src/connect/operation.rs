@@ -79,4 +79,12 @@ impl Sink for WithOperation {
     fn sweep(&mut self) -> Result<(), ConnectError> {
         self.sink.sweep()
     }
+
+    fn check_expiry(&mut self) -> Result<(), ConnectError> {
+        self.sink.check_expiry()
+    }
+
+    fn needs_cleanup(&self) -> bool {
+        self.sink.needs_cleanup()
+    }
 }

@@ -61,6 +61,12 @@ pub trait Sink: fmt::Debug + Send {
         Ok(())
     }
 
+    /// Fails if staged rows are about to expire. The attempt then ends, so that no snapshot is committed with their handle, and the
+    /// next one writes them again. Called about twice a second.
+    fn check_expiry(&mut self) -> Result<(), ConnectError> {
+        Ok(())
+    }
+
     /// Whether staged rows hinder others, as an open Kafka transaction does. If the job is cancelled or fails, such a sink is opened
     /// once more for [`Sink::commit`] and [`Sink::sweep`].
     fn needs_cleanup(&self) -> bool {

@@ -289,6 +289,7 @@ impl Running<'_> {
         self.commit();
         if self.measured.elapsed() >= MEASURES_EVERY {
             self.measure();
+            self.check_expiry();
         }
         if self.to_commit.is_none() {
             if self.told_last && self.committed == LAST {
@@ -344,6 +345,15 @@ impl Running<'_> {
         match again {
             None => self.to_commit = None,
             Some(after) => self.commit_at = Instant::now() + after,
+        }
+    }
+
+    fn check_expiry(&self) {
+        for pending in self.shared.sinks.borrow().iter() {
+            let pending = &mut *pending.borrow_mut();
+            if let Err(error) = pending.sink.check_expiry() {
+                self.shared.fail(&pending.name, error);
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! The sink: rows as records, and an epoch as a transaction.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
@@ -93,7 +94,9 @@ impl SinkConfig {
         };
         Ok(KafkaSink {
             line: Line::start(settings)?,
-            exactly_once: self.exactly_once,
+            timeout: self.exactly_once.then_some(self.timeout),
+            open_since: None,
+            prepared_since: VecDeque::new(),
             encoder: self.encoding.encoder(),
             records: Records::default(),
             key: KeyMaker::new(self.key),
@@ -176,7 +179,12 @@ fn split(records: &Records) -> impl Iterator<Item = Bytes> {
 #[derive(Debug)]
 pub(in crate::connect) struct KafkaSink {
     line: Line,
-    exactly_once: bool,
+    /// None without transactions.
+    timeout: Option<Duration>,
+    /// When the present epoch got its first row. The brokers start their timeout no earlier.
+    open_since: Option<Instant>,
+    /// The same for the transactions that wait for their commit, oldest first.
+    prepared_since: VecDeque<(Prepared, Instant)>,
     encoder: Box<dyn Encoder>,
     records: Records,
     key: KeyMaker,
@@ -186,6 +194,7 @@ pub(in crate::connect) struct KafkaSink {
 
 impl Sink for KafkaSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), ConnectError> {
+        self.open_since.get_or_insert_with(Instant::now);
         let KafkaSink {
             line,
             encoder,
@@ -212,10 +221,12 @@ impl Sink for KafkaSink {
 
     fn prepare(&mut self, _epoch: u64) -> Result<Option<Vec<u8>>, ConnectError> {
         self.restored = None;
-        let Some(prepared) = self.line.prepare()? else {
-            return Ok(None);
-        };
+        let prepared = self.line.prepare()?;
+        self.check_expiry()?;
+        let since = self.open_since.take();
+        let Some(prepared) = prepared else { return Ok(None) };
         let handle = serde_json::to_vec(&prepared);
+        self.prepared_since.extend(since.map(|since| (prepared, since)));
         let handle = handle.map_err(|error| ConnectError::lost("cannot write down a transaction of Kafka", error))?;
         Ok(Some(handle))
     }
@@ -230,6 +241,7 @@ impl Sink for KafkaSink {
             COMMIT_POLL_TIMEOUT
         };
         self.line.commit(&prepared, timeout)?;
+        self.prepared_since.retain(|(waiting, _)| *waiting != prepared);
         self.restored
             .iter_mut()
             .for_each(|restored| restored.push(prepared.clone()));
@@ -243,6 +255,18 @@ impl Sink for KafkaSink {
     }
 
     fn needs_cleanup(&self) -> bool {
-        self.exactly_once
+        self.timeout.is_some()
+    }
+
+    /// A snapshot must never be committed with a transaction that Kafka has aborted. The last tenth of the timeout is left for the
+    /// next attempt, in case the snapshot was committed just now.
+    fn check_expiry(&mut self) -> Result<(), ConnectError> {
+        let oldest = self.prepared_since.front().map(|(_, since)| *since).or(self.open_since);
+        match oldest.zip(self.timeout) {
+            Some((since, timeout)) if since.elapsed() >= timeout - timeout / 10 => Err(ConnectError::gone(
+                "a Kafka transaction is about to time out: its epoch, snapshot or commit takes longer than transaction_timeout_ms allows",
+            )),
+            _ => Ok(()),
+        }
     }
 }

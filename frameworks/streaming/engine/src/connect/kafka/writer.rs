@@ -284,8 +284,7 @@ async fn write(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Free,
-    /// With the time of its first record. The brokers start their timeout no earlier.
-    Open(Instant),
+    Open,
     /// With the number of the transaction, counted from 1.
     Prepared(u64),
     /// Committed, and perhaps named by the next snapshot all the same.
@@ -365,7 +364,7 @@ impl Writer {
     }
 
     fn open_slot(&self) -> Option<usize> {
-        self.slots.iter().position(|slot| matches!(slot.stage, Stage::Open(_)))
+        self.slots.iter().position(|slot| slot.stage == Stage::Open)
     }
 
     /// A producer that may begin a transaction.
@@ -456,7 +455,7 @@ impl Writer {
                     .await
                     .map_err(|error| KrafkaError::illegal_state(proffer_proto::causes::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
-                self.slots[slot].stage = Stage::Open(Instant::now());
+                self.slots[slot].stage = Stage::Open;
                 slot
             }
         };
@@ -497,7 +496,6 @@ impl Writer {
         if let Err(error) = flushed {
             self.failure.get_or_insert(error);
         }
-        self.check_age()?;
         if let Some(error) = &self.failure {
             return Err(ConnectError::lost(self.settings.cannot_write(), error.clone()));
         }
@@ -508,18 +506,6 @@ impl Writer {
         let slot = &mut self.slots[open];
         slot.stage = Stage::Prepared(self.prepared);
         Ok(Some(slot.transaction(transactions.workers)))
-    }
-
-    /// Keeps a transaction that the brokers may have aborted out of the snapshot. The next attempt then writes its rows again.
-    fn check_age(&self) -> Result<(), ConnectError> {
-        let stage = self.open_slot().map(|open| self.slots[open].stage);
-        match (stage, &self.settings.transactions) {
-            (Some(Stage::Open(since)), Some(own)) if since.elapsed() >= own.timeout => {
-                let why = "an epoch took longer than transaction_timeout_ms; raise that, or shorten the epochs";
-                Err(ConnectError::lost(self.settings.cannot_write(), why))
-            }
-            _ => Ok(()),
-        }
     }
 
     async fn commit(&mut self, prepared: &Prepared) -> Result<(), ConnectError> {

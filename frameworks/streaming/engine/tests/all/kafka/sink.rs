@@ -8,6 +8,8 @@ use arrow_array::{Int64Array, StringArray};
 use krafka::testing::{ApiKey, Control};
 use proffer_stream_engine::batch::{DataType, Field, RecordBatch, Schema, SchemaRef};
 use proffer_stream_engine::connect::{ConnectError, Sink, SinkContext, open_sink};
+use proffer_stream_engine::local::{Handle, Local};
+use proffer_stream_engine::sql;
 
 use super::broker::{Kafka, wait_for};
 
@@ -196,4 +198,27 @@ fn brokers_without_transactions_are_told_at_the_start_and_written_at_least_once(
         error.to_string().starts_with("cannot write to topic u in Kafka at"),
         "{error}"
     );
+}
+
+#[test]
+fn a_job_fails_before_its_transaction_expires_and_aborts_it() {
+    let kafka = Kafka::start(&[("t", 1)]);
+    let script = format!(
+        "CREATE SOURCE numbers (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rate = 10);
+         CREATE SINK out WITH (connector = 'kafka', brokers = '{}', topic = 't', operation = 'op', transaction_timeout_ms = 1000)
+         AS SELECT n FROM numbers;",
+        kafka.broker.bootstrap_servers()
+    );
+    let plan = sql::plan(&script).unwrap();
+    let mut local = Local::new("job", 1);
+    local.settings.epoch = Duration::from_secs(3_600);
+    let error = local
+        .run(move || plan.graph().unwrap(), &Handle::default())
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.starts_with("out: a Kafka transaction is about to time out"),
+        "{error}"
+    );
+    assert!(seen(&kafka).is_empty() && !kafka.is_held_back("t"));
 }

@@ -3,7 +3,6 @@
 use std::thread;
 use std::time::Duration;
 
-use proffer_proto::causes::with_causes;
 use proffer_stream_engine::connect::{ConnectError, Sink};
 use proffer_stream_engine::job_id;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
@@ -77,7 +76,10 @@ pub(super) fn timeouts_lose_no_row_silently(kafka: &Kafka, name: &str) {
     let began = std::time::Instant::now();
     is_aborted(attempt);
 
-    // A snapshot names it: this attempt ends, and so does the next.
+    // If no snapshot was committed with it, none will be.
+    let error = sink.check_expiry().unwrap_err().to_string();
+    assert!(error.contains("transaction_timeout_ms"), "{error}");
+    // If one was, this attempt fails, and so does the next.
     let error = settled(|| sink.commit(&handle)).unwrap_err().to_string();
     assert!(error.starts_with("Kafka has aborted transaction"), "{error}");
     settled(|| sink.prepare(2)).unwrap_err();
@@ -86,11 +88,10 @@ pub(super) fn timeouts_lose_no_row_silently(kafka: &Kafka, name: &str) {
     let mut skipping = open(kafka, name, 22, &[("lost", "skip")]);
     settled(|| skipping.commit(&handle)).unwrap();
 
-    // No snapshot names it yet, and none will.
+    // An epoch that outlasts its transaction gets no handle.
     wait_for("its age", || (began.elapsed() > Duration::from_secs(4)).then_some(()));
     is_aborted(20);
-    let error = with_causes(&settled(|| unprepared.prepare(1)).unwrap_err());
-    assert!(error.contains("longer than transaction_timeout_ms"), "{error}");
+    settled(|| unprepared.prepare(1)).unwrap_err();
     assert_eq!(committed(kafka, name), [0; 0]);
 }
 
