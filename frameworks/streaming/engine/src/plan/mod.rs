@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub use self::changing::{Changing, Step};
 pub use self::endless::Endless;
-pub use self::over::{Due, Frame, OverCall, OverFunction};
+pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
 use crate::batch::SchemaRef;
 use crate::connect;
 use crate::expr::Expr;

@@ -35,6 +35,55 @@ pub enum Frame {
     },
     /// All of the partition.
     All,
+    /// Any other frame.
+    Between {
+        /// Its first row.
+        start: Bound,
+        /// Its last row.
+        end: Bound,
+        /// The position in the order of the column that [`Bound::Range`] measures. Only a column that places its NULLs is before it.
+        key: usize,
+    },
+}
+
+/// One end of a frame, as a distance from the current row: negative for PRECEDING.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bound {
+    /// The first or the last row of the partition.
+    Unbounded,
+    /// In rows.
+    Rows(i64),
+    /// In groups of peers, which are rows that are equal in the order.
+    Groups(i64),
+    /// In the smallest units of the key: milliseconds, days, or the last digit of a number.
+    Range(i64),
+    /// The same for a DOUBLE, as its bits.
+    RangeOfDouble(u64),
+}
+
+impl Bound {
+    /// Whether, as the end of a frame, it lies behind the current row and its peers.
+    pub(crate) fn is_following(self) -> bool {
+        match self {
+            Bound::Unbounded => true,
+            Bound::Rows(distance) | Bound::Groups(distance) | Bound::Range(distance) => distance > 0,
+            Bound::RangeOfDouble(bits) => f64::from_bits(bits) > 0.0,
+        }
+    }
+}
+
+impl Frame {
+    /// Its start and its end.
+    pub(crate) fn bounds(self) -> (Bound, Bound) {
+        match self {
+            Frame::Before { peers: true } => (Bound::Unbounded, Bound::Groups(0)),
+            Frame::Before { peers: false } => (Bound::Unbounded, Bound::Rows(0)),
+            Frame::Rows(rows) => (Bound::Rows(-(rows as i64)), Bound::Rows(0)),
+            Frame::Span { ms, .. } => (Bound::Range(-ms), Bound::Range(0)),
+            Frame::All => (Bound::Unbounded, Bound::Unbounded),
+            Frame::Between { start, end, .. } => (start, end),
+        }
+    }
 }
 
 /// What is computed.
@@ -50,6 +99,14 @@ pub enum OverFunction {
     Shift(i64),
     /// An aggregate.
     Aggregate(Function, Frame),
+    /// An aggregate of the distinct values.
+    Distinct(Function, Frame),
+    /// The number of the row's bucket, from 1, of so many whose sizes differ by one at most.
+    Tile(u32),
+    /// The rank minus one, divided by the number of other rows: DOUBLE.
+    PercentRank,
+    /// The share of the rows up to the last peer: DOUBLE.
+    CumulativeShare,
 }
 
 /// A column that is computed.
@@ -74,8 +131,32 @@ impl OverFunction {
             OverFunction::DenseRank => "DENSE_RANK",
             OverFunction::Shift(..0) => "LEAD",
             OverFunction::Shift(_) => "LAG",
-            OverFunction::Aggregate(function, _) => function.name(),
+            OverFunction::Aggregate(function, _) | OverFunction::Distinct(function, _) => function.name(),
+            OverFunction::Tile(_) => "NTILE",
+            OverFunction::PercentRank => "PERCENT_RANK",
+            OverFunction::CumulativeShare => "CUME_DIST",
         }
+    }
+
+    /// The function and the frame of an aggregate.
+    pub(crate) fn aggregate(self) -> Option<(Function, Frame)> {
+        match self {
+            OverFunction::Aggregate(function, frame) | OverFunction::Distinct(function, frame) => {
+                Some((function, frame))
+            }
+            _ => None,
+        }
+    }
+
+    /// How far it reads behind the current row and its peers, if it does.
+    pub(crate) fn lookahead(self) -> Option<Bound> {
+        let end = match self {
+            OverFunction::Number | OverFunction::Rank | OverFunction::DenseRank => return None,
+            OverFunction::Shift(rows) => Bound::Rows(-rows),
+            OverFunction::Aggregate(_, frame) | OverFunction::Distinct(_, frame) => frame.bounds().1,
+            OverFunction::Tile(_) | OverFunction::PercentRank | OverFunction::CumulativeShare => Bound::Unbounded,
+        };
+        end.is_following().then_some(end)
     }
 }
 
@@ -85,7 +166,9 @@ impl OverCall {
         let mut call = self.clone();
         call.argument = call.argument.map(place);
         call.default = call.default.map(place);
-        if let OverFunction::Aggregate(_, Frame::Span { time, .. }) = &mut call.function {
+        if let OverFunction::Aggregate(_, Frame::Span { time, .. })
+        | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut call.function
+        {
             *time = place(*time);
         }
         call
@@ -93,8 +176,8 @@ impl OverCall {
 
     /// The columns that it looks at.
     pub(crate) fn columns(&self) -> impl Iterator<Item = usize> {
-        let time = match self.function {
-            OverFunction::Aggregate(_, Frame::Span { time, .. }) => Some(time),
+        let time = match self.function.aggregate() {
+            Some((_, Frame::Span { time, .. })) => Some(time),
             _ => None,
         };
         self.argument.into_iter().chain(self.default).chain(time)

@@ -391,7 +391,7 @@ struct Extreme {
 }
 
 /// A DOUBLE as whole number in the same order: NaN is the greatest.
-fn ordered(value: f64) -> i64 {
+pub(crate) fn ordered(value: f64) -> i64 {
     let bits = if value.is_nan() {
         f64::NAN.to_bits()
     } else {

@@ -1,12 +1,13 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use arrow_array::TimestampMillisecondArray;
+use arrow_array::{Int64Array, TimestampMillisecondArray};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::operators::testing::{Instances, between};
-use crate::plan::Function;
+use crate::plan::{Bound, Frame, Function, OverFunction};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
@@ -132,6 +133,81 @@ proptest! {
         }
         instances.watermark(END);
         prop_assert_eq!(instances.rows(0), expected(&all, lead));
+    }
+}
+
+fn bound() -> impl Strategy<Value = Bound> {
+    prop_oneof![
+        Just(Bound::Unbounded),
+        (-3_i64..4).prop_map(Bound::Rows),
+        (-2_i64..3).prop_map(Bound::Groups),
+        (-9_i64..10).prop_map(Bound::Range),
+    ]
+}
+
+/// SUM and LAST_VALUE over a frame.
+fn framed(due: Due, start: Bound, end: Bound) -> Box<dyn Operator> {
+    let frame = Frame::Between { start, end, key: 0 };
+    let calls = [Function::Sum, Function::LastValue].map(|function| call(OverFunction::Aggregate(function, frame)));
+    let mut fields = input_schema().fields().to_vec();
+    fields.extend(["sum", "last"].map(|name| Arc::new(Field::new(name, DataType::Int64, true))));
+    let (schema, order) = (Arc::new(Schema::new(fields)), [(0, Descending(false))]);
+    Box::new(Over::new(&input_schema(), schema, &[1], &order, due, &calls))
+}
+
+fn expected_in_frames(all: &[Row], start: Bound, end: Bound) -> Vec<String> {
+    let line = |row: &Row| {
+        let rows = || all.iter().filter(|other| other.key == row.key);
+        let number = |of: &Row| rows().filter(|other| *other < of).count() as i64;
+        let group = |of: &Row| {
+            let times: BTreeSet<i64> = rows().map(|other| other.time).collect();
+            times.range(..of.time).count() as i64
+        };
+        // How far another row lies behind a bound.
+        let behind = |other: &Row, bound| match bound {
+            Bound::Rows(distance) => number(other) - number(row) - distance,
+            Bound::Groups(distance) => group(other) - group(row) - distance,
+            Bound::Range(distance) => other.time - row.time - distance,
+            _ => 0,
+        };
+        let frame: Vec<&Row> = rows()
+            .filter(|other| behind(other, start) >= 0 && behind(other, end) <= 0)
+            .collect();
+        let results = frame.iter().max().map_or("NULL NULL".to_owned(), |last| {
+            format!("{} {}", frame.iter().map(|row| row.value).sum::<i64>(), last.value)
+        });
+        format!("{} {} {} {} {results}", row.time, row.key, row.value, row.id)
+    };
+    let mut lines: Vec<String> = all.iter().map(line).collect();
+    lines.sort();
+    lines
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(100)
+    })]
+
+    #[test]
+    fn any_frame_has_its_rows_whatever_happens_meanwhile(
+        (start, end) in (bound(), bound()),
+        steps in prop::collection::vec((prop::collection::vec((0_i64..12, 0_i64..2, 0_i64..5), 0..6), 0_i64..8, between()), 1..10),
+    ) {
+        let due = if end == Bound::Unbounded { Due::End } else { Due::Time(0) };
+        let mut instances = Instances::new(|| framed(due, start, end), vec![vec![1]], 2);
+        let (mut all, mut now) = (Vec::new(), 100);
+        for (rows, forward, between) in steps {
+            now += forward;
+            let row = |(id, (later, key, value))| Row { time: now + later, key, value, id };
+            let rows: Vec<Row> = (all.len() as i64..).zip(rows).map(row).collect();
+            instances.batch(0, &batch(&rows));
+            all.extend(rows);
+            instances.between(&between, now - 1);
+        }
+        // A frame that ends by time needs only a watermark.
+        instances.watermark(if matches!(end, Bound::Range(_)) { now + 30 } else { END });
+        prop_assert_eq!(instances.rows(0), expected_in_frames(&all, start, end));
     }
 }
 

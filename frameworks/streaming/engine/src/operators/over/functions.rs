@@ -1,0 +1,324 @@
+//! The results of functions with OVER.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_array::{Array, ArrayRef, Float64Array, Int64Array, UInt32Array, new_null_array};
+use arrow_schema::ArrowError;
+use arrow_select::interleave::interleave;
+use arrow_select::take::take;
+
+use super::frame::{Frames, Run, Sorted};
+use super::pane::Part;
+use crate::batch::{DataType, SchemaRef};
+use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
+use crate::plan::{Aggregate, Bound, Frame, Function, OverCall, OverFunction};
+
+/// The frames that are aggregated at once have about this many rows together.
+const FRAMES_ROWS_MAX: usize = 1 << 20;
+
+/// ROW_NUMBER, RANK and DENSE_RANK of a row.
+pub(super) type Ranks = [i64; 3];
+
+/// A function with OVER.
+#[derive(Debug)]
+pub(super) struct Call {
+    planned: OverCall,
+    argument: Option<DataType>,
+}
+
+/// Each emitted row with its partition, in the order of the results.
+fn given(runs: &[Run]) -> impl Iterator<Item = (&Run, usize)> {
+    runs.iter()
+        .flat_map(|run| run.given.clone().map(move |place| (run, place)))
+}
+
+impl Call {
+    pub(super) fn new(planned: &OverCall, input: &SchemaRef) -> Call {
+        Call {
+            planned: planned.clone(),
+            argument: planned.argument.map(|column| input.field(column).data_type().clone()),
+        }
+    }
+
+    /// The rows that it reads. For LAG and LEAD that is one.
+    pub(super) fn frame(&self) -> Frame {
+        match self.planned.function {
+            OverFunction::Aggregate(_, frame) | OverFunction::Distinct(_, frame) => frame,
+            OverFunction::Shift(rows) => Frame::Between {
+                start: Bound::Rows(-rows),
+                end: Bound::Rows(-rows),
+                key: 0,
+            },
+            OverFunction::Number | OverFunction::Rank | OverFunction::DenseRank => Frame::Rows(0),
+            OverFunction::Tile(_) | OverFunction::PercentRank | OverFunction::CumulativeShare => Frame::All,
+        }
+    }
+
+    pub(super) fn is_rank(&self) -> bool {
+        matches!(
+            self.planned.function,
+            OverFunction::Number | OverFunction::Rank | OverFunction::DenseRank
+        )
+    }
+
+    /// Whether a row waits for later ones, short of the end of its partition.
+    pub(super) fn waits(&self) -> bool {
+        self.planned
+            .function
+            .lookahead()
+            .is_some_and(|end| end != Bound::Unbounded)
+    }
+
+    /// Whether its frames only grow, so that an accumulator stands for the rows before.
+    fn is_running(&self) -> bool {
+        let (start, end) = self.frame().bounds();
+        start == Bound::Unbounded && end != Bound::Unbounded
+    }
+
+    /// The accumulator that is kept for each partition, if there is one.
+    pub(super) fn running(&self) -> Option<Box<dyn Accumulator>> {
+        self.is_running().then(|| self.accumulator(0))
+    }
+
+    fn accumulator(&self, groups: usize) -> Box<dyn Accumulator> {
+        let (function, _) = self.planned.function.aggregate().expect("only aggregates accumulate");
+        let aggregate = Aggregate {
+            function,
+            argument: self.planned.argument,
+            distinct: matches!(self.planned.function, OverFunction::Distinct(..)),
+            filter: None,
+            data_type: self.planned.data_type.clone(),
+        };
+        let mut accumulator = accumulator::new(&aggregate, self.argument.as_ref());
+        accumulator.resize(groups);
+        accumulator
+    }
+
+    /// The first row of a partition that is still needed once its rows are emitted.
+    pub(super) fn first_needed(&self, frames: &Frames<'_>, run: &Run) -> usize {
+        let last = run.given.end - 1;
+        match self.frame() {
+            Frame::Before { .. } | Frame::All => run.given.end,
+            // The last emitted row says how far the accumulator has read.
+            _ if self.is_running() => frames.of(run, last).end.min(last),
+            frame => match frame.bounds().0 {
+                Bound::Rows(distance) => run
+                    .given
+                    .end
+                    .saturating_add_signed(distance as isize)
+                    .max(run.all.start),
+                _ => frames.of(run, last).start,
+            },
+        }
+    }
+
+    /// The result for each emitted row.
+    pub(super) fn results(
+        &self,
+        sorted: &Sorted,
+        frames: &Frames<'_>,
+        runs: &[Run],
+        ranks: &[Ranks],
+        running: Option<&mut Box<dyn Accumulator>>,
+    ) -> Result<ArrayRef, ArrowError> {
+        let argument = self.planned.argument.map(|column| &sorted.columns[column]);
+        let rank = |which: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[which])));
+        let shares = |of: &dyn Fn(&Run, Range<usize>) -> f64| {
+            let shares = given(runs).map(|(run, place)| of(run, sorted.peers(place)));
+            Arc::new(Float64Array::from_iter_values(shares))
+        };
+        Ok(match self.planned.function {
+            OverFunction::Number => rank(0),
+            OverFunction::Rank => rank(1),
+            OverFunction::DenseRank => rank(2),
+            OverFunction::Tile(tiles) => {
+                let tiles = given(runs).map(|(run, place)| tile(place - run.all.start, run.all.len(), tiles as usize));
+                Arc::new(Int64Array::from_iter_values(tiles))
+            }
+            OverFunction::PercentRank => {
+                shares(&|run, peers| (peers.start - run.all.start) as f64 / (run.all.len() - 1).max(1) as f64)
+            }
+            OverFunction::CumulativeShare => {
+                shares(&|run, peers| (peers.end - run.all.start) as f64 / run.all.len() as f64)
+            }
+            OverFunction::Shift(_) => self.shifted(sorted, frames, runs)?,
+            OverFunction::Aggregate(function, frame) | OverFunction::Distinct(function, frame) => {
+                let only_shrinks = frame.bounds().1 == Bound::Unbounded && frame != Frame::All;
+                match (function, running, argument) {
+                    (_, Some(running), _) => growing(running.as_mut(), argument, frames, runs)?,
+                    (Function::FirstValue | Function::LastValue | Function::NthValue(_), _, Some(argument)) => {
+                        picked(function, argument, frames, runs)?
+                    }
+                    (Function::Collect(_), ..) => self.sliding(argument, frames, runs)?,
+                    _ if only_shrinks => shrinking(self.accumulator(runs.len()).as_mut(), argument, frames, runs)?,
+                    _ => self.sliding(argument, frames, runs)?,
+                }
+            }
+        })
+    }
+
+    /// LAG and LEAD.
+    fn shifted(&self, sorted: &Sorted, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+        let OverCall { argument, default, .. } = self.planned;
+        let null = new_null_array(&self.planned.data_type, 1);
+        let arrays = [argument, default].map(|column| column.map_or(&*null, |column| &*sorted.columns[column]));
+        let source = |(run, place)| match frames.of(run, place).next() {
+            Some(other) if argument.is_some() => (0, other),
+            _ => (1, if default.is_some() { place } else { 0 }),
+        };
+        interleave(&arrays, &given(runs).map(source).collect::<Vec<_>>())
+    }
+
+    /// Aggregates each frame from its rows.
+    fn sliding(&self, argument: Option<&ArrayRef>, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+        let compute = |frames: Vec<Range<usize>>| {
+            let parts: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
+            accumulated(self.accumulator(parts.len()).as_mut(), argument, &parts)
+        };
+        let (mut results, mut sources) = (Vec::new(), Vec::new());
+        let (mut pending, mut rows) = (Vec::new(), 0);
+        for (run, place) in given(runs) {
+            let frame = frames.of(run, place);
+            if pending.last() != Some(&frame) {
+                if rows > 0 && rows + frame.len() > FRAMES_ROWS_MAX {
+                    results.push(compute(std::mem::take(&mut pending))?);
+                    rows = 0;
+                }
+                rows += frame.len();
+                pending.push(frame);
+            }
+            sources.push((results.len(), pending.len() - 1));
+        }
+        results.push(compute(pending)?);
+        interleave(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &sources)
+    }
+}
+
+/// Counts the emitted rows, and returns the ranks of each.
+pub(super) fn ranks(parts: &mut [Part], runs: &[Run], sorted: &Sorted) -> Vec<Ranks> {
+    let rank = |(run, place): (&Run, usize)| {
+        let part = &mut parts[run.slot as usize];
+        part.number += 1;
+        if part.number == 1 || sorted.order_of(place) != &*part.peer {
+            part.rank = part.number;
+            part.dense_rank += 1;
+            part.peer = sorted.order_of(place).into();
+        }
+        [part.number, part.rank, part.dense_rank]
+    };
+    given(runs).map(rank).collect()
+}
+
+/// The bucket of a row, from 1. The first buckets have one row more than the others.
+fn tile(row: usize, rows: usize, tiles: usize) -> i64 {
+    let (size, larger) = (rows / tiles.max(1), rows % tiles.max(1));
+    let tile = match row.checked_sub(larger * (size + 1)) {
+        Some(behind) => larger + behind / size,
+        None => row / (size + 1),
+    };
+    tile as i64 + 1
+}
+
+/// The first, last or nth value of each frame that is not NULL.
+fn picked(function: Function, argument: &ArrayRef, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+    let valid: Vec<usize> = (0..argument.len()).filter(|row| argument.is_valid(*row)).collect();
+    let pick = |(run, place)| {
+        let frame = frames.of(run, place);
+        let [from, to] = [frame.start, frame.end].map(|bound| valid.partition_point(|row| *row < bound));
+        let row = match function {
+            Function::LastValue => valid[from..to].last(),
+            Function::NthValue(n) => valid[from..to].get((n as usize).wrapping_sub(1)),
+            _ => valid[from..to].first(),
+        };
+        row.map(|row| *row as u32)
+    };
+    take(argument, &given(runs).map(pick).collect::<UInt32Array>(), None)
+}
+
+/// Adds rows to groups of an accumulator, and returns the result of each.
+fn accumulated(
+    accumulator: &mut dyn Accumulator,
+    argument: Option<&ArrayRef>,
+    parts: &[(u32, Range<usize>)],
+) -> Result<ArrayRef, ArrowError> {
+    let rows = parts.iter().flat_map(|(_, rows)| rows.clone().map(|row| row as u32));
+    let values = argument.map(|argument| take(argument, &UInt32Array::from_iter_values(rows), None));
+    let slots = parts.iter().flat_map(|(slot, rows)| rows.clone().map(|_| *slot));
+    accumulator.update(&slots.collect::<Vec<_>>(), &Rows::of(values.transpose()?.as_ref()));
+    Ok(accumulator.finish(&parts.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
+}
+
+/// The steps in which an accumulator reads partitions. Each round has at most one step of each partition.
+#[derive(Default)]
+struct Rounds {
+    rounds: Vec<Vec<(u32, Range<usize>)>>,
+    /// The round of each emitted row, and its place in it.
+    sources: Vec<(usize, usize)>,
+}
+
+impl Rounds {
+    /// Adds a partition: for each of its emitted rows, the rows that its frame has more than the one before.
+    fn add(&mut self, slot: u32, steps: impl Iterator<Item = Range<usize>>) {
+        let mut count = 0;
+        for rows in steps {
+            if count == 0 || !rows.is_empty() {
+                if count == self.rounds.len() {
+                    self.rounds.push(Vec::new());
+                }
+                self.rounds[count].push((slot, rows));
+                count += 1;
+            }
+            self.sources.push((count - 1, self.rounds[count - 1].len() - 1));
+        }
+    }
+
+    fn results(self, accumulator: &mut dyn Accumulator, argument: Option<&ArrayRef>) -> Result<ArrayRef, ArrowError> {
+        let results = self
+            .rounds
+            .into_iter()
+            .map(|round| accumulated(accumulator, argument, &round));
+        let results = results.collect::<Result<Vec<_>, _>>()?;
+        interleave(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &self.sources)
+    }
+}
+
+/// Aggregates frames from the start of the partition. The accumulator has read the frame of the row that was emitted last.
+fn growing(
+    running: &mut dyn Accumulator,
+    argument: Option<&ArrayRef>,
+    frames: &Frames<'_>,
+    runs: &[Run],
+) -> Result<ArrayRef, ArrowError> {
+    let mut rounds = Rounds::default();
+    for run in runs {
+        let before = (run.all.start..run.given.start).next_back();
+        let mut read = before.map_or(run.all.start, |before| frames.of(run, before).end);
+        let step = |place| {
+            let end = frames.of(run, place).end;
+            std::mem::replace(&mut read, end)..end
+        };
+        rounds.add(run.slot, run.given.clone().map(step));
+    }
+    rounds.results(running, argument)
+}
+
+/// Aggregates frames to the end of the partition, from the last row backwards.
+fn shrinking(
+    accumulator: &mut dyn Accumulator,
+    argument: Option<&ArrayRef>,
+    frames: &Frames<'_>,
+    runs: &[Run],
+) -> Result<ArrayRef, ArrowError> {
+    let mut rounds = Rounds::default();
+    for (slot, run) in (0..).zip(runs) {
+        let (mut read, first) = (run.all.end, rounds.sources.len());
+        let step = |place| {
+            let start = frames.of(run, place).start;
+            start..std::mem::replace(&mut read, start)
+        };
+        rounds.add(slot, run.given.clone().rev().map(step));
+        rounds.sources[first..].reverse();
+    }
+    rounds.results(accumulator, argument)
+}
