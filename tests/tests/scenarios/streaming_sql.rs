@@ -10,6 +10,11 @@ fn seeded_queries_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
     python(&["-m", "differential", "--queries=400"])
 }
 
+#[test]
+fn the_queries_of_tpc_h_give_the_rows_that_duckdb_gives() -> anyhow::Result<()> {
+    python(&["tpch.py"])
+}
+
 /// Runs a program of `tests/sql` on the `proffer` command.
 fn python(arguments: &[&str]) -> anyhow::Result<()> {
     let Some(python) = std::env::var_os("PROFFER_PYTHON") else {
