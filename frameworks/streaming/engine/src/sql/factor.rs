@@ -209,12 +209,18 @@ fn wrapped_function(expr: &Ast, span: Span) -> Result<Rows<'_>, Refusal> {
 impl<'a> Alias<'a> {
     pub(super) fn of(alias: &'a TableAlias) -> Result<Alias<'a>, Refusal> {
         let TableAlias {
-            explicit: _,
+            explicit,
             name,
             columns,
             at,
         } = alias;
-        unsupported(name.span, &[(at.is_some(), "AT behind an alias; use WITH ORDINALITY")])?;
+        // The parser takes this kind of join for an alias and a cross join.
+        let is_positional = !explicit && name.quote_style.is_none() && name.value.eq_ignore_ascii_case("POSITIONAL");
+        let clauses = [
+            (at.is_some(), "AT behind an alias; use WITH ORDINALITY"),
+            (is_positional, "POSITIONAL JOIN; an alias of this name needs AS"),
+        ];
+        unsupported(name.span, &clauses)?;
         let column = |TableAliasColumnDef { name, data_type }: &TableAliasColumnDef| {
             let typed = (data_type.is_some(), "types in a list of column names; use CAST");
             unsupported(name.span, &[typed]).map(|()| name.clone())

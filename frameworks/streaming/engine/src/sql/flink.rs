@@ -91,8 +91,19 @@ const WITHOUT_MEANING: [&str; 33] = [
     "byte-delimiter",
 ];
 
+/// Keys of Flink before 1.11 that change nothing here.
+const OLD_WITHOUT_MEANING: [&str; 6] = [
+    "connector.version",
+    "connector.property-version",
+    "connector.properties.zookeeper.connect",
+    "format.derive-schema",
+    "format.property-version",
+    "update-mode",
+];
+
 /// The same declaration with the options that are meant.
 pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declaration, Refusal> {
+    let declaration = &with_present_names(declaration);
     let mut made = declaration.clone();
     made.options.clear();
     let value_of = |key: &str| {
@@ -130,6 +141,28 @@ pub(super) fn translated(declaration: &Declaration, role: Role) -> Result<Declar
         }
     }
     Ok(made)
+}
+
+/// Renames the options of Flink before 1.11, such as `connector.type` and `format.field-delimiter`.
+fn with_present_names(declaration: &Declaration) -> Declaration {
+    let mut made = declaration.clone();
+    if !made.options.iter().any(|setting| setting.key == "connector.type") {
+        return made;
+    }
+    made.options.retain(|setting| !OLD_WITHOUT_MEANING.contains(&&*setting.key));
+    for setting in &mut made.options {
+        setting.key = match setting.key.split_once('.') {
+            Some((name @ ("connector" | "format"), "type")) => name.to_owned(),
+            Some(("connector", name @ ("startup-mode" | "startup-timestamp-millis"))) => {
+                format!("scan.{}", name.replacen('-', ".", 1))
+            }
+            Some(("connector", "sink-partitioner")) => "sink.partitioner".to_owned(),
+            Some(("connector", name)) => name.to_owned(),
+            Some(("format", name)) => format!("csv.{name}"),
+            _ => continue,
+        };
+    }
+    made
 }
 
 /// What Flink does where nothing is said.
@@ -384,6 +417,10 @@ mod tests {
         let plain = "CREATE TABLE t (a INT) WITH ('connector' = 'filesystem', 'path' = '/data/', 'format' = 'csv')";
         let source = options(plain, Role::Source).unwrap();
         assert_eq!(source.join(" "), "connector=files path=/data/* format=csv bounded=true");
+        let old = "CREATE TABLE t (a INT) WITH ('connector.type' = 'kafka', 'connector.version' = 'universal', 'connector.topic' = 'a',
+            'connector.startup-mode' = 'latest-offset', 'format.type' = 'csv', 'format.field-delimiter' = '|')";
+        let source = options(old, Role::Source).unwrap();
+        assert_eq!(source.join(" "), "connector=kafka topic=a start=latest format=csv delimiter=|");
         let last = "CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b) NOT ENFORCED) WITH ('connector' = 'upsert-kafka', 'topic' = 'a')";
         let sink = options(last, Role::Sink).unwrap();
         assert_eq!(sink.join(" "), "connector=kafka topic=a key=a,b");

@@ -3,6 +3,7 @@
 //! The same script gives the same plan everywhere. Reading any script ends soon and does no harm.
 
 mod aggregate;
+mod assign;
 mod calendar;
 mod cast;
 mod collect;

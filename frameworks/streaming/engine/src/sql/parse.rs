@@ -42,6 +42,10 @@ impl Dialect for Streams {
         true
     }
 
+    fn supports_window_function_null_treatment_arg(&self) -> bool {
+        true
+    }
+
     fn supports_table_versioning(&self) -> bool {
         true
     }
@@ -359,8 +363,8 @@ impl Reading<'_> {
     }
 
     /// Passes over a statement that other engines want and that changes nothing here, and says whether there was one: the
-    /// bounds of a set of statements, since all statements of a script are one job, and DROP ... IF EXISTS, since a script
-    /// begins with nothing.
+    /// bounds of a set of statements, since all statements of a script are one job, DROP ... IF EXISTS, since a script
+    /// begins with nothing, and DROP VIEW, since no view outlives its script.
     fn without_meaning(&mut self) -> Result<bool, Refusal> {
         const BOUNDS: [&[&str]; 7] = [
             &["EXECUTE", "STATEMENT", "SET", "BEGIN"],
@@ -374,10 +378,11 @@ impl Reading<'_> {
         let words: Vec<String> = (0..7).map(|place| self.word(place)).collect();
         let is = |known: &[&str]| known.iter().zip(&words).all(|(known, word)| known == word);
         if words[0] == "DROP" {
-            let Some(exists) = words.iter().position(|word| word == "EXISTS") else {
+            let exists = words.iter().position(|word| word == "EXISTS");
+            let Some(last) = (words[1] == "VIEW" && words[2] != "IF").then_some(1).or(exists) else {
                 return Ok(false);
             };
-            (0..=exists).for_each(|_| drop(self.parser.next_token()));
+            (0..=last).for_each(|_| drop(self.parser.next_token()));
             self.ident("a name")?;
             return self.ended().map(|()| true);
         }

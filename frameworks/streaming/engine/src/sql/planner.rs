@@ -18,7 +18,7 @@ use super::{version, volatile};
 use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
 use crate::connect::{self, OptionError};
 use crate::dataflow::rejected_schema;
-use crate::expr::{Expr, Function, Value, common_type, type_name};
+use crate::expr::{Expr, Function, Value, type_name};
 use crate::plan::{DEBEZIUM, Kind, Node, Plan, SinkSpec, SourceSpec, Watermark, Window};
 
 /// How many steps a job has at most.
@@ -778,7 +778,9 @@ impl Planner {
         let mut exprs = Vec::new();
         for (field, column) in schema.fields().iter().zip(given) {
             let expr = match column {
-                Some(column) => assigned(column, field).map_err(|message| Refusal::new(at.span, message))?,
+                Some(column) => self
+                    .assigned(relation.node, column, field)
+                    .map_err(|message| Refusal::new(at.span, message))?,
                 None => Expr::null(field.data_type().clone()),
             };
             if expr.nullable() && !field.is_nullable() {
@@ -934,29 +936,6 @@ pub(super) fn conjuncts(condition: Expr, parts: &mut Vec<Expr>) {
         _ if condition.as_literal() == Some(&Value::Boolean(true)) => {}
         _ => parts.push(condition),
     }
-}
-
-/// A value as the column of a sink takes it: numbers may become larger ones.
-fn assigned(column: &Column, field: &Field) -> Result<Expr, String> {
-    if *field.data_type() == DataType::Date32 && *column.expr.clone().day().data_type() == DataType::Date32 {
-        return Ok(column.expr.clone().day());
-    }
-    let (from, to) = (column.expr.data_type(), field.data_type());
-    let decimals = matches!(
-        (from, to),
-        (
-            DataType::Int32 | DataType::Int64 | DataType::Decimal128(..),
-            DataType::Decimal128(..)
-        )
-    );
-    if common_type(from, to).as_ref() == Some(to) || decimals {
-        return Ok(column.expr.clone().cast_to(to));
-    }
-    let (from, to) = (type_name(from), type_name(to));
-    Err(format!(
-        "{} is {to}, and the query gives it {from}: CAST(... AS {to}) makes it one",
-        field.name()
-    ))
 }
 
 /// An option that is the planner's, and where it stands.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier, Spanned};
+use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier, Spanned, Values};
 use sqlparser::tokenizer::Span;
 
 use super::aggregate::Wanted;
@@ -22,26 +22,32 @@ impl Planner {
         let (op, set_quantifier, sides) = match body {
             SetExpr::Select(select) => return self.select(select, &[], near, scope),
             SetExpr::Query(query) => return self.query(query, near, scope),
-            SetExpr::Values(values) => return self.values(&values.rows, body.span(), scope),
+            // ROW(...) and VALUE are other spellings of the same.
+            SetExpr::Values(Values {
+                explicit_row: _,
+                value_keyword: _,
+                rows,
+            }) => return self.values(rows, body.span(), scope),
             SetExpr::SetOperation {
                 op,
                 set_quantifier,
                 left,
                 right,
             } => (op, *set_quantifier, [&**left, &**right]),
-            _ => return Err(Refusal::new(body.span(), "a query begins with SELECT, VALUES or WITH")),
+            SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) | SetExpr::Table(_) => return Err(Refusal::new(body.span(), "a query begins with SELECT, VALUES or WITH")),
         };
         let all = match set_quantifier {
             SetQuantifier::All => true,
             SetQuantifier::None | SetQuantifier::Distinct => false,
-            _ => {
+            SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName => {
                 let message = format!("columns are joined by their places: {op}, or {op} ALL");
                 return Err(Refusal::new(body.span(), message));
             }
         };
-        if *op != SetOperator::Union {
-            let is_both = *op == SetOperator::Intersect;
-            return self.compared(sides, is_both, all, body.span(), near, scope);
+        match op {
+            SetOperator::Union => {}
+            SetOperator::Intersect => return self.compared(sides, true, all, body.span(), near, scope),
+            SetOperator::Except | SetOperator::Minus => return self.compared(sides, false, all, body.span(), near, scope),
         }
         let mut parts = Vec::new();
         self.parts(body, set_quantifier, near, scope, &mut parts)?;

@@ -1,7 +1,10 @@
 //! The queries of the Nexmark benchmark in SQL, each against the same computed over all rows at once.
 
+mod extended;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use proffer_stream_engine::batch::{DataType, EVENT_TIME};
 
@@ -220,8 +223,9 @@ fn q4_averages_the_final_prices_of_categories() {
         categories.entry(auction.category).or_default().push(price);
     }
     check(
-        "INSERT INTO output
-         SELECT Q.category, ROUND(AVG(Q.final), 3)
+        "CREATE TABLE means (category BIGINT, exact DOUBLE, whole BIGINT) WITH ('connector' = 'blackhole');
+         INSERT INTO means
+         SELECT Q.category, ROUND(AVG(Q.final), 3), AVG(Q.final)
          FROM (
            SELECT MAX(B.price) AS final, A.category
            FROM auction A, bid B
@@ -229,9 +233,10 @@ fn q4_averages_the_final_prices_of_categories() {
            GROUP BY A.id, A.category
          ) Q
          GROUP BY Q.category",
-        categories
-            .iter()
-            .map(|(category, prices)| format!("{category} {:?}", rounded_mean(prices))),
+        categories.iter().map(|(category, prices)| {
+            let whole = prices.iter().sum::<i64>() / prices.len() as i64;
+            format!("{category} {:?} {whole}", rounded_mean(prices))
+        }),
     );
 }
 
@@ -390,52 +395,22 @@ fn q12_counts_bids_by_the_wall_clock() {
     let mut bidders: BTreeMap<i64, i64> = BTreeMap::new();
     BIDS.iter().for_each(|bid| *bidders.entry(bid.bidder).or_default() += 1);
     let query = "
+        CREATE VIEW arrived AS SELECT *, PROCTIME() AS p_time FROM bid;
         INSERT INTO output
-        SELECT bidder, count(*) AS bid_count, TUMBLE_START(p_time, INTERVAL '10' SECOND) AS starttime
-        FROM (SELECT *, PROCTIME() AS p_time FROM bid) AS B
-        GROUP BY bidder, TUMBLE(p_time, INTERVAL '10' SECOND)";
+        SELECT bidder, count(*) AS bid_count, window_start, window_end
+        FROM TABLE(TUMBLE(TABLE arrived, DESCRIPTOR(p_time), INTERVAL '10' SECOND))
+        GROUP BY bidder, window_start, window_end";
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+    let begun = now();
     let found = run(&format!("{TABLES}{query}"), 2).remove("output").unwrap();
+    let windows = window(begun)..=window(now());
     // Into which windows the bids fall is chance; all of them are in one.
     let mut counted: BTreeMap<i64, i64> = BTreeMap::new();
     for row in found {
         let row: Vec<i64> = row.split(' ').map(|value| value.parse().unwrap()).collect();
-        assert_eq!(row[2] % 10_000, 0);
+        assert_eq!((row[2] % 10_000, row[3] - row[2]), (0, 10_000));
+        assert!(windows.contains(&row[2]), "{row:?} is outside of {windows:?}");
         *counted.entry(row[0]).or_default() += row[1];
     }
     assert_eq!(counted, bidders);
-}
-
-#[test]
-fn q13_looks_bids_up_in_a_table() {
-    let side = "
-        CREATE TABLE side_input (key BIGINT PRIMARY KEY, value BIGINT) WITH (
-          connector = 'generator', kind = 'sequence', rows = 100, 'fields.value.start' = 5, 'fields.value.step' = 10
-        );
-        CREATE SOURCE slow (auction BIGINT, bidder BIGINT, price BIGINT, date_time TIMESTAMP) WITH (
-          connector = 'generator', kind = 'nexmark', table = 'bid', event_rate = 1000, rows = 18400, rate = 40000
-        );
-        INSERT INTO output
-        SELECT B.auction, B.bidder, B.price, B.date_time, S.value
-        FROM (SELECT *, PROCTIME() AS p_time FROM slow) B
-        LEFT JOIN side_input FOR SYSTEM_TIME AS OF B.p_time AS S ON MOD(B.auction, 100) = S.key";
-    let found = run(&format!("{TABLES}{side}"), 2).remove("output").unwrap();
-    // A bid that comes before its row of the table has none; all others have the right one.
-    let (mut bids, mut looked_up) = (Vec::new(), 0);
-    for row in &found {
-        let (bid, value) = row.rsplit_once(' ').unwrap();
-        let auction: i64 = bid.split(' ').next().unwrap().parse().unwrap();
-        if value != "NULL" {
-            assert_eq!(value, (auction % 100 * 10 + 5).to_string());
-            looked_up += 1;
-        }
-        bids.push(bid.to_owned());
-    }
-    assert!(looked_up > 0, "the table was never there");
-    let expected = BIDS
-        .iter()
-        .map(|bid| format!("{} {} {} {}", bid.auction, bid.bidder, bid.price, bid.time));
-    let mut expected: Vec<String> = expected.collect();
-    expected.sort();
-    bids.sort();
-    assert_eq!(bids, expected);
 }
