@@ -14,10 +14,23 @@ use crate::state::{Part, Writer};
 #[error("{0}")]
 pub struct Fault(pub String);
 
+/// The reason of the warning about rows that have NULL in place of a value.
+pub(crate) const UNKNOWN_VALUE: &str = "Debezium left out an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+
+/// Rows that an operator could not process in full.
+#[derive(Debug)]
+pub(crate) struct Warning {
+    pub(crate) reason: &'static str,
+    pub(crate) rows: u64,
+    /// The first of the rows.
+    pub(crate) first: String,
+}
+
 /// Collects what an operator gives out.
 #[derive(Debug, Default)]
 pub struct Output {
     batches: Vec<(usize, RecordBatch)>,
+    pub(crate) warnings: Vec<Warning>,
 }
 
 impl Output {
@@ -31,6 +44,10 @@ impl Output {
         if batch.num_rows() > 0 {
             self.batches.push((port, batch));
         }
+    }
+
+    pub(crate) fn warn(&mut self, reason: &'static str, rows: u64, first: String) {
+        self.warnings.push(Warning { reason, rows, first });
     }
 
     /// Takes what was given out, in order, each with the number of its output.

@@ -22,6 +22,8 @@ impl Loss {
     pub const LATE: &str = "late";
     /// The reason of rows that lie in no window, because they have no event time.
     pub const TIMELESS: &str = "no event time";
+    /// The reason of rows of a table that went on with NULL in place of a value.
+    pub const UNKNOWN_VALUE: &str = crate::operator::UNKNOWN_VALUE;
 }
 
 /// Adds up what was lost.

@@ -25,7 +25,7 @@ use super::time::{Time, least};
 use super::worker::Shared;
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
 use crate::key;
-use crate::operator::{Fault, Operator, Output};
+use crate::operator::{Fault, Operator, Output, Warning};
 use crate::state::LAST;
 
 /// A batch of an epoch that has not begun here.
@@ -271,6 +271,9 @@ impl Stage {
             } else if let Err(fault) = pass(&mut self.rest, batch, &mut passed) {
                 done = Err(fault);
             }
+        }
+        for Warning { reason, rows, first } in output.warnings.drain(..) {
+            self.shared.losses.borrow_mut().add(&self.name, reason, rows, || first);
         }
         self.output = output;
         for (port, batch) in passed.drain() {

@@ -6,6 +6,7 @@ pub(crate) mod expiry;
 pub mod first;
 pub(crate) mod groups;
 pub mod join;
+pub(crate) mod latest;
 pub mod over;
 pub(crate) mod restored;
 pub(crate) mod row_buffer;

@@ -38,6 +38,8 @@ pub struct Settle {
     route: Vec<usize>,
     format: RowFormat,
     rows: HashMap<Box<[u8]>, Known>,
+    /// Whether the rows were given out, so that a restart must not find them.
+    is_emitted: bool,
     bytes: usize,
     hashes: Vec<u64>,
 }
@@ -51,6 +53,7 @@ impl Settle {
             schema,
             route,
             rows: HashMap::new(),
+            is_emitted: false,
             bytes: 0,
             hashes: Vec::new(),
         }
@@ -106,7 +109,7 @@ impl Operator for Settle {
             return Ok(());
         }
         let left = std::mem::take(&mut self.rows);
-        self.bytes = 0;
+        (self.bytes, self.is_emitted) = (0, true);
         let mut left: Vec<(Box<[u8]>, i64)> = left.into_iter().map(|(row, known)| (row, known.count)).collect();
         left.sort_unstable();
         let each = left
@@ -132,6 +135,9 @@ impl Operator for Settle {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+        if std::mem::take(&mut self.is_emitted) {
+            writer.replace();
+        }
         let is_base = writer.is_base();
         let mut rows: Vec<(&[u8], Known)> = self.rows.iter().map(|(row, known)| (&**row, *known)).collect();
         rows.retain(|(_, known)| match is_base {

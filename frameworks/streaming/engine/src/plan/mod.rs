@@ -8,6 +8,7 @@ mod endless;
 mod explain;
 mod over;
 mod triggers;
+mod properties;
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,7 @@ pub use self::aggregate::{Aggregate, Function, Order, Statistic};
 pub use self::changing::{Changing, Step};
 pub use self::endless::Endless;
 pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
+pub(crate) use self::properties::{Properties, UpdateMode, Upserts, projected};
 use crate::batch::SchemaRef;
 use crate::connect;
 use crate::expr::Expr;

@@ -129,7 +129,7 @@ impl Planner {
                 });
             }
         }
-        self.settle_tables()?;
+        self.normalize_upserts(self.wishes.updates)?;
         let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
         updates::apply(&plan, &roots, &self.wishes)
     }
@@ -488,8 +488,9 @@ impl Planner {
         Ok(())
     }
 
-    /// Computes what is large or volatile once, instead of wherever it is used.
+    /// Computes what is large or volatile once, instead of wherever it is used. A view of a TABLE keeps its primary key.
     pub(super) fn small(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+        relation.table = self.table_key(&relation).unwrap_or_default();
         self.store_volatile(&mut relation, scope)?;
         let large =
             |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);
@@ -505,7 +506,6 @@ impl Planner {
         let (node, places) = self.as_columns(relation.node, &exprs, scope)?;
         let schema = self.schema(node);
         relation.node = node;
-        relation.table.clear();
         relation.replace(|expr| {
             let place = exprs.iter().position(|large| large == expr)?;
             Some(Expr::column(&schema, places[place]))

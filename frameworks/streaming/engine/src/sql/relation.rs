@@ -30,7 +30,7 @@ pub(super) struct Relation {
     pub(super) columns: Vec<Column>,
     pub(super) windows: Windows,
     pub(super) ranking: Option<Ranking>,
-    /// The columns of the node that are the primary key, if this is a table as it was declared.
+    /// The columns of the node that are the primary key, if this is a TABLE or a view of one.
     pub(super) table: Vec<usize>,
 }
 

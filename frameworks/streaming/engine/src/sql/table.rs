@@ -1,147 +1,230 @@
-//! What a TABLE has at the end of its input: whatever is computed then counts the last row of each key, and none that it has
-//! replaced. Windows over a TABLE are computed then, too. A TABLE without an end has none: a row may be replaced when its window was
-//! given out long ago.
+//! Upsert normalization. The records of a TABLE and the rows of a window with lateness replace earlier rows. A step that would count
+//! replaced rows gets a copy of its input that reads a [`Kind::Latest`] instead.
 //!
-//! A join that gives rows without a partner, and a sink that writes every change, want the last rows, too. Records of Debezium say how
-//! rows have changed: nobody wants all of them as rows.
+//! The copy starts directly behind the table or window, because a later projection may drop the key, and a filter that a newer row
+//! fails must still remove the older one.
 
-use std::collections::HashMap;
+mod view;
+
+use std::collections::{BTreeMap, HashMap};
 
 use super::error::Refusal;
 use super::planner::Planner;
-use crate::connect;
-use crate::plan::{DEBEZIUM, JoinKind, Kind, SourceSpec, Window};
+use crate::connect::{self, Accepts};
+use crate::expr::accepted;
+use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, Upserts, Window};
 
-/// Tables of which the last rows are wanted.
-#[derive(Debug, Clone, Copy)]
-enum Tables {
+/// The producers of upserts whose current rows a step needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origins {
+    /// Tables and windows with lateness.
     All,
-    WithEnd,
-    OfChanges,
+    Tables,
+    BoundedTables,
+    /// The records of Debezium describe changes, and are never rows of a result.
+    Debezium,
 }
 
-impl Tables {
-    fn have(self, source: &SourceSpec) -> bool {
-        let is_wanted = match self {
-            Tables::All => true,
-            Tables::WithEnd => connect::has_end(&source.options),
-            Tables::OfChanges => source.options.get("format").is_some_and(|format| format == DEBEZIUM),
+impl Origins {
+    /// The key by which the rows of a node replace each other, if the node is one of these origins.
+    fn key_of(self, node: &Node) -> Option<Vec<usize>> {
+        match &node.kind {
+            Kind::Source(spec) if !spec.primary_key.is_empty() => {
+                let is_origin = match self {
+                    Origins::All | Origins::Tables => true,
+                    Origins::BoundedTables => connect::has_end(&spec.options),
+                    Origins::Debezium => spec.options.get("format").is_some_and(|format| format == DEBEZIUM),
+                };
+                is_origin.then(|| spec.primary_key.clone())
+            }
+            Kind::Aggregate {
+                keys, lateness_ms: 1.., ..
+            } if self == Origins::All => Some((0..keys.len() + 2).collect()),
+            _ => None,
+        }
+    }
+
+    /// What a step needs at an input.
+    fn needed(kind: &Kind, port: usize, input: &Properties) -> Option<Origins> {
+        match (kind.upserts(port), kind) {
+            (Upserts::Miscounts, _) => Some(Origins::All),
+            (Upserts::Writes, Kind::Sink(spec)) => Some(Origins::of_sink(spec, input)),
+            // A join sees one row for each key of a table, on either side.
+            (Upserts::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => Some(Origins::Tables),
+            (Upserts::Forwards | Upserts::Applies | Upserts::Ignores | Upserts::Writes, _) => None,
+        }
+    }
+
+    /// A plain sink gets every upsert as a row. A sink that keeps a result gets changes wherever upserts would leave stale rows in it.
+    fn of_sink(spec: &SinkSpec, input: &Properties) -> Origins {
+        let needs_changes = match (connect::accepts(&spec.schema, &spec.options), input.mode) {
+            (Accepts::Rows, _) => false,
+            (_, UpdateMode::AtEnd | UpdateMode::Retract) => true,
+            (Accepts::Keys(key), UpdateMode::Upsert { deletes }) => deletes && input.is_unique_by(&key),
+            (Accepts::Keys(_) | Accepts::Changes, _) => connect::asks_for_changes(&spec.options),
         };
-        !source.primary_key.is_empty() && is_wanted
+        match needs_changes {
+            true => Origins::All,
+            false => Origins::Debezium,
+        }
+    }
+
+    /// As [`Origins::needed`], for planner version 1, whose jobs have no state for more.
+    fn needed_by_version_1(kind: &Kind, port: usize) -> Option<Origins> {
+        match kind {
+            kind if kind.waits_for_the_end() => Some(Origins::Tables),
+            Kind::Join { outer, .. } if *outer != JoinKind::Inner => Some(Origins::Tables),
+            Kind::Sink(spec) if connect::asks_for_changes(&spec.options) => Some(Origins::Tables),
+            Kind::Sink(_) => Some(Origins::Debezium),
+            kind => (port < kind.windowed_inputs()).then_some(Origins::BoundedTables),
+        }
     }
 }
 
-/// From how many of its inputs a node passes rows on one by one: what replaces a row of a table replaces what came of it.
-fn passed_inputs(kind: &Kind, inputs: usize) -> usize {
+/// Whether replacing a row at an input replaces the rows that a step made of it.
+fn passes_updates(kind: &Kind, port: usize) -> bool {
     match kind {
-        Kind::Filter(_)
-        | Kind::Project(_)
-        | Kind::Assign(_)
-        | Kind::Unnest { .. }
-        | Kind::Union
-        | Kind::Join { .. } => inputs,
-        // The table that a stream is joined with has its last rows anyway.
-        Kind::TableJoin { .. } | Kind::VersionJoin { .. } => 1,
+        Kind::Join { .. } => true,
         Kind::Aggregate {
             window: Window::Global, ..
-        } if !kind.waits_for_the_end() => 1,
-        _ => 0,
+        } => !kind.waits_for_the_end(),
+        kind => kind.upserts(port) == Upserts::Forwards,
     }
 }
 
+/// For each node, the node that gives its current rows.
+type Copies = BTreeMap<Origins, BTreeMap<usize, usize>>;
+
 impl Planner {
-    /// Puts the last rows of tables in the place of all their rows, for every step that gives its rows at the end.
-    pub(super) fn settle_tables(&mut self) -> Result<(), Refusal> {
-        let (mut at_end, mut in_windows, mut written) = (HashMap::new(), HashMap::new(), HashMap::new());
-        for place in 0..self.nodes.len() {
-            let kind = &self.nodes[place].kind;
-            let inputs = self.nodes[place].inputs.len();
-            let (ports, settled, rows) = match kind {
-                kind if kind.waits_for_the_end() => (1, &mut at_end, Tables::All),
-                Kind::Join { outer, .. } if *outer != JoinKind::Inner => (inputs, &mut at_end, Tables::All),
-                Kind::Sink(spec) if connect::asks_for_changes(&spec.options) => (inputs, &mut at_end, Tables::All),
-                Kind::Sink(_) => (inputs, &mut written, Tables::OfChanges),
-                kind => (kind.windowed_inputs(), &mut in_windows, Tables::WithEnd),
-            };
-            for port in 0..ports {
-                let input = self.nodes[place].inputs[port];
-                self.nodes[place].inputs[port] = self.settled_rows(input, rows, settled)?;
+    /// Gives every step that needs them the current rows of its inputs instead of upserts.
+    pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), Refusal> {
+        let is_version_1 = accepted::is_version_1();
+        if !is_version_1 {
+            self.avoid_self_lookups();
+        }
+        let properties = Properties::of_all(&self.nodes);
+        let (mut copies, mut bypassed) = (Copies::new(), HashMap::new());
+        for place in 0..properties.len() {
+            for port in 0..self.nodes[place].inputs.len() {
+                let (kind, input) = (&self.nodes[place].kind, self.nodes[place].inputs[port]);
+                let origins = match is_version_1 {
+                    true => Origins::needed_by_version_1(kind, port),
+                    false => Origins::needed(kind, port, &properties[input]),
+                };
+                let input = bypassed.get(&input).copied().unwrap_or(input);
+                self.nodes[place].inputs[port] = match origins {
+                    Some(origins) => self.current_rows(input, origins, &mut copies)?,
+                    None => input,
+                };
+            }
+            // A join asks for the last rows of a view of a table. They are made of the last rows of the table.
+            if let (Kind::Latest { .. }, &[input]) = (&self.nodes[place].kind, &self.nodes[place].inputs[..])
+                && !matches!(self.nodes[input].kind, Kind::Source(_))
+            {
+                bypassed.insert(place, self.current_rows(input, Origins::All, &mut copies)?);
             }
         }
-        let settled = at_end.into_iter().chain(in_windows).chain(written);
-        // State is found by names: a step that others do not need as it was leaves its own to the one that came of it.
-        let needed = self.needed();
-        for (before, after) in settled {
-            let same = !matches!(self.nodes[after].kind, Kind::Latest { .. });
-            if before != after && same && !needed[before] {
-                let name = std::mem::take(&mut self.nodes[before].name);
-                self.nodes[before].name = std::mem::replace(&mut self.nodes[after].name, name);
+        for number in 0..self.roots.len() {
+            let root = self.roots[number];
+            // Without updates, the current rows of an unbounded table would never come.
+            if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
+                self.roots[number] = self.current_rows(root, Origins::Debezium, &mut copies)?;
             }
         }
-        Ok(())
+        self.inherit_names(copies);
+        self.hoist_views()
     }
 
-    /// A node that gives the rows of another one, but none that came of a replaced row of a table.
-    fn settled_rows(
-        &mut self,
-        place: usize,
-        tables: Tables,
-        settled: &mut HashMap<usize, usize>,
-    ) -> Result<usize, Refusal> {
-        if let Some(known) = settled.get(&place) {
+    /// A node that gives the rows of another one, except those that were made of replaced rows.
+    fn current_rows(&mut self, place: usize, origins: Origins, copies: &mut Copies) -> Result<usize, Refusal> {
+        if let Some(known) = copies.entry(origins).or_default().get(&place) {
             return Ok(*known);
         }
-        let node = &self.nodes[place];
-        let ports = match &node.kind {
-            Kind::Source(spec) if tables.have(spec) => {
-                let (name, keys) = (format!("{}.latest", node.name), spec.primary_key.clone());
-                let latest = self.push(&name, vec![place], self.schema(place), None, Kind::Latest { keys })?;
-                settled.insert(place, latest);
-                return Ok(latest);
+        let node = self.nodes[place].clone();
+        let made = match origins.key_of(&node) {
+            Some(keys) => {
+                let name = format!("{}.latest", node.name);
+                self.push(&name, vec![place], node.schema, None, Kind::Latest { keys })?
             }
-            kind => passed_inputs(kind, node.inputs.len()),
-        };
-        let mut inputs = node.inputs.clone();
-        for input in &mut inputs[..ports] {
-            *input = self.settled_rows(*input, tables, settled)?;
-        }
-        let node = &self.nodes[place];
-        let made = match inputs == node.inputs {
-            true => place,
-            false => {
-                let (event_time, kind) = (node.event_time, node.kind.clone());
-                self.push(&node.name.clone(), inputs, self.schema(place), event_time, kind)?
+            None => {
+                let mut inputs = node.inputs.clone();
+                for (port, input) in inputs.iter_mut().enumerate() {
+                    if passes_updates(&node.kind, port) {
+                        *input = self.current_rows(*input, origins, copies)?;
+                    }
+                }
+                match inputs == node.inputs {
+                    true => place,
+                    false => self.push(&node.name, inputs, node.schema, node.event_time, node.kind)?,
+                }
             }
         };
-        settled.insert(place, made);
+        copies.entry(origins).or_default().insert(place, made);
         Ok(made)
     }
 
-    /// The name of a table whose rows a node gives though they may be replaced later: one without an end, or any for a window by the wall
-    /// clock.
-    pub(super) fn changing_table(&self, place: usize, by_clock: bool) -> Option<&str> {
-        let node = &self.nodes[place];
-        match &node.kind {
-            Kind::Source(spec) if Tables::All.have(spec) => {
-                (by_clock || !Tables::WithEnd.have(spec)).then_some(spec.name.as_str())
-            }
-            kind => {
-                let inputs = &node.inputs[..passed_inputs(kind, node.inputs.len())];
-                inputs.iter().find_map(|input| self.changing_table(*input, by_clock))
+    /// State is found by names, so a copy takes the name of its original if nothing reads that any more.
+    fn inherit_names(&mut self, copies: Copies) {
+        let sinks = (0..self.nodes.len()).filter(|place| matches!(self.nodes[*place].kind, Kind::Sink(_)));
+        let needed = self.reached(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
+        for (original, copy) in copies.into_values().flatten() {
+            let is_copy = original != copy && !matches!(self.nodes[copy].kind, Kind::Latest { .. });
+            if is_copy && !needed[original] {
+                let name = std::mem::take(&mut self.nodes[original].name);
+                self.nodes[original].name = std::mem::replace(&mut self.nodes[copy].name, name);
             }
         }
     }
 
-    /// Which nodes a sink or an explained query reads, be it through others.
-    fn needed(&self) -> Vec<bool> {
-        let mut needed = vec![false; self.nodes.len()];
-        let sinks = (0..self.nodes.len()).filter(|place| matches!(self.nodes[*place].kind, Kind::Sink(_)));
-        let mut open: Vec<usize> = sinks.chain(self.roots.iter().copied()).collect();
+    /// The nodes that `open` read, directly or not, through the inputs that `follows` accepts.
+    fn reached(&self, mut open: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
+        let mut reached = vec![false; self.nodes.len()];
         while let Some(place) = open.pop() {
-            if !std::mem::replace(&mut needed[place], true) {
-                open.extend(&self.nodes[place].inputs);
+            if !std::mem::replace(&mut reached[place], true) {
+                let node = &self.nodes[place];
+                let inputs = node.inputs.iter().enumerate();
+                open.extend(inputs.filter(|(port, _)| follows(&node.kind, *port)).map(|(_, input)| input));
             }
         }
-        needed
+        reached
+    }
+
+    /// A table cannot wait until it has been read itself. So a lookup of rows that are made of the same table becomes a plain join.
+    fn avoid_self_lookups(&mut self) {
+        for place in 0..self.nodes.len() {
+            let node = &self.nodes[place];
+            let Kind::TableJoin {
+                left_keys,
+                right_keys,
+                outer,
+                condition,
+            } = &node.kind
+            else {
+                continue;
+            };
+            let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != Upserts::Applies;
+            let streamed = self.reached(vec![node.inputs[0]], is_streamed);
+            if node.event_time.is_none() && self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
+                self.nodes[place].kind = Kind::Join {
+                    left_keys: left_keys.clone(),
+                    right_keys: right_keys.clone(),
+                    outer: *outer,
+                    condition: condition.clone(),
+                };
+            }
+        }
+    }
+
+    /// The name of a table that can replace rows of a node after their window has closed: an unbounded table, or any table for a
+    /// window by the wall clock.
+    pub(super) fn changing_table(&self, place: usize, by_clock: bool) -> Option<&str> {
+        let reached = self.reached(vec![place], passes_updates);
+        let mut nodes = self.nodes.iter().zip(reached).filter(|(_, reached)| *reached);
+        nodes.find_map(|(node, _)| match &node.kind {
+            Kind::Source(spec) if !spec.primary_key.is_empty() && (by_clock || !connect::has_end(&spec.options)) => {
+                Some(spec.name.as_str())
+            }
+            _ => None,
+        })
     }
 }

@@ -1,7 +1,10 @@
-//! Lets queries without windows answer while their input goes on. Decides which steps give changes, makes sure that the steps behind
-//! them take such, and refuses what a sink cannot write, with what it could.
+//! Retraction planning. Decides which steps give changes while their input goes on, checks that every step and sink behind them
+//! takes retractions, and refuses the script otherwise.
 //!
-//! Nothing is changed where all sources below a step have an end: its rows come at the end then, and stay.
+//! A step over bounded sources gives its rows once, at the end, unless a sink asks for every change.
+
+mod upserts;
+mod windows;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,14 +12,12 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Location;
 
 use super::error::{Refusal, listed};
-use crate::batch::{DataType, Schema};
+use super::volatile::is_volatile;
+use crate::batch::Schema;
 use crate::changes;
 use crate::connect::{self, Accepts};
 use crate::expr::{Expr, Function};
-use crate::plan::{Aggregate, Changing, Descending, JoinKind, Kind, Node, Plan, Step, Window};
-
-/// How many ways there are at most to tell rows apart that somebody thinks of.
-const UNIQUE_MAX: usize = 8;
+use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
 
 /// What the script says of its changes.
 #[derive(Debug, Default)]
@@ -55,14 +56,15 @@ pub(super) fn time_to_live(text: &str) -> Option<i64> {
 /// Makes steps give changes. Nodes have other places afterwards; those of `roots`, whose rows somebody wants, are told.
 pub(super) fn apply(plan: &Plan, roots: &[usize], wishes: &Wishes) -> Result<(Plan, Vec<usize>), Refusal> {
     let mut planning = Planning {
-        endless: endless(plan),
+        old: Properties::of_all(&plan.nodes),
         wanted: wanted(plan),
         plan,
         wishes,
         nodes: Vec::new(),
+        properties: Vec::new(),
         places: Vec::new(),
         settled: HashMap::new(),
-        deletions: HashMap::new(),
+        changelogs: HashMap::new(),
     };
     for place in 0..plan.nodes.len() {
         let made = planning.node(place)?;
@@ -73,20 +75,27 @@ pub(super) fn apply(plan: &Plan, roots: &[usize], wishes: &Wishes) -> Result<(Pl
         false => planning.lasting(*root, "the query"),
     };
     let roots = roots.iter().map(root).collect::<Result<_, _>>()?;
-    let nodes = planning.nodes;
-    Ok((Plan { nodes }, roots))
+    Ok(pruned(planning.nodes, roots))
 }
 
-/// A source without an end below each node, if there is one.
-fn endless(plan: &Plan) -> Vec<Option<&str>> {
-    let mut sources: Vec<Option<&str>> = Vec::with_capacity(plan.nodes.len());
-    for node in &plan.nodes {
-        sources.push(match &node.kind {
-            Kind::Source(spec) if !connect::has_end(&spec.options) => Some(spec.name.as_str()),
-            _ => node.inputs.iter().find_map(|input| sources[*input]),
-        });
+/// The plan without the steps that no sink and no root reads.
+fn pruned(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
+    let mut is_read = vec![false; nodes.len()];
+    for (place, node) in nodes.iter().enumerate().rev() {
+        is_read[place] |= matches!(node.kind, Kind::Sink(_)) || roots.contains(&place);
+        if is_read[place] {
+            node.inputs.iter().for_each(|input| is_read[*input] = true);
+        }
     }
-    sources
+    let (mut places, mut kept) = (Vec::with_capacity(nodes.len()), Vec::new());
+    for (mut node, is_read) in nodes.into_iter().zip(is_read) {
+        places.push(kept.len());
+        if is_read {
+            node.inputs.iter_mut().for_each(|input| *input = places[*input]);
+            kept.push(node);
+        }
+    }
+    (Plan { nodes: kept }, roots.iter().map(|root| places[*root]).collect())
 }
 
 /// Which nodes give rows to a sink that was told to write every change, without a step between them that takes none.
@@ -118,63 +127,111 @@ fn wanted(plan: &Plan) -> Vec<bool> {
 struct Planning<'a> {
     plan: &'a Plan,
     wishes: &'a Wishes,
-    endless: Vec<Option<&'a str>>,
+    /// The properties of the nodes of the old plan.
+    old: Vec<Properties>,
     wanted: Vec<bool>,
     /// The new plan.
     nodes: Vec<Node>,
+    properties: Vec<Properties>,
     /// Where the nodes of the old plan are in it.
     places: Vec<usize>,
     /// What gives the rows of a node that are left at the end.
     settled: HashMap<usize, usize>,
-    /// What says which rows of a table, and of steps behind it, delete others.
-    deletions: HashMap<usize, usize>,
+    /// What gives the rows of a node with its deletions or retractions.
+    changelogs: HashMap<usize, usize>,
 }
 
-impl Planning<'_> {
+impl<'a> Planning<'a> {
     /// Adds what a node of the old plan becomes, and returns its place.
     fn node(&mut self, place: usize) -> Result<usize, Refusal> {
         let node = self.plan.nodes[place].clone();
+        let never_settles = |input: &usize| self.is_changing(*input) && self.unbounded(*input).is_some();
+        let unwindowed = match self.wishes.updates && node.inputs.iter().any(never_settles) {
+            true => self.unwindowed(&node),
+            false => None,
+        };
+        let (node, inputs) = unwindowed.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
         let changes = node.inputs.iter().any(|input| self.is_changing(*input));
-        let answers = self.wishes.updates && (self.endless[place].is_some() || self.wanted[place]);
-        let ttl_ms = self
-            .wishes
-            .ttl_ms(&node.name)
-            .filter(|_| answers && self.endless[place].is_some());
+        let is_unbounded = self.unbounded(place).is_some();
+        let answers = self.wishes.updates && (is_unbounded || self.wanted[place]);
+        let ttl_ms = self.wishes.ttl_ms(&node.name).filter(|_| answers && is_unbounded);
         match &node.kind {
-            Kind::Sink(_) => return self.sink(place),
+            Kind::Sink(_) => self.sink(place),
             Kind::Filter(condition) if changes => {
                 self.repeatable(place, std::slice::from_ref(condition))?;
-                return Ok(self.passed(node));
+                Ok(self.passing(node, inputs))
             }
-            Kind::Union if changes => return Ok(self.passed(node)),
             Kind::Project(exprs) if changes => {
                 self.repeatable(place, exprs)?;
-                return Ok(self.passed(node));
+                Ok(self.passing(node, inputs))
             }
-            Kind::Assign(_) | Kind::Unnest { .. } if changes => return Ok(self.widened(&node)),
+            Kind::Union if changes => Ok(self.passing(node, inputs)),
+            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.widened(&node)),
             Kind::Aggregate {
                 window: Window::Global | Window::All,
                 aggregates,
                 ..
             } if answers && (changes || ttl_ms.is_some() || !aggregates.is_empty()) => {
-                return self.group(place, changes, ttl_ms);
+                self.group(place, &node, inputs, ttl_ms)
             }
-            Kind::TopN { window: None, .. } if answers => return Ok(self.top(place, changes, ttl_ms)),
-            Kind::Latest { .. } if answers => return Ok(self.latest(place)),
+            Kind::TopN { window: None, .. } if answers => Ok(self.top(&node, inputs, ttl_ms)),
+            Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), answers)),
             Kind::Join { outer, .. } if *outer != JoinKind::Inner || (answers && (changes || ttl_ms.is_some())) => {
-                return self.join(place, ttl_ms);
+                self.join(place, &node, inputs, ttl_ms)
             }
-            Kind::TableJoin { .. } if answers && self.is_changing(node.inputs[0]) => return self.table(place),
-            _ => {}
+            Kind::TableJoin { .. } if answers && self.is_changing(node.inputs[0]) => self.updating_lookup(place),
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } => {
+                let stream = self.lasting(node.inputs[0], &node.name)?;
+                let inputs = vec![stream, self.changelog(node.inputs[1])];
+                Ok(self.add(Node { inputs, ..node }))
+            }
+            Kind::Aggregate { lateness_ms: 1.., .. } if self.is_normalized(place) => {
+                let window = self.append_only(node)?;
+                Ok(self.retracting_window(place, window))
+            }
+            // A side output belongs to the operator itself.
+            Kind::Late => {
+                let inputs = vec![self.changelog(node.inputs[0])];
+                Ok(self.add(Node { inputs, ..node }))
+            }
+            Kind::Source(_)
+            | Kind::Rejected
+            | Kind::Filter(_)
+            | Kind::Project(_)
+            | Kind::Union
+            | Kind::Assign(_)
+            | Kind::Unnest { .. }
+            | Kind::Aggregate { .. }
+            | Kind::TopN { .. }
+            | Kind::Over { .. }
+            | Kind::Join { .. }
+            | Kind::IntervalJoin { .. }
+            | Kind::WindowJoin { .. }
+            | Kind::Changing(_) => {
+                let node = self.append_only(node)?;
+                Ok(self.add(node))
+            }
         }
-        // All others take rows that stay.
+    }
+
+    /// A step that takes no retractions, over inputs that give none.
+    fn append_only(&mut self, node: Node) -> Result<Node, Refusal> {
         let inputs = node.inputs.iter().map(|input| self.lasting(*input, &node.name));
         let inputs = inputs.collect::<Result<_, _>>()?;
-        Ok(self.add(Node { inputs, ..node }))
+        Ok(Node { inputs, ..node })
+    }
+
+    /// The name of an unbounded source below a node of the old plan.
+    fn unbounded(&self, old: usize) -> Option<&'a str> {
+        Some(&self.plan.nodes[self.old[old].unbounded?].name)
+    }
+
+    fn retracts(&self, place: usize) -> bool {
+        self.properties[place].mode == UpdateMode::Retract
     }
 
     fn is_changing(&self, old: usize) -> bool {
-        self.nodes[self.places[old]].gives_changes()
+        self.retracts(self.places[old])
     }
 
     fn inputs(&self, old: &Node) -> Vec<usize> {
@@ -186,6 +243,7 @@ impl Planning<'_> {
             node.name.push('+');
         }
         self.nodes.push(node);
+        self.properties.push(Properties::of_next(&self.nodes, &self.properties));
         self.nodes.len() - 1
     }
 
@@ -205,11 +263,6 @@ impl Planning<'_> {
     }
 
     /// A node that passes rows on one by one, with what happened to them.
-    fn passed(&mut self, old: Node) -> usize {
-        let inputs = self.inputs(&old);
-        self.passing(old, inputs)
-    }
-
     fn passing(&mut self, old: Node, inputs: Vec<usize>) -> usize {
         let kind = match old.kind {
             Kind::Project(mut exprs) => {
@@ -264,13 +317,7 @@ impl Planning<'_> {
 
     /// Refuses what is computed anew when a row is taken back, and would be something else then.
     fn repeatable(&self, place: usize, exprs: &[Expr]) -> Result<(), Refusal> {
-        fn is_now(expr: &Expr) -> bool {
-            let call = expr.as_call();
-            call.is_some_and(|(function, arguments)| {
-                matches!(function, Function::Now | Function::Random | Function::Uuid) || arguments.iter().any(is_now)
-            })
-        }
-        match exprs.iter().find(|expr| is_now(expr)) {
+        match exprs.iter().find(|expr| is_volatile(expr)) {
             None => Ok(()),
             Some(expr) => {
                 let message = format!(
@@ -282,8 +329,8 @@ impl Planning<'_> {
         }
     }
 
-    fn group(&mut self, place: usize, changes: bool, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
-        let node = self.plan.nodes[place].clone();
+    fn group(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
+        let changes = self.retracts(inputs[0]);
         let Kind::Aggregate {
             window,
             keys,
@@ -293,27 +340,20 @@ impl Planning<'_> {
         else {
             unreachable!("only aggregates are given here")
         };
-        let whole = |aggregate: &Aggregate| matches!(aggregate.data_type, DataType::Struct(_));
-        let stays = |aggregate: &&Aggregate| !aggregate.function.takes_back() || whole(aggregate);
-        if changes && let Some(wrong) = aggregates.iter().find(stays) {
+        if changes && let Some(wrong) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
             let message = format!(
-                "{} cannot take rows back, and these change: MIN and MAX can, and so can ROW_NUMBER() OVER (PARTITION BY ... \
-                 ORDER BY ...) = 1",
-                match whole(wrong) {
-                    true => "MAX_BY or MIN_BY",
-                    false => wrong.function.name(),
-                }
+                "{} without an event time goes by arrival, and these rows are retracted: use MIN_BY(x, by) or MAX_BY(x, by)",
+                wrong.function.name()
             );
             return Err(Refusal::new(self.written_at(place), message));
         }
-        let inputs = self.inputs(&node);
         if aggregates.is_empty() && !changes {
             let step = Step::First {
                 keys: keys.clone(),
                 columns: keys.clone(),
                 number: false,
             };
-            return Ok(self.changing(&node, inputs, "-first", step, ttl_ms));
+            return Ok(self.changing(node, inputs, "-first", step, ttl_ms));
         }
         let all = *window == Window::All;
         let step = Step::Group {
@@ -325,11 +365,11 @@ impl Planning<'_> {
             true => ("-changes", None),
             false => ("", ttl_ms.filter(|_| !all)),
         };
-        Ok(self.changing(&node, inputs, suffix, step, ttl_ms))
+        Ok(self.changing(node, inputs, suffix, step, ttl_ms))
     }
 
-    fn top(&mut self, place: usize, changes: bool, ttl_ms: Option<i64>) -> usize {
-        let node = self.plan.nodes[place].clone();
+    fn top(&mut self, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> usize {
+        let changes = self.retracts(inputs[0]);
         let Kind::TopN {
             partition,
             order,
@@ -340,7 +380,6 @@ impl Planning<'_> {
         else {
             unreachable!("only first rows are given here")
         };
-        let inputs = self.inputs(&node);
         if let ([(time, Descending(false))], 1, false) = (&order[..], *n, changes)
             && self.is_arrival(node.inputs[0], *time)
         {
@@ -350,7 +389,7 @@ impl Planning<'_> {
                 columns,
                 number: *number,
             };
-            return self.changing(&node, inputs, "-first", step, ttl_ms);
+            return self.changing(node, inputs, "-first", step, ttl_ms);
         }
         let step = Step::Top {
             partition: partition.clone(),
@@ -359,8 +398,8 @@ impl Planning<'_> {
             number: *number,
         };
         match changes {
-            true => self.changing(&node, inputs, "-changes", step, None),
-            false => self.changing(&node, inputs, "", step, ttl_ms),
+            true => self.changing(node, inputs, "-changes", step, None),
+            false => self.changing(node, inputs, "", step, ttl_ms),
         }
     }
 
@@ -378,42 +417,7 @@ impl Planning<'_> {
         }
     }
 
-    fn latest(&mut self, place: usize) -> usize {
-        let node = self.plan.nodes[place].clone();
-        let Kind::Latest { keys } = &node.kind else {
-            unreachable!("only last rows are given here")
-        };
-        let input = self
-            .with_deletions(node.inputs[0])
-            .unwrap_or(self.places[node.inputs[0]]);
-        self.changing(&node, vec![input], "", Step::Latest { keys: keys.clone() }, None)
-    }
-
-    /// The same rows with which of them delete others, where a table has such.
-    fn with_deletions(&mut self, old: usize) -> Option<usize> {
-        if let Some(known) = self.deletions.get(&old) {
-            return Some(*known);
-        }
-        let mut node = self.plan.nodes[old].clone();
-        let made = match &node.kind {
-            Kind::Source(spec) if spec.may_delete(&node.schema) => {
-                node.name.push_str(".changes");
-                let inputs = vec![self.places[old]];
-                self.changing(&node, inputs, "", Step::Deletions, None)
-            }
-            Kind::Filter(_) | Kind::Project(_) => {
-                let input = self.with_deletions(node.inputs[0])?;
-                node.name.push_str(".changes");
-                self.passing(node, vec![input])
-            }
-            _ => return None,
-        };
-        self.deletions.insert(old, made);
-        Some(made)
-    }
-
-    fn join(&mut self, place: usize, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
-        let node = self.plan.nodes[place].clone();
+    fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
         let Kind::Join {
             left_keys,
             right_keys,
@@ -424,62 +428,28 @@ impl Planning<'_> {
             unreachable!("only joins are given here")
         };
         self.repeatable(place, condition.as_slice())?;
-        let inputs = self.inputs(&node);
-        let stays = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.nodes[*input].gives_changes());
+        let stays = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.retracts(*input));
         let step = Step::Join {
             left_keys: left_keys.clone(),
             right_keys: right_keys.clone(),
             outer: *outer,
             condition: condition.clone(),
         };
-        let made = self.changing(&node, inputs, "-changes", step, ttl_ms);
+        let made = self.changing(node, inputs, "-changes", step, ttl_ms);
         if stays {
-            self.nodes[made].schema = node.schema;
+            self.nodes[made].schema = Arc::clone(&node.schema);
+            self.properties[made] = Properties::of_next(&self.nodes, &self.properties[..made]);
         }
         Ok(made)
-    }
-
-    /// Joins rows that change with a table: both sides are kept, since the rows of either may be taken back.
-    fn table(&mut self, place: usize) -> Result<usize, Refusal> {
-        let node = self.plan.nodes[place].clone();
-        let Kind::TableJoin {
-            left_keys,
-            right_keys,
-            outer,
-            condition,
-        } = &node.kind
-        else {
-            unreachable!("only joins with tables are given here")
-        };
-        self.repeatable(place, condition.as_slice())?;
-        let table = node.inputs[1];
-        let rows = self.with_deletions(table).unwrap_or(self.places[table]);
-        let latest = Node {
-            name: format!("{}.latest", node.name),
-            schema: Arc::clone(&self.plan.nodes[table].schema),
-            ..node.clone()
-        };
-        let step = Step::Latest {
-            keys: right_keys.clone(),
-        };
-        let latest = self.changing(&latest, vec![rows], "", step, None);
-        let step = Step::Join {
-            left_keys: left_keys.clone(),
-            right_keys: right_keys.clone(),
-            outer: *outer,
-            condition: condition.clone(),
-        };
-        let left = self.places[node.inputs[0]];
-        Ok(self.changing(&node, vec![left, latest], "-changes", step, None))
     }
 
     /// The rows of a node of the old plan, for somebody who takes none back: those that are left at the end, if there is one.
     fn lasting(&mut self, old: usize, taker: &str) -> Result<usize, Refusal> {
         let place = self.places[old];
-        if !self.nodes[place].gives_changes() {
+        if !self.retracts(place) {
             return Ok(place);
         }
-        if let Some(source) = self.endless[old] {
+        if let Some(source) = self.unbounded(old) {
             let message = self.refusal(place, source, taker);
             return Err(Refusal::new(self.written_at(old), message));
         }
@@ -514,9 +484,9 @@ impl Planning<'_> {
             let input = self.places[old];
             let at = self.wishes.places.get(&spec.name).and_then(|places| places.get(port));
             let at = at.copied().unwrap_or(Location::new(0, 0));
-            let source = self.endless[old];
+            let source = self.unbounded(old);
             inputs.push(match (&accepts, source) {
-                _ if !self.nodes[input].gives_changes() => input,
+                _ if !self.retracts(input) => input,
                 (_, None) if !asks => self.lasting(old, &spec.name)?,
                 (Accepts::Rows, source) => {
                     let message = self.refusal(input, source.unwrap_or("its input"), &spec.name);
@@ -525,15 +495,14 @@ impl Planning<'_> {
                 (Accepts::Keys(keys), _) => {
                     self.one_row_each(input, keys, &spec.name)
                         .map_err(|message| Refusal::new(at, message))?;
-                    let in_order = self
-                        .in_order(input)
-                        .is_some_and(|own| own.iter().all(|key| keys.contains(key)));
+                    let adjacent = self.properties[input].adjacent.as_ref();
+                    let in_order = adjacent.is_some_and(|own| own.iter().all(|key| keys.contains(key)));
                     self.deliver(&spec.name, input, Some(keys.clone()), in_order)
                 }
-                (Accepts::Changes, _) => match self.in_order(input) {
+                (Accepts::Changes, _) => match self.properties[input].adjacent.clone() {
                     Some(keys) => self.deliver(&spec.name, input, Some(keys), true),
                     None => {
-                        let keys = self.unique(input).into_iter().next();
+                        let keys = self.properties[input].keys.first().cloned();
                         self.deliver(&spec.name, input, keys, false)
                     }
                 },
@@ -553,13 +522,12 @@ impl Planning<'_> {
 
     /// Makes sure that a sink with one row for each key is given no more.
     fn one_row_each(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
-        let unique = self.unique(input);
-        if unique.iter().any(|own| own.iter().all(|key| keys.contains(key))) {
+        if self.properties[input].is_unique_by(keys) {
             return Ok(());
         }
         let schema = &self.nodes[input].schema;
         let names = |columns: &[usize]| listed(columns.iter().map(|column| schema.field(*column).name()));
-        let way = match unique.first() {
+        let way = match self.properties[input].keys.first() {
             Some(own) => {
                 let own = names(own);
                 format!("they are told apart by {own}: key = '{own}'")
@@ -572,125 +540,6 @@ impl Planning<'_> {
             "{sink} has one row for each {}, and the query may have several: {way}",
             names(keys)
         ))
-    }
-
-    /// Columns of which no two rows have the same values: each list by itself.
-    fn unique(&self, place: usize) -> Vec<Vec<usize>> {
-        let node = &self.nodes[place];
-        let of = |port: usize| self.unique(node.inputs[port]);
-        let first = |count: usize| vec![(0..count).collect::<Vec<_>>()];
-        let mut found = match &node.kind {
-            Kind::Filter(_) => of(0),
-            Kind::Project(exprs) => {
-                let place = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
-                let moved = |columns: Vec<usize>| columns.iter().map(place).collect::<Option<Vec<_>>>();
-                of(0).into_iter().filter_map(moved).collect()
-            }
-            Kind::TableJoin { .. } => of(0),
-            Kind::Aggregate {
-                window: Window::Global | Window::All,
-                keys,
-                ..
-            } => first(keys.len()),
-            Kind::Aggregate { keys, .. } => first(keys.len() + 2),
-            Kind::Latest { keys } => vec![keys.clone()],
-            Kind::Changing(changing) => match &changing.step {
-                Step::Group { keys, .. } => first(keys.len()),
-                Step::Latest { keys } => vec![keys.clone()],
-                Step::First { keys, columns, .. } => {
-                    let place = |key: &usize| columns.iter().position(|column| column == key);
-                    let moved: Option<Vec<usize>> = keys.iter().map(place).collect();
-                    moved.into_iter().collect()
-                }
-                Step::Top {
-                    partition, n, number, ..
-                } => {
-                    let mut found = of(0);
-                    if *n == 1 {
-                        found.insert(0, partition.clone());
-                    } else if *number {
-                        let number = changes::without(&node.schema).fields().len() - 1;
-                        found.push(partition.iter().copied().chain([number]).collect());
-                    }
-                    found
-                }
-                Step::Join {
-                    left_keys,
-                    right_keys,
-                    outer,
-                    ..
-                } => self.unique_pairs(node, left_keys, right_keys, *outer),
-                Step::Deliver { .. } | Step::Settle => of(0),
-                Step::Deletions => Vec::new(),
-            },
-            Kind::Join {
-                left_keys,
-                right_keys,
-                outer,
-                ..
-            } => self.unique_pairs(node, left_keys, right_keys, *outer),
-            _ => Vec::new(),
-        };
-        found.truncate(UNIQUE_MAX);
-        found
-    }
-
-    fn unique_pairs(&self, join: &Node, left_keys: &[usize], right_keys: &[usize], outer: JoinKind) -> Vec<Vec<usize>> {
-        let width = changes::without(&self.nodes[join.inputs[0]].schema).fields().len();
-        let (left, right) = (self.unique(join.inputs[0]), self.unique(join.inputs[1]));
-        let moved = |columns: &[usize]| columns.iter().map(|column| column + width).collect::<Vec<_>>();
-        let is_one = |unique: &[Vec<usize>], keys: &[usize]| {
-            unique.iter().any(|own| own.iter().all(|column| keys.contains(column)))
-        };
-        let mut found = Vec::new();
-        if is_one(&right, right_keys) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
-            found.extend(left.iter().cloned());
-        }
-        if is_one(&left, left_keys) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
-            found.extend(right.iter().map(|own| moved(own)));
-        }
-        for one in &left {
-            found.extend(right.iter().map(|other| [one.clone(), moved(other)].concat()));
-        }
-        if outer == JoinKind::Inner {
-            // What is equal tells as much on the other side.
-            let equal = |column: usize| {
-                let of_left = left_keys
-                    .iter()
-                    .position(|key| *key == column)
-                    .map(|at| right_keys[at] + width);
-                of_left.or_else(|| {
-                    right_keys
-                        .iter()
-                        .position(|key| key + width == column)
-                        .map(|at| left_keys[at])
-                })
-            };
-            let other = |own: &Vec<usize>| own.iter().map(|&column| equal(column).unwrap_or(column)).collect();
-            let others: Vec<Vec<usize>> = found.iter().map(other).collect();
-            found.extend(others);
-        }
-        found
-    }
-
-    /// The key of rows whose changes come one behind the other.
-    fn in_order(&self, place: usize) -> Option<Vec<usize>> {
-        let node = &self.nodes[place];
-        match &node.kind {
-            Kind::Filter(_) => self.in_order(node.inputs[0]),
-            Kind::Project(exprs) => {
-                let own = self.in_order(node.inputs[0])?;
-                let place = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
-                own.iter().map(place).collect()
-            }
-            Kind::Changing(changing) => match &changing.step {
-                Step::Group { keys, .. } => Some((0..keys.len()).collect()),
-                Step::Latest { keys } => Some(keys.clone()),
-                Step::Top { partition, n: 1, .. } => Some(partition.clone()),
-                _ => None,
-            },
-            _ => None,
-        }
     }
 
     /// What is said of rows that change to somebody who takes none back.
@@ -715,6 +564,10 @@ impl Planning<'_> {
             listed(columns.iter().map(|column| input.field(*column).name()))
         };
         let (what, way) = match step {
+            None => (
+                "a window with lateness".to_owned(),
+                "Without lateness, the row of a window is final",
+            ),
             Some(Step::Join { .. }) => (
                 "a join".to_owned(),
                 "Compare the event times of both sides, like b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, or their windows",
@@ -740,7 +593,7 @@ impl Planning<'_> {
             ),
         };
         let schema = &self.nodes[place].schema;
-        let key = self.unique(place).into_iter().find(|own| !own.is_empty());
+        let key = self.properties[place].keys.iter().find(|own| !own.is_empty());
         let key = key.map_or_else(
             || "id".to_owned(),
             |own| listed(own.iter().map(|column| schema.field(*column).name())),

@@ -2,7 +2,7 @@
 //!
 //! The row of a window comes out when the watermark reaches the window's last millisecond. Rows that come later are
 //! late, and go unchanged to output 1. With a lateness, a window takes rows for longer, and each of them makes its row
-//! come out again.
+//! come out again. If the output schema has [`changes::OPERATION`], the old row is retracted first.
 //!
 //! State is kept by slice ([`slices`]) and written by key group. A snapshot also has the watermark. So an operator that
 //! takes groups over does not repeat what was given out, however low its own watermark is at first.
@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{ArrayRef, BooleanArray, RecordBatch, TimestampMillisecondArray};
+use arrow_array::{ArrayRef, BooleanArray, Int8Array, RecordBatch, TimestampMillisecondArray};
 use arrow_select::filter::filter_record_batch;
 
 use self::combine::Combine;
@@ -39,8 +39,10 @@ use self::floors::Floors;
 use self::pane::{Input, Pane, Shape};
 use self::slices::Slices;
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
+use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Combiner, Fault, Operator, Output};
+use crate::operators::groups::NO_SLOT;
 use crate::operators::restored;
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
@@ -181,8 +183,11 @@ impl WindowAggregate {
         if batch.num_rows() == 0 {
             return;
         }
+        if changes::are_in(&self.schema) {
+            self.give_fired(slices, slice, &batch, DELETE, output);
+        }
         self.update(slice, &batch);
-        self.give_again(slices, slice, output);
+        self.give_fired(slices, slice, &batch, INSERT, output);
     }
 
     /// Where another worker's groups were taken over, some may be further than this worker's watermark: splits off their rows.
@@ -253,33 +258,30 @@ impl WindowAggregate {
         }
     }
 
-    /// Gives out again the rows of windows that were given out already and still take rows.
-    fn give_again(&self, slices: Slices, slice: i64, output: &mut Output) {
+    /// Gives the present rows of a batch's groups, in the windows of its slice that have fired and still take rows.
+    fn give_fired(&self, slices: Slices, slice: i64, batch: &RecordBatch, operation: i8, output: &mut Output) {
         if self.lateness_ms == 0 {
             return;
         }
-        let changed: BTreeSet<u32> = self.panes[&slice].slots.iter().copied().collect();
+        let keys: Vec<ArrayRef> = self.shape.keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
+        let furthest = self.floors.as_ref().map_or(BEGINNING, Floors::highest).max(self.watermark);
+        let mut slots = Vec::new();
         for window in slices.windows_of(slice) {
+            // A slice outlives all but its last window. The others have lost slices once their lateness is over.
             let last = slices.end_of_window(window) - 1;
-            let pane = &self.panes[&slice];
-            let slots: Vec<u32> = changed
-                .iter()
-                .copied()
-                .filter(|&slot| self.reached(pane.groups.hash(slot as usize)) >= last)
-                .collect();
-            if slots.is_empty() {
+            let takes_rows = last..last.saturating_add(self.lateness_ms);
+            if furthest < takes_rows.start || self.watermark >= takes_rows.end {
                 continue;
             }
-            if slices.is_one() {
-                self.give(pane, &slots, Some((slices, window)), output);
-            } else {
-                let mut merged = self.merged(slices, window);
-                let slots: Vec<u32> = slots
-                    .iter()
-                    .map(|&slot| merged.slot_of(&pane.groups, slot as usize) as u32)
-                    .collect();
-                self.give(&merged, &slots, Some((slices, window)), output);
-            }
+            let merged = (!slices.is_one()).then(|| self.merged(slices, window));
+            let Some(pane) = merged.as_ref().or_else(|| self.panes.get(&window)) else {
+                continue;
+            };
+            pane.groups.find(&keys, &self.hashes, &mut slots);
+            slots.retain(|&slot| slot != NO_SLOT && takes_rows.contains(&self.reached(pane.groups.hash(slot as usize))));
+            slots.sort_unstable();
+            slots.dedup();
+            self.give_as(operation, pane, &slots, Some((slices, window)), output);
         }
     }
 
@@ -319,6 +321,10 @@ impl WindowAggregate {
     }
 
     fn give(&self, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
+        self.give_as(INSERT, pane, slots, window, output);
+    }
+
+    fn give_as(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             if let Some((slices, window)) = window {
@@ -327,6 +333,9 @@ impl WindowAggregate {
                 columns.extend([bound(window), bound(slices.end_of_window(window))]);
             }
             columns.extend(pane.results(slots));
+            if changes::are_in(&self.schema) {
+                columns.push(Arc::new(Int8Array::from(vec![operation; slots.len()])));
+            }
             // DISTINCT of constants has no columns.
             let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(slots.len()));
             let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows);

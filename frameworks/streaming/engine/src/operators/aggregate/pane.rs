@@ -240,13 +240,6 @@ impl Pane {
         self.accumulators.iter().map(|accumulator| accumulator.finish(slots))
     }
 
-    /// The group that another pane's group is here.
-    pub(super) fn slot_of(&mut self, other: &Groups, slot: usize) -> usize {
-        let slot = self.groups.adopt(other, slot) as usize;
-        self.grow();
-        slot
-    }
-
     /// The slots to write down, by key group: all, or those that have changed. They count as unchanged then.
     pub(super) fn take_changed(&mut self, all: bool) -> Vec<(u16, u32)> {
         let mut slots: Vec<(u16, u32)> = (0..self.changed.len())

@@ -361,6 +361,21 @@ fn with_a_lateness_a_late_row_gives_all_hopping_windows_again_that_are_out() {
     assert_eq!(instances.rows(0), given);
 }
 
+#[test]
+fn a_hopping_window_whose_lateness_is_over_is_not_given_again() {
+    let hop = Window::Hop {
+        time: 0,
+        size_ms: 20,
+        slide_ms: 10,
+    };
+    let mut instances = Instances::new(|| operator(hop, false, 5), vec![vec![1]], 1);
+    instances.batch(0, &rows(&[(5, 1, 1), (15, 1, 2)]));
+    instances.watermark(30);
+    instances.forget_output();
+    instances.batch(0, &rows(&[(16, 1, 4)]));
+    assert_eq!(instances.rows(0), ["1 10 30 2 2 6 2 4 2"]);
+}
+
 /// Whoever takes over a group has a lower watermark at first than the one who gave its windows out.
 #[test]
 fn what_was_given_out_before_a_restart_is_not_given_out_again() {

@@ -3,7 +3,11 @@
 //! The table keeps for each key the versions that somebody may still ask for, by their times. A row of the stream waits until the
 //! watermark has passed its time. A version that comes later counts for later rows only: what was given out is not corrected.
 //!
-//! In a snapshot the tag of a block says whether it has versions of keys, or rows of the stream that wait.
+//! A deletion is a version without a row. Its record may have no time, or only that of the deleted row, so it counts from the key's
+//! newest version at the earliest.
+//!
+//! In a snapshot the tag of a block says whether it has versions of keys, or rows of the stream that wait. A deletion is a
+//! version of zero bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +21,14 @@ use arrow_select::take::take;
 use super::Shape;
 use super::pairs::{LEFT, Pairs, defect};
 use crate::batch::{BEGINNING, DataType, EventTime, ROWS_MAX, SchemaRef};
+use crate::changes;
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
+use crate::operators::latest::{Stored, Upserts};
 use crate::operators::restored;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -37,7 +43,7 @@ type Row = Box<[u8]>;
 #[derive(Debug)]
 pub struct VersionJoin {
     pairs: Pairs,
-    inputs: [SchemaRef; 2],
+    stream: SchemaRef,
     formats: [RowFormat; 2],
     keys: [Vec<usize>; 2],
     times: [usize; 2],
@@ -70,7 +76,7 @@ impl VersionJoin {
     /// An operator for rows of a stream and of a table, whose primary key is the right key. `times` are the columns of the event
     /// time and of that from which on a row of the table counts.
     pub fn new(shape: &Shape, times: [usize; 2]) -> VersionJoin {
-        let [left, right] = &shape.inputs;
+        let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         let key = |&key: &usize| right.field(key).data_type().clone();
         let types: Vec<DataType> = shape.keys[1].iter().map(key).collect();
         VersionJoin {
@@ -81,7 +87,7 @@ impl VersionJoin {
                 shape.condition.clone(),
             ),
             formats: [format(left), format(right)],
-            inputs: shape.inputs.clone(),
+            stream: Arc::clone(left),
             keys: shape.keys.clone(),
             times,
             outer: shape.is_outer(LEFT),
@@ -103,19 +109,24 @@ impl VersionJoin {
             .collect()
     }
 
-    fn update(&mut self, batch: &RecordBatch) {
-        key::hashes(batch, &self.keys[1], &mut self.hashes);
-        let keys = self.key_columns(1, batch);
+    fn update(&mut self, mut records: Upserts, output: &mut Output) -> Result<(), Fault> {
+        key::hashes(&records.rows, &self.keys[1], &mut self.hashes);
+        let keys = self.key_columns(1, &records.rows);
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
         self.versions.resize_with(self.groups.len(), Vec::new);
         self.changed.resize(self.groups.len(), false);
-        let rows = self.formats[1].rows(batch.columns());
-        for (row, (time, slot)) in times(batch, self.times[1]).into_iter().zip(&self.slots).enumerate() {
+        records.resolve(&self.keys[1], &self.slots, self, output)?;
+        let rows = self.formats[1].rows(records.rows.columns());
+        for (row, (time, slot)) in times(&records.rows, self.times[1]).into_iter().zip(&self.slots).enumerate() {
+            let versions = &mut self.versions[*slot as usize];
+            let (time, bytes) = match records.is_deletion(row) {
+                true => (versions.last().and_then(|(newest, _)| time.max(Some(*newest))), Row::default()),
+                false => (time, Row::from(rows.row(row).as_ref())),
+            };
             let is_whole = keys.iter().all(|key| key.is_valid(row));
             let (Some(time), true) = (time, is_whole) else { continue };
-            let versions = &mut self.versions[*slot as usize];
             let place = versions.partition_point(|(known, _)| *known < time);
-            let version = (time, Row::from(rows.row(row).as_ref()));
+            let version = (time, bytes);
             match versions.get_mut(place).filter(|(known, _)| *known == time) {
                 Some(same) => *same = version,
                 None => versions.insert(place, version),
@@ -125,6 +136,7 @@ impl VersionJoin {
             versions.drain(..past.saturating_sub(1));
             self.changed[*slot as usize] = true;
         }
+        Ok(())
     }
 
     fn wait(&mut self, batch: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
@@ -157,7 +169,7 @@ impl VersionJoin {
     /// Gives out rows whose time the watermark has passed.
     fn give(&mut self, rows: &[Row], output: &mut Output) -> Result<(), Fault> {
         let columns = self.formats[LEFT].columns(rows.iter().map(AsRef::as_ref));
-        let batch = RecordBatch::try_new(Arc::clone(&self.inputs[LEFT]), columns).map_err(defect)?;
+        let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(defect)?;
         key::hashes(&batch, &self.keys[LEFT], &mut self.hashes);
         let keys = self.key_columns(LEFT, &batch);
         self.groups.find(&keys, &self.hashes, &mut self.slots);
@@ -168,8 +180,9 @@ impl VersionJoin {
                 false => &[],
             };
             let before = versions.partition_point(|(known, _)| time.is_some_and(|time| *known <= time));
-            places.push(before.checked_sub(1).map(|version| {
-                found.push(&*versions[version].1);
+            let version = versions[..before].last().filter(|(_, row)| !row.is_empty());
+            places.push(version.map(|(_, row)| {
+                found.push(&**row);
                 found.len() as u32 - 1
             }));
         }
@@ -213,15 +226,23 @@ impl VersionJoin {
     }
 }
 
+impl Stored for VersionJoin {
+    fn has_row(&self, slot: u32) -> bool {
+        self.versions[slot as usize].last().is_some_and(|(_, row)| !row.is_empty())
+    }
+
+    fn newest(&self, slots: &[u32]) -> Vec<ArrayRef> {
+        let versions = slots.iter().filter_map(|slot| self.versions[*slot as usize].last());
+        self.formats[1].columns(versions.map(|(_, row)| &**row))
+    }
+}
+
 impl Operator for VersionJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         match port {
             _ if batch.num_rows() == 0 => Ok(()),
             LEFT => self.wait(&batch, output),
-            _ => {
-                self.update(&batch);
-                Ok(())
-            }
+            _ => self.update(Upserts::new(batch), output),
         }
     }
 

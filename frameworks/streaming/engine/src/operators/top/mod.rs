@@ -1,5 +1,4 @@
-//! Keeps the first rows of each partition, and gives them out at the end: of their window, or of the input. Or it keeps the last
-//! row that came of each partition.
+//! Keeps the first rows of each partition, and gives them out at the end: of their window, or of the input.
 //!
 //! Rows are kept as bytes that compare as the order asks, and, where it does not say which of two is first, as all their columns
 //! do: the same rows are kept whatever the order in which they come. Rows that come for a window that is over, or for none, are
@@ -25,6 +24,7 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::latest::Latest;
 use crate::operators::restored;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
@@ -45,8 +45,8 @@ pub struct TopN {
     key_types: Vec<DataType>,
     window: Option<(usize, usize)>,
     n: usize,
-    /// Whether a row replaces the one before, whatever the order.
-    latest: bool,
+    /// Does all the work of an operator from [`TopN::latest`].
+    latest: Option<Box<Latest>>,
     number: bool,
     format: RowFormat,
     /// The columns in the order in which the format has them: those that say which row is first, and then the others.
@@ -82,17 +82,6 @@ impl Pane {
     fn grow(&mut self) {
         self.rows.resize_with(self.groups.len(), Vec::new);
         self.changed.resize(self.groups.len(), false);
-    }
-
-    /// Takes a row in place of the one before.
-    fn replace(&mut self, slot: usize, row: &[u8]) {
-        let rows = &mut self.rows[slot];
-        let mut kept = rows.pop().unwrap_or_default();
-        self.bytes = self.bytes + row.len() - kept.len();
-        kept.clear();
-        kept.extend_from_slice(row);
-        rows.push(kept);
-        self.changed[slot] = true;
     }
 
     /// Takes a row, if it is one of the first `n`. Where all are wanted, they are sorted when they are given out.
@@ -152,7 +141,7 @@ impl TopN {
             key_types: partition.iter().map(|&column| data_type(column)).collect(),
             window,
             n,
-            latest: false,
+            latest: None,
             number,
             format: RowFormat::new(
                 columns
@@ -171,7 +160,7 @@ impl TopN {
     /// An operator that gives out, at the end of the input, the last row that came of each key.
     pub fn latest(schema: &SchemaRef, keys: &[usize]) -> TopN {
         TopN {
-            latest: true,
+            latest: Some(Box::new(Latest::new(Arc::clone(schema), keys))),
             ..TopN::new(schema, Arc::clone(schema), keys, &[], 1, None, false)
         }
     }
@@ -193,10 +182,7 @@ impl TopN {
         pane.grow();
         let rows = self.format.rows(&columns);
         for (row, slot) in rows.iter().zip(&self.slots) {
-            match self.latest {
-                true => pane.replace(*slot as usize, row.as_ref()),
-                false => pane.take(*slot as usize, row.as_ref(), self.n),
-            }
+            pane.take(*slot as usize, row.as_ref(), self.n);
         }
     }
 
@@ -269,6 +255,9 @@ impl TopN {
 
 impl Operator for TopN {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.batch(0, batch, output);
+        }
         match self.window {
             _ if batch.num_rows() == 0 => Ok(()),
             Some(window) => self.by_window(window, &batch, output),
@@ -280,6 +269,9 @@ impl Operator for TopN {
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.watermark(watermark, output);
+        }
         self.watermark = watermark;
         while let Some(entry) = self.panes.first_entry() {
             if entry.key().0 > watermark {
@@ -297,9 +289,8 @@ impl Operator for TopN {
         Ok(())
     }
 
-    /// The rows that a table has at the end are of all times.
     fn watermark_delay_ms(&self) -> i64 {
-        if self.latest { i64::MAX } else { 0 }
+        self.latest.as_ref().map_or(0, |latest| latest.watermark_delay_ms())
     }
 
     fn is_stateful(&self) -> bool {
@@ -307,6 +298,9 @@ impl Operator for TopN {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.snapshot(writer);
+        }
         let (watermark, owned) = (self.watermark, writer.owned());
         writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
         for ((last, start), pane) in &mut self.panes {
@@ -334,6 +328,9 @@ impl Operator for TopN {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.restore(part);
+        }
         Floors::take_over(&mut self.floors, part)?;
         restored::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
@@ -349,6 +346,7 @@ impl Operator for TopN {
             let rows: usize = pane.rows.iter().map(Vec::capacity).sum();
             pane.groups.bytes() + pane.bytes + rows * size_of::<Vec<u8>>() + pane.rows.capacity() * 25
         };
-        self.panes.values().map(pane).sum()
+        let latest = self.latest.iter().map(|latest| latest.state_bytes());
+        self.panes.values().map(pane).chain(latest).sum()
     }
 }

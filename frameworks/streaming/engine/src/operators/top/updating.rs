@@ -1,4 +1,4 @@
-//! Keeps the first rows of each partition, or the last that came, and gives out at the end of each epoch what has changed of them.
+//! Keeps the first rows of each partition, and gives out at the end of each epoch what has changed of them.
 //!
 //! ```text
 //! common block of a part: 1 u8                                     a part of a version that answered at the end has another length
@@ -20,6 +20,7 @@ use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::expiry::{Expiry, GONE, UNKNOWN};
 use crate::operators::groups::{Groups, RowFormat};
+use crate::operators::latest::Latest;
 use crate::operators::restored::broken;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
@@ -29,9 +30,6 @@ use crate::state::{Part, Writer};
 const FORMAT: u8 = 1;
 /// So many rows are given out before others have their turn.
 const PART_ROWS: usize = 32 * ROWS_MAX;
-
-/// What Debezium writes in the place of a large value that has not changed.
-const UNCHANGED: &str = "__debezium_unavailable_value";
 
 /// What is kept of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +45,9 @@ pub enum Which {
 pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
-    which: Which,
+    most: usize,
+    /// Does all the work for [`Which::Last`].
+    latest: Option<Box<Latest>>,
     number: bool,
     /// The column that says what happened to the rows that come in.
     operation: Option<usize>,
@@ -97,16 +97,20 @@ impl UpdatingTop {
             .map(|&(column, descending)| (data_type(column), descending));
         let format = RowFormat::new(types);
         let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
+        let (most, latest) = match which {
+            Which::First(most) => (most, None),
+            Which::Last => (1, Some(Box::new(Latest::new(Arc::clone(&schema), partition)))),
+        };
         UpdatingTop {
             schema,
             partition: partition.to_vec(),
             groups: Groups::new(&key_types),
-            which,
+            most,
+            latest,
             number,
-            kept: match which {
-                Which::First(_) if operation.is_some() => Kept::all(),
-                Which::First(most) => Kept::first(most),
-                Which::Last => Kept::first(1),
+            kept: match operation {
+                Some(_) => Kept::all(),
+                None => Kept::first(most),
             },
             operation,
             format,
@@ -119,13 +123,6 @@ impl UpdatingTop {
             touched: Vec::new(),
             hashes: Vec::new(),
             slots: Vec::new(),
-        }
-    }
-
-    fn most(&self) -> usize {
-        match self.which {
-            Which::First(most) => most,
-            Which::Last => 1,
         }
     }
 
@@ -148,49 +145,20 @@ impl UpdatingTop {
     /// Notes what was given out of a partition, unless that was done in this epoch.
     fn note(&mut self, slot: u32) {
         if !std::mem::replace(&mut self.changed[slot as usize], true) {
-            let before = self.kept.leading(slot as usize, self.most());
+            let before = self.kept.leading(slot as usize, self.most);
             let before = before.into_iter().map(Into::into).collect();
             self.noted.push((slot, before));
         }
     }
 
-    /// Whether texts of a batch stand for those of the rows before.
-    fn has_unchanged(&self, columns: &[ArrayRef]) -> bool {
-        let texts = columns.iter().filter_map(|column| column.as_string_opt::<i32>());
-        let is_one = |text: Option<&str>| text == Some(UNCHANGED);
-        self.which == Which::Last && self.operation.is_some() && texts.into_iter().any(|texts| texts.iter().any(is_one))
-    }
-
-    /// A row with the texts of the one before it in the place of those that have not changed.
-    fn completed(&self, slot: u32, row: &[u8]) -> Option<Box<[u8]>> {
-        let before = self.kept.leading(slot as usize, 1).pop()?;
-        let mut columns = self.format.columns([row].into_iter());
-        for (column, before) in columns.iter_mut().zip(self.format.columns([before].into_iter())) {
-            let text = column.as_string_opt::<i32>();
-            if text.is_some_and(|text| text.iter().next() == Some(Some(UNCHANGED))) {
-                *column = before;
-            }
-        }
-        Some(self.format.rows(&columns).row(0).as_ref().into())
-    }
-
     fn take(&mut self, slot: u32, row: &[u8], sign: i32) {
-        match self.which {
-            Which::Last => {
-                let row = Some(row).filter(|_| sign > 0);
-                self.note(slot);
-                self.kept.replace(slot as usize, row);
-            }
-            Which::First(_) if self.keeps_all() => {
-                self.note(slot);
-                self.kept.add(slot as usize, row, sign);
-                self.unwritten.push((slot, row.into()));
-            }
-            Which::First(_) if self.kept.wants(slot as usize, row) => {
-                self.note(slot);
-                self.kept.add(slot as usize, row, 1);
-            }
-            Which::First(_) => {}
+        if self.keeps_all() {
+            self.note(slot);
+            self.kept.add(slot as usize, row, sign);
+            self.unwritten.push((slot, row.into()));
+        } else if self.kept.wants(slot as usize, row) {
+            self.note(slot);
+            self.kept.add(slot as usize, row, 1);
         }
     }
 
@@ -350,8 +318,11 @@ fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, int
 }
 
 impl Operator for UpdatingTop {
-    fn batch(&mut self, _: usize, batch: RecordBatch, _: &mut Output) -> Result<(), Fault> {
-        if batch.num_rows() == 0 || self.which == Which::First(0) {
+    fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.batch(0, batch, output);
+        }
+        if batch.num_rows() == 0 || self.most == 0 {
             return Ok(());
         }
         key::hashes(&batch, &self.partition, &mut self.hashes);
@@ -365,11 +336,9 @@ impl Operator for UpdatingTop {
         self.groups.slots(&keys, &self.hashes, &mut slots);
         self.grow();
         let rows = self.format.rows(&columns);
-        let has_unchanged = self.has_unchanged(&columns);
         for (place, (row, &slot)) in rows.iter().zip(&slots).enumerate() {
             let sign = operations.map_or(1, |operations| i32::from(operations.value(place).signum()));
-            let completed = has_unchanged.then(|| self.completed(slot, row.as_ref())).flatten();
-            self.take(slot, completed.as_deref().unwrap_or(row.as_ref()), sign);
+            self.take(slot, row.as_ref(), sign);
         }
         if let Some(expiry) = &self.expiry {
             let now = expiry.now();
@@ -384,17 +353,20 @@ impl Operator for UpdatingTop {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.end_epoch(output);
+        }
         self.expire();
         if std::mem::take(&mut self.unsaid) {
             self.noted = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
         }
         let mut given = 0;
         while given < PART_ROWS && !self.noted.is_empty() {
-            let from = self.noted.len() - self.noted.len().min(ROWS_MAX.div_ceil(self.most()));
+            let from = self.noted.len() - self.noted.len().min(ROWS_MAX.div_ceil(self.most));
             let noted = self.noted.split_off(from);
             let mut rows = Vec::new();
             for (slot, before) in &noted {
-                let after = self.kept.leading(*slot as usize, self.most());
+                let after = self.kept.leading(*slot as usize, self.most);
                 changes_of(before, &after, self.number, &mut rows);
             }
             given += rows.len().max(noted.len());
@@ -406,7 +378,7 @@ impl Operator for UpdatingTop {
     }
 
     fn is_ending(&self) -> bool {
-        !self.noted.is_empty()
+        !self.noted.is_empty() || self.latest.as_ref().is_some_and(|latest| latest.is_ending())
     }
 
     fn is_stateful(&self) -> bool {
@@ -414,6 +386,9 @@ impl Operator for UpdatingTop {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.snapshot(writer);
+        }
         let changed = (0..).zip(&self.changed);
         let changed = changed.filter(|(_, changed)| writer.is_base() || **changed);
         let group = |slot: u32| key::group(self.groups.hash(slot as usize));
@@ -445,6 +420,9 @@ impl Operator for UpdatingTop {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
+        if let Some(latest) = &mut self.latest {
+            return latest.restore(part);
+        }
         let is_old = part.common.iter().any(|block| block.len() != 1);
         if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
             return Err(Fault("its snapshot is of a later version".to_owned()));
@@ -468,6 +446,7 @@ impl Operator for UpdatingTop {
     }
 
     fn state_bytes(&self) -> usize {
-        self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
+        let latest = self.latest.as_ref().map_or(0, |latest| latest.state_bytes());
+        latest + self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
     }
 }

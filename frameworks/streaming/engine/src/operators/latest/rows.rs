@@ -1,0 +1,226 @@
+//! The store of the last row of each key, in columns.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, RecordBatch};
+
+use super::{Stored, Upserts};
+use crate::batch::{DataType, ROWS_MAX, SchemaRef};
+use crate::key::{self, KeyGroup};
+use crate::operator::{Fault, Output};
+use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::groups::{Groups, NO_SLOT};
+use crate::operators::row_buffer::Pile;
+use crate::state::codec::Reader;
+
+/// The last row of each key. Slots and record numbers are valid until the next [`LastRows::compact`].
+#[derive(Debug)]
+pub(crate) struct LastRows {
+    schema: SchemaRef,
+    key_columns: Vec<usize>,
+    keys: Groups,
+    /// The last record of each key.
+    entries: Vec<Entry>,
+    /// The records, also replaced ones.
+    records: Pile,
+    /// How many keys are deleted.
+    deleted: usize,
+    /// How many of them the snapshots know to be deleted.
+    forgettable: usize,
+    hashes: Vec<u64>,
+    slots: Vec<u32>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    record: u32,
+    is_deleted: bool,
+    /// Whether the snapshots lack this record.
+    is_unsaved: bool,
+}
+
+impl Entry {
+    const NONE: Entry = Entry {
+        record: 0,
+        is_deleted: true,
+        is_unsaved: false,
+    };
+
+    fn is_forgettable(self) -> bool {
+        self.is_deleted && !self.is_unsaved
+    }
+}
+
+impl LastRows {
+    pub(crate) fn new(schema: &SchemaRef, key_columns: &[usize]) -> LastRows {
+        let data_type = |&column: &usize| schema.field(column).data_type().clone();
+        let types: Vec<DataType> = key_columns.iter().map(data_type).collect();
+        LastRows {
+            schema: Arc::clone(schema),
+            key_columns: key_columns.to_vec(),
+            keys: Groups::new(&types),
+            entries: Vec::new(),
+            records: Pile::new(0),
+            deleted: 0,
+            forgettable: 0,
+            hashes: Vec::new(),
+            slots: Vec::new(),
+        }
+    }
+
+    /// Applies records. `before` gets the slot of each, and the number of the row that the key had before the batch.
+    pub(crate) fn apply(
+        &mut self,
+        mut records: Upserts,
+        output: &mut Output,
+        mut before: impl FnMut(u32, Option<u32>),
+    ) -> Result<(), Fault> {
+        if records.rows.num_rows() == 0 {
+            return Ok(());
+        }
+        self.locate(&records.rows);
+        records.resolve(&self.key_columns, &self.slots, self, output)?;
+        self.slots.iter().for_each(|&slot| before(slot, self.row_of(slot)));
+        self.store(records.rows.clone(), |row| records.is_deletion(row));
+        Ok(())
+    }
+
+    /// Takes rows of a snapshot, or deletions.
+    pub(crate) fn restore(&mut self, rows: RecordBatch, are_deletions: bool) {
+        self.locate(&rows);
+        self.store(rows, |_| are_deletions);
+    }
+
+    /// Reads a key that [`Groups::put`] wrote, and removes its row.
+    pub(super) fn restore_key(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let slot = self.keys.get(reader)?;
+        self.grow();
+        self.forget(slot);
+        Some(())
+    }
+
+    /// Removes the row of a key without a trace in the next snapshot.
+    pub(super) fn forget(&mut self, slot: u32) {
+        self.set(slot, Entry::NONE);
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = LastRows::new(&self.schema, &self.key_columns);
+    }
+
+    fn locate(&mut self, rows: &RecordBatch) {
+        key::hashes(rows, &self.key_columns, &mut self.hashes);
+        let keys: Vec<ArrayRef> = self.key_columns.iter().map(|&column| Arc::clone(rows.column(column))).collect();
+        self.keys.slots(&keys, &self.hashes, &mut self.slots);
+        self.grow();
+    }
+
+    fn grow(&mut self) {
+        let more = self.keys.len() - self.entries.len();
+        self.entries.resize(self.keys.len(), Entry::NONE);
+        self.deleted += more;
+        self.forgettable += more;
+    }
+
+    fn store(&mut self, rows: RecordBatch, is_deletion: impl Fn(usize) -> bool) {
+        for (row, record) in (0..rows.num_rows()).zip(self.records.end()..) {
+            let entry = Entry {
+                record,
+                is_deleted: is_deletion(row),
+                is_unsaved: true,
+            };
+            self.set(self.slots[row], entry);
+        }
+        self.records.push(rows);
+    }
+
+    fn set(&mut self, slot: u32, entry: Entry) {
+        let old = std::mem::replace(&mut self.entries[slot as usize], entry);
+        self.deleted = self.deleted + usize::from(entry.is_deleted) - usize::from(old.is_deleted);
+        self.forgettable = self.forgettable + usize::from(entry.is_forgettable()) - usize::from(old.is_forgettable());
+    }
+
+    /// Frees replaced records and deleted keys, once they take more room than the rest.
+    pub(crate) fn compact(&mut self) -> Result<(), Fault> {
+        if self.records.end() as usize <= 2 * (self.entries.len() - self.forgettable) + 4 * ROWS_MAX {
+            return Ok(());
+        }
+        let mut slots: Vec<u32> = self.all_slots().collect();
+        slots.retain(|slot| !self.entries[*slot as usize].is_forgettable());
+        let mut compacted = LastRows::new(&self.schema, &self.key_columns);
+        for slots in slots.chunks(ROWS_MAX) {
+            let rows = self.batch(slots)?;
+            compacted.locate(&rows);
+            for (row, record) in (0..slots.len()).zip(compacted.records.end()..) {
+                let entry = self.entries[slots[row] as usize];
+                compacted.set(compacted.slots[row], Entry { record, ..entry });
+            }
+            compacted.records.push(rows);
+        }
+        *self = compacted;
+        Ok(())
+    }
+
+    pub(crate) fn keys(&self) -> &Groups {
+        &self.keys
+    }
+
+    pub(super) fn all_slots(&self) -> std::ops::Range<u32> {
+        0..self.entries.len() as u32
+    }
+
+    /// The slots of these keys, or [`NO_SLOT`] for those without a row.
+    pub(crate) fn find(&self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
+        self.keys.find(keys, hashes, slots);
+        if self.deleted > 0 {
+            let is_deleted = |slot: &&mut u32| **slot != NO_SLOT && !self.has_row(**slot);
+            slots.iter_mut().filter(is_deleted).for_each(|slot| *slot = NO_SLOT);
+        }
+    }
+
+    /// The number of the record that is the row of a key.
+    pub(super) fn row_of(&self, slot: u32) -> Option<u32> {
+        let entry = self.entries[slot as usize];
+        (!entry.is_deleted).then_some(entry.record)
+    }
+
+    /// The columns of some records, of which there is at least one.
+    pub(super) fn columns(&self, records: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
+        let places: Vec<(u32, u32)> = records.map(|record| (self.records.piece_of(record), record)).collect();
+        self.records.columns(&places)
+    }
+
+    /// The last records of some keys: rows, or unsaved deletions.
+    pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, Fault> {
+        RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots)).map_err(|error| Fault(error.to_string()))
+    }
+
+    /// The keys that a snapshot must write, ordered by key group.
+    pub(crate) fn unsaved(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
+        let entries = self.all_slots().zip(&self.entries);
+        let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_unsaved });
+        let mut slots = wanted.map(|(slot, _)| (key::group(self.keys.hash(slot as usize)), slot)).collect();
+        sort_by_group(&mut slots);
+        slots
+    }
+
+    pub(crate) fn mark_saved(&mut self) {
+        self.entries.iter_mut().for_each(|entry| entry.is_unsaved = false);
+        self.forgettable = self.deleted;
+    }
+
+    /// The approximate memory in use.
+    pub(crate) fn bytes(&self) -> usize {
+        self.keys.bytes() + self.records.bytes() + self.entries.capacity() * size_of::<Entry>()
+    }
+}
+
+impl Stored for LastRows {
+    fn has_row(&self, slot: u32) -> bool {
+        !self.entries[slot as usize].is_deleted
+    }
+
+    fn newest(&self, slots: &[u32]) -> Vec<ArrayRef> {
+        self.columns(slots.iter().map(|slot| self.entries[*slot as usize].record))
+    }
+}

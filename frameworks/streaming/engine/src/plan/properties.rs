@@ -1,0 +1,323 @@
+//! The update mode and the keys of every plan node, derived from those of its inputs.
+//!
+//! The matches here are exhaustive, so a new kind of node must state how it treats upserts and which keys it has.
+
+use super::{JoinKind, Kind, Node, Step, Window};
+use crate::changes;
+use crate::connect;
+use crate::expr::Expr;
+
+/// The most keys that are tracked for one node. Joins multiply them.
+const KEYS_MAX: usize = 8;
+
+/// Columns whose values no two rows share.
+pub(crate) type Key = Vec<usize>;
+
+/// How the rows of a node make its result. Of several inputs, the greatest mode wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum UpdateMode {
+    /// Every row stays.
+    Append,
+    /// A row replaces an earlier one, which is not retracted: the records of a TABLE, and the rows of a window with lateness.
+    Upsert {
+        /// Whether a row can also vanish without a successor, through a deletion or a filter.
+        deletes: bool,
+    },
+    /// The result is final only at the end of the input. Where it is needed earlier, the planner makes the node retract.
+    AtEnd,
+    /// Rows carry [`changes::OPERATION`], and an update retracts the old row.
+    Retract,
+}
+
+/// What a node does with upserts at one of its inputs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Upserts {
+    /// It maps rows one by one, so its own rows are upserts too.
+    Forwards,
+    /// It keeps the last row of each key itself.
+    Applies,
+    /// It would count replaced rows, so it needs the current rows instead.
+    Miscounts,
+    /// It is a sink, whose options decide.
+    Writes,
+    /// It reads a side output.
+    Ignores,
+}
+
+/// What is known about the rows of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Properties {
+    pub(crate) mode: UpdateMode,
+    /// Each key is unique in the result. For upserts, that is after replaced rows are removed.
+    pub(crate) keys: Vec<Key>,
+    /// A key whose retraction and new row are adjacent in one batch.
+    pub(crate) adjacent: Option<Key>,
+    /// An unbounded source below the node.
+    pub(crate) unbounded: Option<usize>,
+}
+
+impl Kind {
+    /// What a node of this kind does with upserts at an input.
+    pub(crate) fn upserts(&self, port: usize) -> Upserts {
+        match self {
+            Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
+                Upserts::Forwards
+            }
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } if port == 0 => Upserts::Forwards,
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } | Kind::Latest { .. } => Upserts::Applies,
+            Kind::Aggregate { .. }
+            | Kind::IntervalJoin { .. }
+            | Kind::WindowJoin { .. }
+            | Kind::Join { .. }
+            | Kind::TopN { .. }
+            | Kind::Over { .. } => Upserts::Miscounts,
+            Kind::Changing(changing) => match changing.step {
+                Step::Deletions => Upserts::Forwards,
+                Step::Latest { .. } => Upserts::Applies,
+                Step::Group { .. }
+                | Step::Top { .. }
+                | Step::First { .. }
+                | Step::Join { .. }
+                | Step::Deliver { .. }
+                | Step::Settle => Upserts::Miscounts,
+            },
+            Kind::Sink(_) => Upserts::Writes,
+            Kind::Source(_) | Kind::Late | Kind::Rejected => Upserts::Ignores,
+        }
+    }
+}
+
+impl Properties {
+    /// The properties of all nodes, of which inputs come first.
+    pub(crate) fn of_all(nodes: &[Node]) -> Vec<Properties> {
+        let mut known = Vec::with_capacity(nodes.len());
+        while known.len() < nodes.len() {
+            known.push(Properties::of_next(nodes, &known));
+        }
+        known
+    }
+
+    /// The properties of the first node that `known` does not cover.
+    pub(crate) fn of_next(nodes: &[Node], known: &[Properties]) -> Properties {
+        let node = &nodes[known.len()];
+        let inputs: Vec<&Properties> = node.inputs.iter().map(|input| &known[*input]).collect();
+        let mut keys = keys(node, nodes, &inputs);
+        keys.truncate(KEYS_MAX);
+        Properties {
+            mode: mode(node, &inputs),
+            keys,
+            adjacent: adjacent(node, &inputs),
+            unbounded: match &node.kind {
+                Kind::Source(spec) if !connect::has_end(&spec.options) => Some(known.len()),
+                _ => inputs.iter().find_map(|input| input.unbounded),
+            },
+        }
+    }
+
+    /// Whether these columns contain a key.
+    pub(crate) fn is_unique_by(&self, columns: &[usize]) -> bool {
+        contains_key(&self.keys, columns)
+    }
+
+    /// The keys that hold for the rows as they come.
+    fn row_keys(&self) -> &[Key] {
+        match self.mode {
+            UpdateMode::Upsert { .. } => &[],
+            UpdateMode::Append | UpdateMode::AtEnd | UpdateMode::Retract => &self.keys,
+        }
+    }
+}
+
+fn mode(node: &Node, inputs: &[&Properties]) -> UpdateMode {
+    let is_upsert = |input: &&Properties| matches!(input.mode, UpdateMode::Upsert { .. });
+    let inherited = inputs.iter().enumerate().map(|(port, input)| {
+        match (node.kind.upserts(port), input.mode) {
+            (Upserts::Applies | Upserts::Ignores, _) => UpdateMode::Append,
+            (Upserts::Miscounts, UpdateMode::Upsert { .. } | UpdateMode::Retract) => UpdateMode::AtEnd,
+            // A projection that drops the operation leaves the upserts.
+            (Upserts::Forwards, UpdateMode::Retract) => UpdateMode::Upsert { deletes: false },
+            (Upserts::Forwards | Upserts::Miscounts | Upserts::Writes, mode) => mode,
+        }
+    });
+    let inherited = inherited.max().unwrap_or(UpdateMode::Append);
+    let filtered = match inherited {
+        UpdateMode::Upsert { .. } => UpdateMode::Upsert { deletes: true },
+        mode => mode,
+    };
+    // A step that appends columns has the operation in the middle.
+    if node.schema.column_with_name(changes::OPERATION).is_some() {
+        // The deletions of a table have the column too, but name only a key.
+        let are_records = inputs.iter().all(is_upsert) && node.kind.upserts(0) == Upserts::Forwards;
+        return if are_records { filtered } else { UpdateMode::Retract };
+    }
+    match &node.kind {
+        Kind::Source(spec) if !spec.primary_key.is_empty() => UpdateMode::Upsert {
+            deletes: spec.may_delete(&node.schema),
+        },
+        Kind::Aggregate { lateness_ms: 1.., .. } => inherited.max(UpdateMode::Upsert { deletes: false }),
+        Kind::Latest { .. } => UpdateMode::AtEnd,
+        Kind::Join { outer, .. } if *outer != JoinKind::Inner => UpdateMode::AtEnd,
+        kind if kind.waits_for_the_end() => UpdateMode::AtEnd,
+        Kind::Filter(_) | Kind::Unnest { .. } | Kind::TableJoin { .. } | Kind::VersionJoin { .. } => filtered,
+        Kind::Source(_)
+        | Kind::Project(_)
+        | Kind::Assign(_)
+        | Kind::Union
+        | Kind::Aggregate { .. }
+        | Kind::IntervalJoin { .. }
+        | Kind::WindowJoin { .. }
+        | Kind::Join { .. }
+        | Kind::TopN { .. }
+        | Kind::Over { .. }
+        | Kind::Changing(_)
+        | Kind::Late
+        | Kind::Rejected
+        | Kind::Sink(_) => inherited,
+    }
+}
+
+fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
+    let leading = |count: usize| vec![(0..count).collect()];
+    let top = |partition: Key, n: usize, number: bool| {
+        let mut keys = inputs[0].row_keys().to_vec();
+        if n == 1 {
+            keys.insert(0, partition);
+        } else if number {
+            keys.push([partition, vec![width(node) - 1]].concat());
+        }
+        keys
+    };
+    let joined = |left: &[usize], right: &[usize], outer: JoinKind| {
+        let sides = [inputs[0].row_keys(), inputs[1].row_keys()];
+        let first = width(&nodes[node.inputs[0]]);
+        let mut keys = join_keys(sides, first, [left, right], outer);
+        if outer == JoinKind::Full {
+            // An unmatched row of each side has the same key if all of its columns are NULL.
+            let is_nullable = |column: &usize| match column.checked_sub(first) {
+                None => nodes[node.inputs[0]].schema.field(*column).is_nullable(),
+                Some(column) => nodes[node.inputs[1]].schema.field(column).is_nullable(),
+            };
+            keys.retain(|key| !key.iter().all(is_nullable));
+        }
+        keys
+    };
+    match &node.kind {
+        Kind::Source(spec) if spec.primary_key.is_empty() => Vec::new(),
+        Kind::Source(spec) => vec![spec.primary_key.clone()],
+        Kind::Filter(_) | Kind::TableJoin { .. } | Kind::VersionJoin { .. } => inputs[0].keys.clone(),
+        Kind::Over { .. } => inputs[0].row_keys().to_vec(),
+        Kind::Project(exprs) => inputs[0].keys.iter().filter_map(|key| projected(key, exprs)).collect(),
+        Kind::Aggregate { window, keys, .. } => match window {
+            Window::Global | Window::All => leading(keys.len()),
+            Window::Tumble { .. } | Window::Hop { .. } | Window::Processing { .. } | Window::Session { .. } => {
+                // One bound identifies the window of a group.
+                let with = |bounds: &[usize]| (0..keys.len()).chain(bounds.iter().copied()).collect();
+                vec![with(&[keys.len()]), with(&[keys.len() + 1])]
+            }
+        },
+        Kind::Latest { keys } => vec![keys.clone()],
+        Kind::TopN {
+            partition,
+            n,
+            window,
+            number,
+            ..
+        } => {
+            let bounds = window.iter().flat_map(|(start, end)| [start, end]);
+            top(partition.iter().chain(bounds).copied().collect(), *n, *number)
+        }
+        Kind::Join {
+            left_keys,
+            right_keys,
+            outer,
+            ..
+        }
+        | Kind::IntervalJoin {
+            left_keys,
+            right_keys,
+            outer,
+            ..
+        }
+        | Kind::WindowJoin {
+            left_keys,
+            right_keys,
+            outer,
+            ..
+        } => joined(left_keys, right_keys, *outer),
+        Kind::Changing(changing) => match &changing.step {
+            Step::Group { keys, .. } => leading(keys.len()),
+            Step::Latest { keys } => vec![keys.clone()],
+            Step::First { keys, columns, .. } => {
+                let place = |key: &usize| columns.iter().position(|column| column == key);
+                keys.iter().map(place).collect::<Option<Key>>().into_iter().collect()
+            }
+            Step::Top {
+                partition, n, number, ..
+            } => top(partition.clone(), *n, *number),
+            Step::Join {
+                left_keys,
+                right_keys,
+                outer,
+                ..
+            } => joined(left_keys, right_keys, *outer),
+            Step::Deliver { .. } | Step::Settle | Step::Deletions => inputs[0].keys.clone(),
+        },
+        Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union | Kind::Late | Kind::Rejected | Kind::Sink(_) => Vec::new(),
+    }
+}
+
+/// The keys of a join whose left side has `width` columns, and which compares the columns `on`.
+fn join_keys([left, right]: [&[Key]; 2], width: usize, on: [&[usize]; 2], outer: JoinKind) -> Vec<Key> {
+    let moved = |key: &Key| key.iter().map(|column| column + width).collect::<Key>();
+    let mut keys = Vec::new();
+    if contains_key(right, on[1]) && matches!(outer, JoinKind::Inner | JoinKind::Left) {
+        keys.extend(left.iter().cloned());
+    }
+    if contains_key(left, on[0]) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
+        keys.extend(right.iter().map(moved));
+    }
+    for one in left {
+        keys.extend(right.iter().map(|other| [one.clone(), moved(other)].concat()));
+    }
+    if outer == JoinKind::Inner {
+        // A compared column can stand for its partner.
+        let pairs = || on[0].iter().zip(on[1]).map(|(left, right)| (*left, right + width));
+        let partner = |&column: &usize| {
+            let mut both_ways = pairs().chain(pairs().map(|(left, right)| (right, left)));
+            both_ways
+                .find(|(own, _)| *own == column)
+                .map_or(column, |(_, other)| other)
+        };
+        let swapped: Vec<Key> = keys.iter().map(|key| key.iter().map(partner).collect()).collect();
+        keys.extend(swapped);
+    }
+    keys
+}
+
+fn adjacent(node: &Node, inputs: &[&Properties]) -> Option<Key> {
+    match &node.kind {
+        Kind::Filter(_) => inputs[0].adjacent.clone(),
+        Kind::Project(exprs) => projected(inputs[0].adjacent.as_ref()?, exprs),
+        Kind::Changing(changing) => match &changing.step {
+            Step::Group { keys, .. } => Some((0..keys.len()).collect()),
+            Step::Latest { keys } => Some(keys.clone()),
+            Step::Top { partition, n: 1, .. } => Some(partition.clone()),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Where the columns of a key are after a projection, if it keeps them all.
+pub(crate) fn projected(key: &[usize], exprs: &[Expr]) -> Option<Key> {
+    let place = |column: &usize| exprs.iter().position(|expr| expr.as_column() == Some(*column));
+    key.iter().map(place).collect()
+}
+
+fn contains_key(keys: &[Key], columns: &[usize]) -> bool {
+    keys.iter().any(|key| key.iter().all(|column| columns.contains(column)))
+}
+
+fn width(node: &Node) -> usize {
+    changes::without(&node.schema).fields().len()
+}
