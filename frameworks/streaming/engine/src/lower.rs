@@ -51,6 +51,7 @@ impl Plan {
             lowering.node(place)?;
         }
         let mut graph = Graph::new();
+        graph.triggers = self.triggers();
         for vertex in lowering.vertices {
             graph.add(vertex);
         }
