@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::listing::print;
 use super::spec::{ParameterArgs, name_of, text};
-use super::summary::{Ends, summary};
+use super::summary::{Ends, all_rejected, summary};
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
@@ -94,7 +94,10 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let ended = watch.until_ended(running).await;
     eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
     match ended? {
-        Ok(Outcome::Finished) if watch.interrupted.is_none() => Ok(()),
+        Ok(Outcome::Finished) if watch.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
+            Some(source) => Err(Failure::new(FailureKind::Failed, format!("{source}: all records were rejected"))),
+            None => Ok(()),
+        },
         Ok(_) if watch.satisfied => Ok(()),
         Ok(_) => Err(watch.failure()),
         Err(error) => Err(Failure::new(FailureKind::Failed, with_causes(&error))),
@@ -208,13 +211,11 @@ impl<'a> Watch<'a> {
         // What is waited for without end may still come.
         let waits = || self.troubles.keys().any(|step| self.ends.endless.contains(step));
         let stuck = || {
-            let mut stuck = self.troubles.iter().filter(|(step, _)| !has_begun(step));
-            let is_long = self.moved.1.elapsed() >= GIVE_UP_AFTER && !waits();
-            let is_long = is_long || self.interrupted.is_some();
-            stuck
-                .next()
-                .filter(|_| is_long)
-                .map(|(step, trouble)| (step.clone(), trouble.clone()))
+            let is_interrupted = self.interrupted.is_some();
+            let is_long = self.moved.1.elapsed() >= GIVE_UP_AFTER && (is_interrupted || !waits());
+            let mut troubles = self.troubles.iter();
+            let stuck = troubles.find(|(step, _)| is_long || is_interrupted && !has_begun(step));
+            stuck.map(|(step, trouble)| (step.clone(), trouble.clone()))
         };
         if self.hopeless.is_none()
             && let Some((step, trouble)) = lasting.or_else(stuck)

@@ -62,6 +62,13 @@ pub(super) fn summary(ends: &Ends, measures: &[(String, Measures)], losses: &[Lo
     text
 }
 
+/// A source that had records, but made no row of any.
+pub(super) fn all_rejected<'a>(ends: &Ends, measures: &'a [(String, Measures)]) -> Option<&'a str> {
+    let mut sources = measures.iter().filter(|(step, _)| ends.sources.contains(step));
+    let found = sources.find(|(_, measures)| measures.rows_in == 0 && measures.rejected > 0);
+    found.map(|(step, _)| step.as_str())
+}
+
 fn rows(count: u64) -> String {
     match count {
         1 => "1 row".to_owned(),
@@ -102,5 +109,11 @@ mod tests {
                         out.window: 2 rows too late, the first {\"id\":1}\n\
                         out: wrote 1 row\n";
         assert_eq!(summary(&ends, &steps, &losses), expected);
+        let rejecting = |rows_in| {
+            let mut steps = [("orders".to_owned(), measures(rows_in))];
+            steps[0].1.rejected = 2;
+            all_rejected(&ends, &steps).map(str::to_owned)
+        };
+        assert_eq!([rejecting(0), rejecting(1)], [Some("orders".to_owned()), None]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::batcher::{MARK, unmarked};
+use super::batcher::{Blank, MARK, unmarked};
 use super::cells::{Cell, cells};
 use super::patterns::Patterns;
 use super::rows::Rows;
@@ -22,6 +22,8 @@ pub(super) struct Settings {
     timestamps: Timestamps,
     /// Numbers have a comma before their fraction, and points between their thousands.
     comma: bool,
+    /// Whether spaces behind a delimiter are skipped; none if the header is to decide.
+    skip_initial_space: Option<bool>,
     patterns: Patterns,
 }
 
@@ -49,12 +51,27 @@ impl Settings {
             comma: options
                 .choice("decimal", &[(".", false), (",", true)])?
                 .unwrap_or(false),
+            skip_initial_space: options.choice("skip_initial_space", &[("true", true), ("false", false)])?,
             patterns: Patterns::parse(options)?,
         })
     }
 
     pub(super) fn quote(&self) -> Option<u8> {
         self.quote
+    }
+
+    /// Which lines are no records, where records have several fields.
+    pub(super) fn blank(&self) -> Blank {
+        match self.delimiter.is_ascii_whitespace() {
+            true => Blank::Empty,
+            false => Blank::Space,
+        }
+    }
+
+    /// Whether a header has a space behind each of its delimiters.
+    fn is_spaced(&self, header: &[u8]) -> bool {
+        let mut names = header.split(|byte| *byte == self.delimiter).skip(1).peekable();
+        names.peek().is_some() && names.all(|name| name.starts_with(b" "))
     }
 
     /// Whether a quote opens a field behind this part of a record, which is plain.
@@ -110,6 +127,9 @@ impl Fields {
                 return Ok(());
             }
             at += 1;
+            while settings.skip_initial_space == Some(true) && record.get(at) == Some(&b' ') {
+                at += 1;
+            }
         }
     }
 
@@ -151,6 +171,7 @@ impl Fields {
 #[derive(Debug)]
 pub(super) struct CsvDecoder {
     settings: Settings,
+    header_decides_spaces: bool,
     rows: Rows,
     fields: Fields,
     columns: Columns,
@@ -169,6 +190,7 @@ impl CsvDecoder {
         let place = |name: &str| declared.iter().position(|field| field.name() == name);
         Ok(CsvDecoder {
             settings: settings.clone(),
+            header_decides_spaces: settings.skip_initial_space.is_none(),
             rows: Rows::new(columns.wanted(), &settings.patterns)?,
             fields: Fields::default(),
             places: columns
@@ -226,14 +248,25 @@ impl Decoder for CsvDecoder {
 
     fn header(&mut self, record: &[u8]) -> Result<(), Unfit> {
         text::utf8(record).map_err(|_| Unfit::new("not UTF-8: `encoding` says what else it is"))?;
+        if self.header_decides_spaces {
+            self.settings.skip_initial_space = Some(self.settings.is_spaced(record));
+        }
         self.fields.split(record, &self.settings)?;
         let names: Vec<_> = (0..self.fields.places.len())
             .filter_map(|place| self.fields.get(record, place))
             .filter_map(|(name, _)| std::str::from_utf8(name).ok())
             .map(str::trim)
             .collect();
-        self.places = self.columns.places(names.iter().copied())?;
-        self.count = names.len();
+        let unique = Columns::header_names(names.iter().copied());
+        self.places = self.columns.places(unique.iter().map(String::as_str))?;
+        // Delimiters at the end of the header need not be at the end of each record.
+        let named = names.iter().rposition(|name| !name.is_empty());
+        self.count = self
+            .places
+            .iter()
+            .copied()
+            .fold(named, Option::max)
+            .map_or(0, |last| last + 1);
         Ok(())
     }
 
@@ -304,7 +337,8 @@ impl CsvEncoder {
             return bytes.extend_from_slice(field);
         };
         let special = |byte: &u8| [*delimiter, quote, b'\n', b'\r'].contains(byte);
-        if field != null && !field.iter().any(special) && !field.starts_with(MARK) {
+        let is_spaced = self.settings.skip_initial_space == Some(true) && field.starts_with(b" ");
+        if field != null && !is_spaced && !field.iter().any(special) && !field.starts_with(MARK) {
             return bytes.extend_from_slice(field);
         }
         bytes.push(quote);

@@ -2,12 +2,13 @@
 //!
 //! Where fields may be in quotes, a newline within a field ends no line. A record of several lines whose quotes are wrong
 //! is given line by line, so that a quote that was never closed costs one line and not all that follow it.
+//!
+//! Lines end with LF or CRLF. In a stream whose beginning has carriage returns alone, they end with CR.
 
 use std::fmt;
 use std::io::{self, Read};
 
-use super::Decoding;
-use super::csv;
+use super::{Decoding, Format, csv};
 
 /// How much is read at once.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -55,6 +56,9 @@ impl fmt::Display for Mark {
 pub struct Lines {
     /// How fields are told apart, where they may be in quotes.
     quotes: Option<csv::Settings>,
+    /// Whether the beginning of the stream decides `ends_with_cr`.
+    detects_cr: bool,
+    ends_with_cr: bool,
     line_bytes_max: usize,
     buffer: Vec<u8>,
     /// What is there of the next line is at this place of the buffer, and was looked through so far.
@@ -90,6 +94,7 @@ impl Lines {
         Lines {
             quotes: decoding.quotes().cloned(),
             line_bytes_max: decoding.record_bytes_max(),
+            detects_cr: !matches!(decoding.format, Format::Raw),
             counted: true,
             ..Lines::default()
         }
@@ -131,7 +136,35 @@ impl Lines {
         self.make_room();
         let read = from.read(&mut self.buffer[self.end..])?;
         self.end += read;
+        if self.offset == 0 && self.detects_cr {
+            let quote = self.quotes.as_ref().and_then(csv::Settings::quote);
+            if self.ends_with_cr != Lines::ends_with_cr(self.partial(), quote) {
+                (self.ends_with_cr, self.looked, self.quoted) = (!self.ends_with_cr, self.begin, Quoted::default());
+            }
+        }
         Ok(read)
+    }
+
+/// Whether the lines of a text end with CR alone: it has a CR and no LF, outside quotes and before its last byte.
+pub(crate) fn ends_with_cr(text: &[u8], quote: Option<u8>) -> bool {
+    let text = text.strip_suffix(b"\n").unwrap_or(text);
+    // A last CR may be half of a CRLF.
+    let text = text.strip_suffix(b"\r").unwrap_or(text);
+    let (mut is_quoted, mut has_cr) = (false, false);
+    for at in memchr::memchr3_iter(b'\n', b'\r', quote.unwrap_or(b'\n'), text) {
+        match text[at] {
+            b'\n' if !is_quoted => return false,
+            b'\r' => has_cr |= !is_quoted && !matches!(text.get(at + 1), None | Some(b'\r' | b'\n')),
+            b'\n' => {}
+            _ => is_quoted = !is_quoted,
+        }
+    }
+    has_cr
+}
+
+    #[inline]
+    fn newline(&self) -> u8 {
+        if self.ends_with_cr { b'\r' } else { b'\n' }
     }
 
     /// Puts bytes that came by another way behind what is there.
@@ -193,7 +226,8 @@ impl Lines {
     #[inline]
     fn piece(&self, begin: usize, end: usize) -> Piece<'_> {
         let line = &self.buffer[begin..end];
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        // Editors add a line feed to the last line, whatever the others end with.
+        let line = line.strip_suffix(if self.ends_with_cr { b"\n" } else { b"\r" }).unwrap_or(line);
         if line.len() > self.line_bytes_max {
             Piece::TooLong(line)
         } else {
@@ -204,7 +238,7 @@ impl Lines {
     /// Passes over the rest of a line, and says whether its end is there.
     #[cold]
     fn skip(&mut self) -> bool {
-        let newline = memchr::memchr(b'\n', self.partial());
+        let newline = memchr::memchr(self.newline(), self.partial());
         let end = newline.map_or(self.end, |newline| self.begin + newline + 1);
         self.offset += (end - self.begin) as u64;
         self.newlines += u64::from(newline.is_some());
@@ -216,14 +250,14 @@ impl Lines {
     /// Where the present line ends.
     #[inline]
     fn find(&mut self) -> Option<usize> {
-        let rest = &self.buffer[self.looked..self.end];
+        let (rest, newline) = (&self.buffer[self.looked..self.end], self.newline());
         let Some(settings) = &self.quotes else {
-            let found = memchr::memchr(b'\n', rest);
+            let found = memchr::memchr(newline, rest);
             self.looked = found.map_or(self.end, |found| self.looked + found);
             return found.map(|_| self.looked);
         };
-        let quote = settings.quote().unwrap_or(b'\n');
-        for found in memchr::memchr2_iter(b'\n', quote, rest) {
+        let quote = settings.quote().unwrap_or(newline);
+        for found in memchr::memchr2_iter(newline, quote, rest) {
             let at = self.looked + found;
             let behind = at - self.begin;
             if rest[found] == quote {

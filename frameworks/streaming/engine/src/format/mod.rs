@@ -287,7 +287,7 @@ impl Decoding {
     fn blank(&self) -> Blank {
         match &self.format {
             Format::Json(..) | Format::Debezium(_) => Blank::Space,
-            Format::Csv(_) if self.columns.declared().fields().len() > 1 => Blank::Empty,
+            Format::Csv(settings) if self.columns.declared().fields().len() > 1 => settings.blank(),
             Format::Csv(_) | Format::Raw => Blank::Never,
         }
     }

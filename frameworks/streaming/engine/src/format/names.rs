@@ -1,6 +1,8 @@
 //! Which column a name in a file or record means: the one of exactly that name; else the one that differs from it by nothing
 //! but the case of letters, unless two columns do.
 
+use std::collections::{HashMap, HashSet};
+
 use super::{Columns, Unfit};
 
 /// How much of a list is told.
@@ -64,6 +66,26 @@ fn same(folded: &str, name: &[u8]) -> bool {
 }
 
 impl Columns {
+    /// The names of the columns under a header. An empty third name is `column_3`, and a second `a` is `a_2`.
+    pub(crate) fn header_names<'a>(header: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+        let header: Vec<&str> = header.into_iter().map(str::trim).collect();
+        let mut taken: HashSet<String> = header.iter().map(|name| (*name).to_owned()).collect();
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        let name = |(index, &name): (usize, &&'a str)| {
+            let count = counts.entry(name).and_modify(|count| *count += 1).or_insert(1);
+            let mut made = match (name, *count) {
+                ("", _) => format!("column_{}", index + 1),
+                (_, 1) => return name.to_owned(),
+                (_, count) => format!("{name}_{count}"),
+            };
+            while !taken.insert(made.clone()) {
+                made.push('_');
+            }
+            made
+        };
+        header.iter().enumerate().map(name).collect()
+    }
+
     /// For each column that is wanted the place of its name among those that a file has.
     ///
     /// # Errors

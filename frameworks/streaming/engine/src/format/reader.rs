@@ -79,6 +79,13 @@ impl LineReader {
         Ok(taken? == lines_max)
     }
 
+    /// Why a stream that has ended gave no row, if `skip_rows` is more than its lines.
+    pub(crate) fn skipped_everything(&self) -> Option<Unfit> {
+        let lines = self.lines.mark().newlines?;
+        let is_short = lines > 0 && lines < self.skipped + u64::from(self.skipped > 0 && self.header);
+        is_short.then(|| Unfit::new(format!("skip_rows = {} skips all lines", self.skipped)))
+    }
+
     /// The stream begins again.
     pub fn restart(&mut self, decoding: &Decoding) {
         self.lines.seek(Mark::BEGINNING);

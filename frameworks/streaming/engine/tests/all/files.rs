@@ -288,6 +288,26 @@ fn a_job_ends_with_the_reason_where_no_waiting_helps() {
 }
 
 #[test]
+fn a_damaged_archive_ends_a_bounded_job() {
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut packed, b"id,name\n1,a\n").unwrap();
+    let whole = packed.finish().unwrap();
+    let cut = &whole[..whole.len() - 8];
+    let wrong_checksum = [cut, &[0; 8]].concat();
+    std::thread::scope(|scope| {
+        for (bytes, why) in [(cut, "truncated"), (&wrong_checksum, "damaged"), (b"id,name\n1,plain text\n", "damaged")] {
+            scope.spawn(move || {
+                let dir = tempfile::tempdir().unwrap();
+                let input = dir.path().join("a.csv.gz");
+                fs::write(&input, bytes).unwrap();
+                let error = copy(&input, ", bounded = TRUE", &dir.path().join("out"), &Handle::default()).unwrap_err();
+                assert!(error.to_string().contains(&format!("a.csv.gz: it is {why}")), "{error}");
+            });
+        }
+    });
+}
+
+#[test]
 fn what_is_missing_or_cannot_be_made_is_told_before_the_first_row_comes() {
     let dir = tempfile::tempdir().unwrap();
     let (input, output) = (dir.path().join("a.csv"), dir.path().join("out"));

@@ -198,12 +198,16 @@ impl FileLines {
         self.located.misfit("its header is wrong", unfit, self.bounded)
     }
 
+    fn unreadable(&self, error: io::Error) -> ConnectError {
+        self.located.unreadable(error, self.bounded)
+    }
+
     fn find(&mut self) -> Result<Option<Input>, ConnectError> {
         let Some(file) = self.located.open()? else {
             return Ok(None);
         };
         let input = Input::new(file, &self.located.path, &self.decoding);
-        input.map(Some).map_err(|error| self.located.trouble(error))
+        input.map(Some).map_err(|error| self.unreadable(error))
     }
 
     /// Opens the file and goes to where its next line begins.
@@ -219,17 +223,14 @@ impl FileLines {
             (self.input, self.unchecked) = (Some(input), true);
             return Ok(());
         }
-        if self.reader.wants_header() && mark.offset > 0 {
-            self.reader.lines.seek(Mark::BEGINNING);
-            let read = self.read_header(&mut input);
-            self.reader.lines.seek(mark);
-            read?;
+        if mark.offset > 0 {
+            self.read_head(&mut input, mark)?;
             match self.find()? {
                 Some(again) => input = again,
                 None => return self.gone(),
             }
         }
-        input.pass(mark.offset).map_err(|error| self.located.trouble(error))?;
+        input.pass(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
         self.input = Some(input);
         self.unchecked = true;
@@ -294,13 +295,23 @@ impl FileLines {
         Ok(())
     }
 
-    /// Reads the first line of a file of which more was read before.
-    fn read_header(&mut self, input: &mut Input) -> Result<(), ConnectError> {
-        while self.reader.wants_header() {
-            let read = self.reader.read(1, |_| String::new(), &mut Intake::default());
+    /// Reads the header and the kind of line end from a file that is continued at `mark`.
+    fn read_head(&mut self, input: &mut Input, mark: Mark) -> Result<(), ConnectError> {
+        self.reader.lines.seek(Mark::BEGINNING);
+        let read = self.read_first_lines(input);
+        self.reader.lines.seek(mark);
+        read
+    }
+
+    fn read_first_lines(&mut self, input: &mut Input) -> Result<(), ConnectError> {
+        while self.reader.wants_header() || self.reader.lines.mark().offset == 0 {
+            let read = match self.reader.wants_header() {
+                true => self.reader.read(1, |_| String::new(), &mut Intake::default()),
+                false => Ok(self.reader.lines.next().is_some()),
+            };
             if !read.map_err(|unfit| self.located.misfit("its header is wrong", unfit, self.bounded))? {
                 let filled = self.reader.lines.fill(input.reader());
-                if filled.map_err(|error| self.located.trouble(error))? == 0 {
+                if filled.map_err(|error| self.unreadable(error))? == 0 {
                     break;
                 }
             }
@@ -336,7 +347,7 @@ impl FileLines {
                 Err(error) => {
                     // A decompressor does not go on behind an error.
                     self.input = None;
-                    return Err(self.located.trouble(error));
+                    return Err(self.unreadable(error));
                 }
             }
         }
@@ -361,7 +372,7 @@ impl FileLines {
         };
         let size = file.metadata().map(|metadata| metadata.len());
         let had = self.had.map_or(0, |had| had.offset).max(self.reader.lines.read_to());
-        if self.in_copy || size.map_err(|error| self.located.trouble(error))? < had {
+        if self.in_copy || size.map_err(|error| self.unreadable(error))? < had {
             self.restart(intake)?;
             return Ok(Progress::More);
         }
@@ -404,13 +415,10 @@ impl FileLines {
 
     fn enter_copy(&mut self, file: File) -> Result<(), ConnectError> {
         let (mut input, mark) = (Input::Plain(file), self.reader.lines.mark());
-        if self.reader.wants_header() && mark.offset > 0 {
-            self.reader.lines.seek(Mark::BEGINNING);
-            let read = self.read_header(&mut input);
-            self.reader.lines.seek(mark);
-            read?;
+        if mark.offset > 0 {
+            self.read_head(&mut input, mark)?;
         }
-        input.pass(mark.offset).map_err(|error| self.located.trouble(error))?;
+        input.pass(mark.offset).map_err(|error| self.unreadable(error))?;
         self.reader.lines.seek(mark);
         (self.input, self.in_copy) = (Some(input), true);
         Ok(())
@@ -427,6 +435,9 @@ impl FileLines {
                 Ok(false) => break,
                 Err(unfit) => return Err(self.wrong_header(unfit)),
             }
+        }
+        if let Some(unfit) = self.reader.skipped_everything() {
+            intake.rejected.push(Rejected::new(&unfit, path.display().to_string(), b""));
         }
         self.reader.lines.rest();
         self.input = None;
@@ -466,7 +477,7 @@ impl Split for FileLines {
             offset => self.remember(offset),
         }
         if matches!(progress, Ok(Progress::More)) && self.located.open_files() > AHEAD_MAX {
-            self.forget().map_err(|error| self.located.trouble(error))?;
+            self.forget().map_err(|error| self.unreadable(error))?;
         }
         progress
     }

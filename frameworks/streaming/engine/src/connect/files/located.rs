@@ -4,10 +4,18 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::identity::Identity;
 use super::source::Names;
 use crate::connect::ConnectError;
+
+/// How long an unchanged file must have failed to decode before it counts as damaged.
+const DAMAGED_AFTER: Duration = Duration::from_secs(2);
+/// The same for a followed file that lacks its end: its writer may be slow.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// A file, and what it was called last.
 #[derive(Debug)]
@@ -26,9 +34,37 @@ impl Located {
         }
     }
 
-    /// Something went wrong with it that may mend itself.
-    pub(super) fn trouble(&self, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ConnectError {
+    /// An error of the system, which may pass.
+    pub(super) fn trouble(&self, error: impl Into<Cause>) -> ConnectError {
         ConnectError::again(format!("cannot read {}", self.path.display()), error)
+    }
+
+    /// An error of the system, or of a decoder between the file and its lines.
+    pub(super) fn unreadable(&self, error: io::Error, bounded: bool) -> ConnectError {
+        match error.kind() {
+            _ if error.raw_os_error().is_some() => self.trouble(error),
+            io::ErrorKind::UnexpectedEof => self.incomplete(error, bounded),
+            _ => self.damaged(error, bounded),
+        }
+    }
+
+    /// The content cannot be decoded. The error is transient until it has recurred while the file did not change.
+    pub(super) fn damaged(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+        self.undecodable("it is damaged", error.into(), DAMAGED_AFTER, bounded)
+    }
+
+    /// The content ends too early.
+    pub(super) fn incomplete(&self, error: impl Into<Cause>, bounded: bool) -> ConnectError {
+        let timeout = if bounded { DAMAGED_AFTER } else { ABANDONED_AFTER };
+        self.undecodable("it is truncated", error.into(), timeout, bounded)
+    }
+
+    fn undecodable(&self, what: &str, error: Cause, timeout: Duration, bounded: bool) -> ConnectError {
+        let metadata = std::fs::metadata(&self.path);
+        match metadata.is_ok_and(|metadata| self.names.failing_for(self.identity.split(), &metadata) >= timeout) {
+            true => self.misfit(what, error, bounded),
+            false => self.trouble(error),
+        }
     }
 
     /// It is not what the job takes it for. A job that reads so many files and no others ends with that; else somebody may
@@ -36,7 +72,7 @@ impl Located {
     pub(super) fn misfit(
         &self,
         what: &str,
-        why: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+        why: impl Into<Cause>,
         bounded: bool,
     ) -> ConnectError {
         let what = format!("{}: {what}", self.path.display());

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::arrivals::Arrivals;
 use super::copies::Copies;
@@ -72,18 +72,37 @@ impl SourceConfig {
     }
 }
 
-/// What the files are called that were found last, by their splits.
+/// What a source shares with its open files, by split.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Arc<Mutex<HashMap<String, PathBuf>>>);
+pub(super) struct Names(Arc<Mutex<Listed>>);
+
+#[derive(Debug, Default)]
+struct Listed {
+    /// The paths of the last listing.
+    paths: HashMap<String, PathBuf>,
+    /// Files that could not be decoded: their size and modification time, and when they first failed with those.
+    failures: HashMap<String, ((u64, Option<SystemTime>), Instant)>,
+}
 
 impl Names {
+    fn lock(&self) -> MutexGuard<'_, Listed> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// What a file is called now, if the pattern matches it.
     pub(super) fn get(&self, split: &str) -> Option<PathBuf> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(split)
-            .cloned()
+        self.lock().paths.get(split).cloned()
+    }
+
+    /// Records that a file could not be decoded, and returns for how long it has failed without a change.
+    pub(super) fn failing_for(&self, split: String, metadata: &fs::Metadata) -> Duration {
+        let now = ((metadata.len(), metadata.modified().ok()), Instant::now());
+        let mut listed = self.lock();
+        let first = listed.failures.entry(split).or_insert(now);
+        if first.0 != now.0 {
+            *first = now;
+        }
+        first.1.elapsed()
     }
 
     /// How many files are open, about.
@@ -246,7 +265,9 @@ impl Files {
         };
         let mut splits: Vec<String> = names.keys().cloned().collect();
         splits.extend(self.begun.iter().filter(|split| !names.contains_key(*split)).cloned());
-        *self.names.0.lock().unwrap_or_else(PoisonError::into_inner) = names.into_iter().collect();
+        let mut listed = self.names.lock();
+        listed.failures.retain(|split, _| names.contains_key(split));
+        listed.paths = names.into_iter().collect();
         Ok(Discovered {
             splits,
             complete: self.config.bounded,

@@ -544,6 +544,36 @@ fn rows_of(path: &Path, pairs: &[(&str, &str)]) -> Result<(Vec<String>, Vec<Stri
 const CSV: [(&str, &str); 2] = [("format", "csv"), ("header", "true")];
 
 #[test]
+fn lines_that_end_with_carriage_returns_are_followed_and_continued_by_a_later_attempt() {
+    for (format, first, second) in [
+        (&CSV[..], "n,word\r1,\"a\rb\"\r", "2,c\r"),
+        (&[], "{\"n\":1}\r{", "\"n\":2}\r"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a");
+        let pairs = [&[("path", path.to_str().unwrap())], format].concat();
+        append(&path, &first[..7]);
+        let mut reader = Reader::new(&pairs, BTreeMap::new());
+        assert!(reader.read().unwrap().is_empty());
+        append(&path, &first[7..]);
+        assert_eq!(reader.read().unwrap(), [1]);
+        append(&path, second);
+        assert_eq!(Reader::new(&pairs, reader.positions.clone()).read().unwrap(), [2]);
+        assert_eq!(reader.read().unwrap(), [1, 2]);
+    }
+}
+
+#[test]
+fn a_carriage_return_within_lines_is_text_and_skipping_all_lines_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("a.csv");
+    fs::write(&path, "1,a\rb\n2,c\n").unwrap();
+    assert_eq!(rows_of(&path, &[("format", "csv")]).unwrap().0, ["1 a\rb", "2 c"]);
+    let (_, rejected) = rows_of(&path, &[("format", "csv"), ("skip_rows", "3")]).unwrap();
+    assert_eq!(rejected, [format!("skip_rows = 3 skips all lines: {}", path.display())]);
+}
+
+#[test]
 fn a_stray_quote_costs_no_row_and_the_line_of_a_rejected_one_is_told() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pipes.csv");
