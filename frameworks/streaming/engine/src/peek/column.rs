@@ -1,9 +1,17 @@
 //! The type of a column, from its values.
 
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
 use super::Declared;
-use crate::batch::{DataType, TimeUnit, type_name};
 use crate::calendar::TimePattern;
 use crate::format::text;
+
+/// Values that are nested deeper than this are declared as VARCHAR.
+pub(super) const DEPTH_MAX: usize = 16;
+/// An object with more members than this is a map, not a ROW.
+const FIELDS_MAX: usize = 250;
+const TYPE_BYTES_MAX: usize = 16 << 10;
 
 /// What people write where there is no value.
 const NOTHING: [&str; 12] = [
@@ -11,7 +19,7 @@ const NOTHING: [&str; 12] = [
 ];
 
 /// Patterns of time, and those that they cannot be told from unless a number is greater than 12.
-const PATTERNS: [(&str, Option<&str>); 16] = [
+const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd.MM.yyyy", None),
     ("dd.MM.yyyy HH:mm", None),
     ("dd.MM.yyyy HH:mm:ss", None),
@@ -25,7 +33,13 @@ const PATTERNS: [(&str, Option<&str>); 16] = [
     ("yyyy/MM/dd", None),
     ("yyyy/MM/dd HH:mm:ss", None),
     ("dd-MMM-yyyy", None),
+    ("dd-MMM-yyyy HH:mm:ss", None),
     ("d MMM yyyy", None),
+    ("d MMM yyyy HH:mm", None),
+    ("d MMM yyyy HH:mm:ss", None),
+    ("MMM d, yyyy HH:mm:ss", None),
+    ("MM/dd/yyyy hh:mm:ss a", None),
+    ("yyyy/MM/dd HH:mm", None),
     ("MMM d, yyyy", None),
     ("dd/MMM/yyyy:HH:mm:ss Z", None),
 ];
@@ -42,10 +56,16 @@ pub(super) struct Style {
 
 impl Style {
     /// Finds out from all columns.
-    pub(super) fn of(columns: &[Vec<&str>], may_have_comma: bool) -> Style {
-        let is = |test: fn(&str) -> bool| columns.iter().flatten().filter(|value| test(value)).count();
-        let comma = may_have_comma && is(has_comma) > is(has_point);
-        let style = Style { comma, null: None };
+    pub(super) fn of(columns: &[Vec<&str>]) -> Style {
+        let count = |test: fn(&str) -> bool| {
+            let values = columns.iter().flatten().map(|value| value.trim());
+            values.filter(|value| test(value) && !may_be_thousands(value)).count()
+        };
+        let (commas, points) = (count(has_comma), count(has_point));
+        let style = Style {
+            comma: commas > points,
+            null: None,
+        };
         let missing = |token: &&&'static str| {
             let with = Style {
                 null: Some(token),
@@ -71,6 +91,30 @@ impl Style {
         }
     }
 
+    /// The column with these values. If a few of them make it a VARCHAR, a comment shows the first.
+    pub(super) fn explained(&self, name: &str, values: &[&str]) -> Declared {
+        const VALUES_MAX: usize = 200;
+        let mut column = self.typed(name, values);
+        if column.data_type == "VARCHAR" && column.comment.is_none() && column.computed.is_empty() {
+            let there = values.iter().map(|value| value.trim());
+            let there = there.filter(|value| !value.is_empty() && Some(*value) != self.null);
+            let is_text = |value: &&str| self.typed("", &[value]).data_type == "VARCHAR";
+            let has_digits = |value: &&str| value.bytes().any(|byte| byte.is_ascii_digit());
+            let (texts, others): (Vec<_>, Vec<_>) = there
+                .take(VALUES_MAX)
+                .partition(|value| !has_digits(value) || is_text(value));
+            let data_type = self.typed("", &others).data_type;
+            if let Some(text) = texts
+                .first()
+                .filter(|_| others.len() >= texts.len() && data_type != "VARCHAR")
+            {
+                let text: String = text.chars().take(40).collect();
+                column.comment = Some(format!("most values are of the type {data_type}, but not {text:?}"));
+            }
+        }
+        column
+    }
+
     /// The column with these values.
     pub(super) fn typed(&self, name: &str, values: &[&str]) -> Declared {
         let there: Vec<&str> = values
@@ -79,11 +123,7 @@ impl Style {
             .filter(|value| !value.is_empty() && Some(*value) != self.null)
             .collect();
         let all = |is: &dyn Fn(&str) -> bool| !there.is_empty() && there.iter().all(|value| is(value));
-        let declared = |data_type: &str| Declared {
-            name: name.to_owned(),
-            data_type: data_type.to_owned(),
-            ..Declared::default()
-        };
+        let declared = |data_type: &str| Declared::new(name, data_type);
         // A number that begins with a zero or a plus sign is a name: of a place, or of a telephone.
         let is_plain = |value: &str| {
             let digits = value.trim_start_matches('-');
@@ -94,6 +134,9 @@ impl Style {
         }
         if all(&|value| is_plain(value) && text::integer(value.as_bytes()).is_some()) {
             return declared("BIGINT");
+        }
+        if all(&|value| is_plain(value) && is_long_integer(value)) {
+            return declared("DECIMAL(38, 0)");
         }
         let is_number = |value: &str| {
             let number = self.number(value);
@@ -109,11 +152,13 @@ impl Style {
             return declared("DATE");
         }
         if all(&|value| text::timestamp(value.as_bytes()).is_some()) {
-            let times = there.iter().filter_map(|value| text::timestamp(value.as_bytes()));
             return Declared {
-                disorder_ms: Some(disorder(times)),
+                disorder_ms: Some(0),
                 ..declared("TIMESTAMP")
             };
+        }
+        if all(&|value| value.matches(':').count() == 2 && text::time(value.as_bytes()).is_some()) {
+            return declared("TIME");
         }
         if let Some(found) = by_pattern(&there) {
             return Declared {
@@ -127,7 +172,15 @@ impl Style {
                 quoted(&format!("{name}_number")),
                 quoted(name)
             );
+            let ambiguous = format!(
+                "{} is read as thousands; if the comma is a decimal one, use DOUBLE and decimal = ','",
+                there[0]
+            );
             return Declared {
+                comment: there
+                    .iter()
+                    .all(|value| may_be_thousands(value) || !value.contains(['.', ',', '$']))
+                    .then_some(ambiguous),
                 computed: vec![computed],
                 ..declared("VARCHAR")
             };
@@ -136,10 +189,24 @@ impl Style {
     }
 }
 
+/// Whether a text is one that stands for a missing value.
+pub(super) fn is_missing(value: &str) -> bool {
+    NOTHING.contains(&value)
+}
+
 fn has_comma(value: &str) -> bool {
     let (whole, fraction) = value.rsplit_once(',').unwrap_or(("", ""));
     let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     digits(fraction) && digits(&whole.trim_start_matches('-').replace('.', ""))
+}
+
+/// Whether the only point or comma of a number may separate thousands: `1,234`, but not `0,234` or `1234,567`.
+fn may_be_thousands(value: &str) -> bool {
+    let digits = |text: &str, count: RangeInclusive<usize>| {
+        count.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    let parts = value.trim_start_matches('-').split_once([',', '.']);
+    parts.is_some_and(|(whole, rest)| digits(whole, 1..=3) && !whole.starts_with('0') && digits(rest, 3..=3))
 }
 
 fn has_point(value: &str) -> bool {
@@ -154,36 +221,22 @@ fn is_money(value: &str) -> bool {
     (sign > 0 || number.contains(',')) && value.len() < number.len() + 5 && text::double(plain.as_bytes()).is_some()
 }
 
-/// How much out of order moments are.
-fn disorder(times: impl Iterator<Item = i64>) -> i64 {
-    let (mut greatest, mut most) = (i64::MIN, 0);
-    for time in times {
-        greatest = greatest.max(time);
-        most = most.max(greatest.saturating_sub(time));
-    }
-    most
-}
-
 fn by_pattern(values: &[&str]) -> Option<Declared> {
     let reads = |pattern: &str| {
-        let pattern = TimePattern::new(pattern).ok()?;
-        let read = values
-            .iter()
-            .map(|value| pattern.read(value).filter(|moment| PLAUSIBLE.contains(moment)));
-        read.collect::<Option<Vec<i64>>>().filter(|times| !times.is_empty())
+        let fits =
+            |pattern: &TimePattern, value: &str| pattern.read(value).is_some_and(|time| PLAUSIBLE.contains(&time));
+        !values.is_empty()
+            && TimePattern::new(pattern).is_ok_and(|pattern| values.iter().all(|value| fits(&pattern, value)))
     };
     for (pattern, other) in PATTERNS {
         // Two digits are a year of this century.
         let short = pattern.replace("yyyy", "yy");
-        let (pattern, Some(times)) = (match reads(pattern) {
-            Some(times) => (pattern.to_owned(), Some(times)),
-            None => (short.clone(), reads(&short)),
-        }) else {
+        let Some(pattern) = [pattern.to_owned(), short].into_iter().find(|pattern| reads(pattern)) else {
             continue;
         };
-        let like = |other: &str| reads(other).or_else(|| reads(&other.replace("yyyy", "yy")));
+        let like = |other: &str| reads(other) || reads(&other.replace("yyyy", "yy"));
         if let Some(other) = other
-            && like(other).is_some()
+            && like(other)
         {
             let comment = format!(
                 "{} may begin with the day or with the month: an option pattern.COLUMN = '{pattern}' or '{other}' says which",
@@ -198,7 +251,7 @@ fn by_pattern(values: &[&str]) -> Option<Declared> {
         let has_time = pattern.contains("mm");
         return Some(Declared {
             data_type: if has_time { "TIMESTAMP" } else { "DATE" }.to_owned(),
-            disorder_ms: has_time.then(|| disorder(times.into_iter())),
+            disorder_ms: has_time.then_some(0),
             pattern: Some(pattern),
             ..Declared::default()
         });
@@ -206,82 +259,61 @@ fn by_pattern(values: &[&str]) -> Option<Declared> {
     None
 }
 
-/// The type that a column of Parquet is declared with.
-pub(super) fn sql_type(data_type: &DataType) -> String {
+/// Whether a text is an integer of at most 38 digits. A DOUBLE would lose those beyond the first 15.
+pub(super) fn is_long_integer(value: &str) -> bool {
+    let digits = value.strip_prefix('-').unwrap_or(value);
+    (1..=38).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// A type in SQL, for a value that is `depth` levels within its column.
+#[cfg(feature = "parquet")]
+pub(super) fn sql_type(data_type: &crate::batch::DataType, depth: usize) -> String {
+    use crate::batch::{DataType, type_name};
     match data_type {
-        DataType::Int8 | DataType::Int16 | DataType::UInt8 | DataType::UInt16 => "INT".to_owned(),
-        DataType::UInt32 => "BIGINT".to_owned(),
-        DataType::UInt64 => "DECIMAL(20, 0)".to_owned(),
-        DataType::Float16 | DataType::Float32 => "DOUBLE".to_owned(),
-        DataType::Timestamp(..) => type_name(&DataType::Timestamp(TimeUnit::Millisecond, None)),
-        DataType::Date64 => "DATE".to_owned(),
-        DataType::Decimal32(precision, scale) | DataType::Decimal64(precision, scale) => {
-            format!("DECIMAL({precision}, {scale})")
-        }
-        DataType::Dictionary(_, value) => sql_type(value),
-        DataType::List(item) | DataType::LargeList(item) => format!("ARRAY<{}>", sql_type(item.data_type())),
+        DataType::List(_) | DataType::Struct(_) if depth >= DEPTH_MAX => "VARCHAR".to_owned(),
+        DataType::List(item) => format!("ARRAY<{}>", sql_type(item.data_type(), depth + 1)),
         DataType::Struct(fields) => {
             let fields = fields
                 .iter()
-                .map(|field| format!("{} {}", quoted(field.name()), sql_type(field.data_type())));
-            format!("ROW<{}>", fields.collect::<Vec<_>>().join(", "))
+                .map(|field| (field.name().as_str(), sql_type(field.data_type(), depth + 1)));
+            row_type(fields.collect())
         }
-        DataType::Boolean | DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Date32 => {
-            type_name(data_type)
-        }
-        DataType::Decimal128(..) => type_name(data_type),
-        _ => "VARCHAR".to_owned(),
+        other => type_name(other),
     }
 }
 
-/// Words that are no names unless they stand in quotes.
-const RESERVED: [&str; 42] = [
-    "all",
-    "and",
-    "array",
-    "as",
-    "between",
-    "by",
-    "case",
-    "cast",
-    "cross",
-    "distinct",
-    "else",
-    "end",
-    "except",
-    "exists",
-    "false",
-    "from",
-    "full",
-    "group",
-    "having",
-    "in",
-    "inner",
-    "intersect",
-    "interval",
-    "into",
-    "is",
-    "join",
-    "left",
-    "like",
-    "limit",
-    "not",
-    "null",
-    "on",
-    "or",
-    "order",
-    "right",
-    "select",
-    "then",
-    "true",
-    "union",
-    "when",
-    "where",
-    "with",
-];
+/// A ROW of fields with their types. Where that would be unwieldy or ambiguous, a VARCHAR holds the value as JSON.
+pub(super) fn row_type(fields: Vec<(&str, String)>) -> String {
+    let mut names = HashSet::new();
+    let is_row = (1..=FIELDS_MAX).contains(&fields.len())
+        && fields
+            .iter()
+            .all(|(name, _)| is_declarable(name) && names.insert(name.to_lowercase()));
+    let fields = fields
+        .into_iter()
+        .map(|(name, data_type)| format!("{} {data_type}", quoted(name)));
+    let row = format!("ROW<{}>", fields.collect::<Vec<_>>().join(", "));
+    if is_row && row.len() <= TYPE_BYTES_MAX {
+        row
+    } else {
+        "VARCHAR".to_owned()
+    }
+}
+
+/// Whether a script can have this name: `${` would begin a parameter.
+pub(super) fn is_declarable(name: &str) -> bool {
+    !name.is_empty() && !name.contains("${")
+}
+
+/// Words that are no names unless they are quoted.
+const RESERVED: &str = "all and array as between by case cast constraint cross current_catalog current_date \
+    current_time current_timestamp current_user distinct else end except exists false from full \
+    group having in inner intersect interval into is join lateral left like limit localtime \
+    localtimestamp not null on or order right select session_user table then top trim true union \
+    when where with";
 
 pub(super) fn is_reserved(name: &str) -> bool {
-    RESERVED.iter().any(|word| name.eq_ignore_ascii_case(word))
+    RESERVED.split(' ').any(|word| name.eq_ignore_ascii_case(word))
 }
 
 /// A name as SQL has it.

@@ -1,7 +1,9 @@
 //! Objects of JSON: their members are the columns.
 
-use super::column::{Style, quoted};
-use super::{Declared, Found};
+use std::collections::HashMap;
+
+use super::column::{self, DEPTH_MAX, Style, row_type};
+use super::{Declared, Found, debezium};
 use crate::format::{ArrayLines, JsonKind as Kind, Node};
 
 /// How many records are looked at.
@@ -12,10 +14,12 @@ const UNITS: [(&str, std::ops::Range<i64>); 3] = [
     ("milliseconds", 946_684_800_000..4_102_444_800_000),
     ("microseconds", 946_684_800_000_000..4_102_444_800_000_000),
 ];
-/// What the names of moments have in them.
-const TIMES: [&str; 6] = ["time", "date", "stamp", "ts", "_at", "when"];
+/// Parts of the names of timestamps.
+const TIMES: [&str; 5] = ["time", "date", "stamp", "_at", "when"];
+/// How many lines of a title may be above the records.
+const TITLE_LINES_MAX: usize = 10;
 
-pub(super) fn found(text: &str, whole: bool) -> Option<Found> {
+pub(super) fn found(text: &str) -> Option<Found> {
     let lines: String;
     let text = match text.trim_start().starts_with('[') {
         false => text,
@@ -27,40 +31,47 @@ pub(super) fn found(text: &str, whole: bool) -> Option<Found> {
             &lines
         }
     };
-    let records = text.lines().filter(|line| !line.trim().is_empty()).take(RECORDS_MAX);
-    let mut nodes: Vec<Option<Node<'_>>> = records.map(Node::read).collect();
-    if !whole && nodes.last().is_some_and(Option::is_none) {
-        nodes.pop();
-    }
-    let nodes: Vec<&Node<'_>> = nodes.iter().flatten().collect();
-    let members = members(&nodes);
-    if members.is_empty() {
+    let is_blank = |line: &&str| line.trim().is_empty();
+    let first = text.lines().position(|line| line.trim_start().starts_with('{'))?;
+    let title = text.lines().take(first).filter(|line| !is_blank(line) && line.trim() != "null").count();
+    let records = text.lines().skip(first).filter(|line| !is_blank(line)).take(RECORDS_MAX);
+    let nodes: Vec<Option<Node<'_>>> = records.map(Node::read).collect();
+    let records: Vec<&Node<'_>> = nodes.iter().flatten().collect();
+    if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
     }
-    let mut unit = None;
-    let columns = members
-        .iter()
-        .map(|(name, values)| column(name, values, &mut unit))
-        .collect();
+    let mut found = debezium::found(&records).or_else(|| objects(&records))?;
+    found.options.extend((title > 0).then(|| ("skip_rows", first.to_string())));
+    Some(found)
+}
+
+/// The members of objects as columns; none if they have no members.
+pub(super) fn objects(nodes: &[&Node<'_>]) -> Option<Found> {
+    let (members, mut unit) = (members(nodes), None);
+    let columns = members.iter().map(|(name, values)| column(name, values, &mut unit)).collect();
     let unit = unit.filter(|unit| *unit != "milliseconds");
-    Some(Found {
+    (!members.is_empty()).then(|| Found {
         columns,
         options: unit.map(|unit| ("timestamps", unit.to_owned())).into_iter().collect(),
-        comments: Vec::new(),
+        ..Found::default()
     })
 }
 
 type Members<'a, 'b> = Vec<(&'b str, Vec<&'b Node<'a>>)>;
 
-/// The members of objects by their names, in the order in which they come first.
+/// The values of members that are not null, by name, in the order in which they come first.
 fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
     let mut members: Members<'a, 'b> = Vec::new();
+    let mut indices = HashMap::new();
     for node in nodes {
         let Kind::Object(of) = &node.kind else { continue };
         for (name, value) in of {
-            match members.iter_mut().find(|(known, _)| *known == name) {
-                Some((_, values)) => values.push(value),
-                None => members.push((name, vec![value])),
+            let index = *indices.entry(&**name).or_insert(members.len());
+            if index == members.len() {
+                members.push((name, Vec::new()));
+            }
+            if !matches!(value.kind, Kind::Null) {
+                members[index].1.push(value);
             }
         }
     }
@@ -68,14 +79,13 @@ fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
 }
 
 fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> Declared {
-    let declared = |data_type: String| Declared {
-        name: name.to_owned(),
-        data_type,
-        ..Declared::default()
-    };
+    let declared = |data_type: String| Declared::new(name, data_type);
     let numbers = || values.iter().map(|value| value.text.trim_matches('"').parse::<i64>());
-    let is_time = TIMES.iter().any(|part| name.to_lowercase().contains(part));
-    if is_time && let Ok(numbers) = numbers().collect::<Result<Vec<i64>, _>>() {
+    let lower = name.to_lowercase();
+    let is_time = TIMES.iter().any(|part| lower.contains(part))
+        || lower.split(['_', '-', '.', ' ']).any(|word| word == "ts")
+        || ["Ts", "At"].iter().any(|end| name.ends_with(end));
+    if is_time && !values.is_empty() && let Ok(numbers) = numbers().collect::<Result<Vec<i64>, _>>() {
         let fits = UNITS
             .iter()
             .find(|(_, range)| numbers.iter().all(|number| range.contains(number)));
@@ -88,7 +98,6 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
     }
     let texts: Option<Vec<&str>> = values
         .iter()
-        .filter(|value| !matches!(value.kind, Kind::Null))
         .map(|value| match &value.kind {
             Kind::Text(text) => Some(&**text),
             _ => None,
@@ -106,11 +115,11 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
                 false => declared("VARCHAR".to_owned()),
             }
         }
-        None => declared(data_type(values)),
+        None => declared(data_type(values, 0)),
     }
 }
 
-fn data_type(values: &[&Node<'_>]) -> String {
+fn data_type(values: &[&Node<'_>], depth: usize) -> String {
     let there: Vec<&&Node<'_>> = values
         .iter()
         .filter(|value| !matches!(value.kind, Kind::Null))
@@ -124,23 +133,23 @@ fn data_type(values: &[&Node<'_>]) -> String {
     if all(&|node| is_number(node) && node.text.parse::<i64>().is_ok()) {
         return "BIGINT".to_owned();
     }
+    if all(&|node| is_number(node) && column::is_long_integer(node.text)) {
+        return "DECIMAL(38, 0)".to_owned();
+    }
     if all(&is_number) {
         return "DOUBLE".to_owned();
     }
-    if all(&|node| matches!(node.kind, Kind::List(_))) {
+    if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::List(_))) {
         let elements = there.iter().flat_map(|node| match &node.kind {
             Kind::List(list) => list.iter().collect(),
             _ => Vec::new(),
         });
-        return format!("ARRAY<{}>", data_type(&elements.collect::<Vec<_>>()));
+        return format!("ARRAY<{}>", data_type(&elements.collect::<Vec<_>>(), depth + 1));
     }
-    if all(&|node| matches!(&node.kind, Kind::Object(members) if !members.is_empty())) {
+    if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::Object(_))) {
         let nodes: Vec<&Node<'_>> = there.into_iter().copied().collect();
         let fields = members(&nodes);
-        let fields = fields
-            .iter()
-            .map(|(name, values)| format!("{} {}", quoted(name), data_type(values)));
-        return format!("ROW<{}>", fields.collect::<Vec<_>>().join(", "));
+        return row_type(fields.iter().map(|(name, values)| (*name, data_type(values, depth + 1))).collect());
     }
     "VARCHAR".to_owned()
 }

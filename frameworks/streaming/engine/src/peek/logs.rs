@@ -67,6 +67,6 @@ pub(super) fn found(text: &str) -> Option<Found> {
             ..Declared::default()
         }],
         options: vec![("format", "raw".to_owned())],
-        comments: Vec::new(),
+        ..Found::default()
     })
 }

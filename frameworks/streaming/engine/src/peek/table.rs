@@ -1,11 +1,16 @@
 //! Fields with a character between them: which one that is, where the rows begin, and whether they have names.
 
-use super::column::Style;
-use super::{Declared, Found};
+use std::collections::{BTreeMap, HashSet};
+
+use super::Found;
+use super::column::{Style, is_missing};
+use crate::format::Columns;
 
 const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
 /// How many records are looked at.
 const RECORDS_MAX: usize = 2_000;
+/// How many lines of a title may be above the header.
+const TITLE_LINES_MAX: usize = 20;
 
 /// A record, and how many lines are before it.
 struct Record {
@@ -21,7 +26,7 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
         line += usize::from(character == '\n');
         match character {
             '"' if quoted && characters.next_if_eq(&'"').is_some() => field.push('"'),
-            '"' if quoted || field.is_empty() => quoted = !quoted,
+            '"' if quoted || field.bytes().all(|byte| byte == b' ') => quoted = !quoted,
             _ if quoted => field.push(character),
             '\r' if characters.peek() == Some(&'\n') => {}
             '\n' => {
@@ -44,69 +49,147 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
     records
 }
 
-/// How many fields most records have, and how many of them do.
-fn usual(records: &[Record]) -> (usize, usize) {
-    let counts = records.iter().map(|record| record.fields.len());
-    let of = |count: usize| counts.clone().filter(|other| *other == count).count();
-    counts
-        .clone()
-        .map(|count| (of(count), count))
-        .max()
-        .map_or((0, 0), |(of, count)| (count, of))
+impl Record {
+    /// How many fields are not blank.
+    fn filled(&self) -> usize {
+        self.fields.iter().filter(|field| !field.trim().is_empty()).count()
+    }
+
+    /// The number of fields, without the blank ones at the end.
+    fn width(&self) -> usize {
+        let last = self.fields.iter().rposition(|field| !field.trim().is_empty());
+        last.map_or(0, |last| last + 1)
+    }
+
+    fn field(&self, column: usize) -> &str {
+        self.fields.get(column).map_or("", String::as_str)
+    }
 }
 
-pub(super) fn found(text: &str) -> Option<Found> {
-    let with = DELIMITERS.map(|delimiter| (delimiter, records(text, delimiter)));
-    let with = with
-        .into_iter()
-        .map(|(delimiter, records)| (usual(&records), delimiter, records));
-    let ((count, _), delimiter, mut records) = with
-        .filter(|((count, of), _, records)| *count > 1 && *of * 2 > records.len())
-        .max_by_key(|((count, of), ..)| (*of, *count))?;
-    // A title may have as many delimiters as the rows, but nothing between them.
+/// How many fields most records have, and how many of them do.
+fn usual(records: &[Record]) -> (usize, usize) {
+    let mut counts = BTreeMap::new();
+    for record in records {
+        *counts.entry(record.fields.len()).or_insert(0) += 1;
+    }
+    let most = counts.into_iter().max_by_key(|(count, of)| (*of, *count));
+    most.unwrap_or((0, 0))
+}
+
+/// The delimiter, the usual number of fields, and the records. Only a file that `is_csv` may have a single column.
+fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
+    let candidates = DELIMITERS.into_iter().map(|delimiter| {
+        let mut records = records(text, delimiter);
+        records.retain(|record| record.fields.len() > 1 || record.filled() > 0);
+        // The lines of a title do not count.
+        let title = records
+            .iter()
+            .take(TITLE_LINES_MAX)
+            .take_while(|record| record.fields.len() == 1)
+            .count();
+        let (count, of) = usual(&records[title.min(records.len().saturating_sub(2))..]);
+        let is_table = count > 1 && of * 2 >= records.len() - title && (of > 1 || title == 0);
+        (is_table || is_csv && delimiter == ',').then_some(((is_table, of, count), delimiter, records))
+    });
+    let ((.., count), delimiter, records) = candidates.flatten().rev().max_by_key(|(rank, ..)| *rank)?;
+    Some((delimiter, count, records))
+}
+
+pub(super) fn found(text: &str, is_csv: bool) -> Option<Found> {
+    let (delimiter, count, records) = split(text, is_csv)?;
+    let is_regular = |record: &&Record| record.fields.len() == count;
+    let width = records.iter().filter(is_regular).map(Record::width).max()?;
+    // A title may have as many delimiters as the rows, but little between them.
     let is_row = |record: &Record| {
-        record.fields.len() == count && record.fields.iter().filter(|field| !field.trim().is_empty()).count() > 1
+        (record.fields.len() == count || record.width() == width) && record.filled() >= width.clamp(1, 2)
     };
-    let begin = records.iter().position(is_row)?;
-    let skipped = records[begin].line;
-    records.drain(..begin);
-    records.retain(|record| record.fields.len() == count);
-    let names = names(&records);
-    let rows = if names.is_some() { &records[1..] } else { &records[..] };
-    let columns: Vec<Vec<&str>> = (0..count)
-        .map(|column| rows.iter().map(|record| record.fields[column].as_str()).collect())
-        .collect();
-    let style = Style::of(&columns, delimiter != ',' || text.contains('"'));
-    let name = |place: usize| match &names {
-        Some(names) => names[place].clone(),
-        None => format!("column_{}", place + 1),
-    };
-    let typed = |(place, values): (usize, &Vec<&str>)| style.typed(&name(place), values);
-    let columns: Vec<Declared> = columns.iter().enumerate().map(typed).collect();
+    let first = records.iter().position(is_row)?;
+    let rows = |behind: usize| records[behind..].iter().filter(is_regular).collect::<Vec<_>>();
+    let is_sparse = |record: &&Record| record.filled() * 2 <= width;
+    let last = first
+        + records[first..]
+            .iter()
+            .take(TITLE_LINES_MAX)
+            .take_while(is_sparse)
+            .count();
+    let candidates = [Some(last), Some(first), first.checked_sub(1).filter(|_| width == 2)];
+    let header = candidates.into_iter().flatten().find(|&index| {
+        let record = records.get(index);
+        record
+            .is_some_and(|record| record.width() >= width.min(2) && is_header(record, &rows(index + 1), index <= first))
+    });
+    let (skipped, rows) = (
+        records[header.unwrap_or(first)].line,
+        rows(header.map_or(first, |header| header + 1)),
+    );
+    let header = header.map(|header| &records[header]);
+    let count = header.map_or(count, |header| width.max(header.width()).min(header.fields.len()));
+    let names = Columns::header_names((0..count).map(|column| header.map_or("", |header| header.field(column))));
+    let columns: Vec<Vec<&str>> = (0..count).map(|column| values(&rows, column)).collect();
+    let style = Style::of(&columns);
     let mut options = vec![("format", "csv".to_owned())];
     match delimiter {
         ',' => {}
         '\t' => options.push(("delimiter", "\\t".to_owned())),
         other => options.push(("delimiter", other.to_string())),
     }
-    options.extend(names.is_some().then(|| ("header", "TRUE".to_owned())));
+    options.extend(header.map(|_| ("header", "TRUE".to_owned())));
+    let is_spaced = |row: &&Record| row.fields[1..].iter().all(|field| field.starts_with(' '));
+    if count > 1 && !rows.is_empty() && rows.iter().all(is_spaced) {
+        options.push(("skip_initial_space", "TRUE".to_owned()));
+    }
     options.extend((skipped > 0).then(|| ("skip_rows", skipped.to_string())));
     options.extend(style.null.map(|null| ("null", null.to_owned())));
     options.extend(style.comma.then(|| ("decimal", ",".to_owned())));
+    let columns = names
+        .iter()
+        .zip(&columns)
+        .map(|(name, values)| style.explained(name, values));
+    let empty = rows.iter().find(|row| row.filled() == 0);
+    let comment = |row: &&Record| {
+        format!(
+            "Line {} has delimiters only. Such lines are rows of NULLs.",
+            row.line + 1
+        )
+    };
     Some(Found {
-        columns,
+        columns: columns.collect(),
         options,
-        comments: Vec::new(),
+        comments: empty.map(comment).into_iter().collect(),
+        ..Found::default()
     })
 }
 
-/// The names of the columns, if the first record has such: other words than the rows have, and no values.
-fn names(records: &[Record]) -> Option<Vec<String>> {
-    let first = &records.first()?.fields;
-    let names: Vec<String> = first.iter().map(|name| name.trim().to_owned()).collect();
-    let is_value = |name: &String| name.is_empty() || Style::default().typed("", &[name]).data_type != "VARCHAR";
-    let twice = |(place, name): (usize, &String)| names[..place].iter().any(|other| other.eq_ignore_ascii_case(name));
-    let again = |(place, name): (usize, &String)| records[1..].iter().any(|record| record.fields[place].trim() == name);
-    let none = names.iter().any(is_value) || names.iter().enumerate().any(twice) || names.iter().enumerate().any(again);
-    (!none).then_some(names)
+fn values<'a>(rows: &[&'a Record], column: usize) -> Vec<&'a str> {
+    rows.iter().map(|row| row.field(column)).collect()
+}
+
+/// Whether a record has the names of the columns: it has a word above numbers or dates. The first record also counts if all its
+/// fields are distinct words that do not recur in their columns.
+fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
+    let names: Vec<&str> = record.fields[..record.width()].iter().map(|name| name.trim()).collect();
+    // A header recurs in files that were concatenated.
+    let rows: Vec<&Record> = rows.iter().copied().filter(|row| row.fields != record.fields).collect();
+    let columns: Vec<Vec<&str>> = (0..names.len()).map(|column| values(&rows, column)).collect();
+    let style = Style::of(&columns);
+    let is_text = |values: &[&str]| style.typed("", values).data_type == "VARCHAR";
+    let is_word = |name: &str| name.contains(char::is_alphabetic) && !is_missing(name) && is_text(&[name]);
+    let named = || names.iter().zip(&columns);
+    let typed: Vec<bool> = named()
+        .filter(|(_, values)| !is_text(values))
+        .map(|(name, _)| is_word(name))
+        .collect();
+    let mut seen = HashSet::new();
+    let is_name = |(name, values): (&&str, &Vec<&str>)| {
+        // An unnamed column that has no gaps is an index, as pandas writes it.
+        let is_named = !name.is_empty() || values.iter().all(|value| !value.is_empty());
+        is_named
+            && is_text(&[name])
+            && seen.insert(name.to_string())
+            && values.iter().all(|value| value.trim() != *name)
+    };
+    let is_above_values = typed.iter().filter(|is_word| **is_word).count() * 2 > typed.len();
+    // Years, for example, may be the names of columns.
+    let begins_with_word = typed.first() == Some(&true) && is_first;
+    is_above_values || begins_with_word || is_first && named().all(is_name)
 }

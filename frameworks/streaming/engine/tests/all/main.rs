@@ -8,6 +8,9 @@ mod joins;
 mod kafka;
 mod memory;
 mod nexmark;
+#[cfg(feature = "parquet")]
+mod parquet_files;
+mod peek;
 mod restarts;
 mod sql;
 mod sql_expr;

@@ -1,8 +1,12 @@
 //! Files as a source and as a sink.
 
 mod arrivals;
+#[cfg(feature = "parquet")]
+mod convert;
 mod copies;
 mod fingerprint;
+#[cfg(feature = "parquet")]
+mod footer;
 mod identity;
 mod lines;
 mod located;

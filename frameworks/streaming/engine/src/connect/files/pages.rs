@@ -58,11 +58,15 @@ impl Chunks {
         let group = self.metadata.row_group(group);
         let (chunk, rows) = (group.column(self.column), group.num_rows() as usize);
         let file = Arc::clone(&self.file);
-        if !matches!(chunk.compression(), Compression::ZSTD(_)) {
-            return Ok(Box::new(SerializedPageReader::new(file, chunk, rows, None)?));
+        // Some writers say 0 where there is no dictionary page, or where it is the first data page.
+        let dictionary = chunk.dictionary_page_offset().filter(|offset| *offset > 0);
+        let is_zstandard = matches!(chunk.compression(), Compression::ZSTD(_));
+        let chunk = chunk.clone().into_builder().set_dictionary_page_offset(dictionary);
+        if !is_zstandard {
+            return Ok(Box::new(SerializedPageReader::new(file, &chunk.build()?, rows, None)?));
         }
         // Its pages come as they are in the file.
-        let chunk = chunk.clone().into_builder().set_compression(Compression::UNCOMPRESSED);
+        let chunk = chunk.set_compression(Compression::UNCOMPRESSED);
         let packed = SerializedPageReader::new(file, &chunk.build()?, rows, None)?;
         Ok(Box::new(Zstandard(packed)))
     }

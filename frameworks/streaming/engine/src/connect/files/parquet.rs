@@ -1,38 +1,67 @@
 //! Parquet files. One is readable only when its end is there: it is never followed, and is written in memory.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use arrow_array::{Array, ArrayRef, BooleanArray, new_null_array};
-use arrow_cast::{CastOptions, can_cast_types, cast_with_options};
-use arrow_select::filter::filter_record_batch;
-use parquet::arrow::arrow_reader::{
-    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, RowSelection, RowSelector,
-};
+use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatchOptions, new_empty_array, new_null_array};
+use arrow_schema::{FieldRef, Fields};
+use arrow_select::filter::filter;
+use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, RowSelection, RowSelector};
 use parquet::arrow::{ArrowWriter, ProjectionMask, parquet_to_arrow_field_levels};
-use parquet::basic::{Compression, Type as PhysicalType};
+use parquet::basic::Compression;
+use parquet::errors::ParquetError;
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::properties::WriterProperties;
 
+use super::convert::{convert, sql_type};
+use super::footer::Footer;
 use super::located::Located;
 use super::pages::Pages;
-use crate::batch::{DataType, EVENT_TIME, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit};
+use crate::batch::{DataType, Field, ROWS_MAX, RecordBatch, Schema, SchemaRef, TimeUnit, type_name};
 use crate::connect::{ConnectError, Intake, OptionError, Progress, Rejected, Split};
-use crate::expr::type_name;
 use crate::format::{Columns, Unfit, check_types};
 
-/// The columns of a file.
-pub(crate) fn parquet_fields(file: &File) -> Result<arrow_schema::Fields, Failure> {
+/// The columns of a file, with the SQL types that hold their values.
+pub(crate) fn parquet_fields(file: &File) -> Result<Fields, Failure> {
     guarded(|| {
-        Ok(ArrowReaderMetadata::load(file, ArrowReaderOptions::default())?
-            .schema()
-            .fields()
-            .clone())
+        let footer = Footer::read(file)?;
+        let column = |(root, field): (usize, &FieldRef)| {
+            let (bytes, text) = (sql_type(field, &DataType::Binary), sql_type(field, &DataType::Utf8));
+            let is_text = bytes != text && !footer.marks_text() && begins_with(file, &footer, root, &text)?;
+            Ok(Field::new(field.name(), if is_text { text } else { bytes }, true))
+        };
+        footer.fields.iter().enumerate().map(column).collect()
     })
+}
+
+/// Whether the first rows of a column are values of a type.
+fn begins_with(file: &File, footer: &Footer, root: usize, data_type: &DataType) -> Result<bool, Failure> {
+    const BATCHES_MAX: usize = 16;
+    let mut failed = Vec::new();
+    for batch in reader(file.try_clone()?, footer, &[root].into(), 0)?.take(BATCHES_MAX) {
+        convert(batch?.column(0), &footer.fields[root], data_type, &mut failed)?;
+    }
+    Ok(failed.is_empty())
+}
+
+/// Reads the columns `roots` behind the first `rows` rows.
+fn reader(file: File, footer: &Footer, roots: &BTreeSet<usize>, rows: u64) -> Result<ParquetRecordBatchReader, Failure> {
+    let mask = ProjectionMask::roots(&footer.descriptor, roots.iter().copied());
+    check_compression(&footer.metadata, &mask)?;
+    let levels = parquet_to_arrow_field_levels(&footer.descriptor, mask, Some(&footer.fields))?;
+    let rows = usize::try_from(rows)?;
+    let rest = usize::try_from(footer.metadata.file_metadata().num_rows())?.saturating_sub(rows);
+    let behind = RowSelection::from(vec![RowSelector::skip(rows), RowSelector::select(rest)]);
+    let pages = Pages {
+        metadata: Arc::clone(&footer.metadata),
+        file: Arc::new(file),
+    };
+    let selection = (rows > 0).then_some(behind);
+    Ok(ParquetRecordBatchReader::try_new_with_row_groups(&levels, &pages, ROWS_MAX, selection)?)
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -49,8 +78,8 @@ pub(super) struct ParquetRows {
     columns: Columns,
     bounded: bool,
     reader: Option<ParquetRecordBatchReader>,
-    /// For each column its place among those that the reader gives.
-    places: Vec<Option<usize>>,
+    /// For each column its index among those that the reader gives, and its field in the file.
+    sources: Vec<Option<(usize, FieldRef)>>,
     /// How many rows were read.
     rows: u64,
     ended: bool,
@@ -89,116 +118,98 @@ impl ParquetRows {
             columns: columns.clone(),
             bounded,
             reader: None,
-            places: Vec::new(),
+            sources: Vec::new(),
             rows,
             ended: false,
         };
         match file.located.open()? {
-            Some(opened) => file.begin(opened)?,
+            Some(opened) => file.reader = Some(file.begin(opened)?),
             None if bounded => return Err(file.located.gone(&format!("{rows} rows"))),
             None => file.ended = true,
         }
         Ok(file)
     }
 
-    fn begin(&mut self, file: File) -> Result<(), ConnectError> {
+    fn begin(&mut self, file: File) -> Result<ParquetRecordBatchReader, ConnectError> {
         let (columns, rows) = (&self.columns, self.rows);
         let begun = guarded(|| {
-            let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::default())?;
-            let found = metadata.schema().fields();
-            let roots = columns.places(found.iter().map(|field| field.name().as_str()))?;
-            let chosen: BTreeSet<_> = roots.iter().flatten().copied().collect();
-            let places = roots
-                .iter()
-                .map(|root| chosen.iter().position(|chosen| Some(*chosen) == *root));
+            let footer = Footer::read(&file)?;
+            let roots = columns.places(footer.fields.iter().map(|field| field.name().as_str()))?;
             for (field, root) in columns.wanted().fields().iter().zip(&roots) {
-                root.map_or(Ok(()), |root| check_column(field, &found[root]))?;
+                root.map_or(Ok(()), |root| check_column(field, &footer.fields[root]))?;
             }
-            let descriptor = metadata.parquet_schema();
-            let mask = ProjectionMask::roots(descriptor, chosen.iter().copied());
-            check_compression(metadata.metadata(), &mask)?;
-            let levels = parquet_to_arrow_field_levels(descriptor, mask, Some(far(&metadata).fields()))?;
-            let all = metadata.metadata().file_metadata().num_rows();
-            let rows = usize::try_from(rows)?;
-            let rest = usize::try_from(all)?.saturating_sub(rows);
-            let behind = RowSelection::from(vec![RowSelector::skip(rows), RowSelector::select(rest)]);
-            let pages = Pages {
-                metadata: Arc::clone(metadata.metadata()),
-                file: Arc::new(file),
-            };
-            let selection = (rows > 0).then_some(behind);
-            let reader = ParquetRecordBatchReader::try_new_with_row_groups(&levels, &pages, ROWS_MAX, selection)?;
-            Ok((reader, places.collect()))
+            let chosen: BTreeSet<_> = roots.iter().flatten().copied().collect();
+            let source = |root: usize| (chosen.range(..root).count(), Arc::clone(&footer.fields[root]));
+            let sources = roots.iter().map(|root| root.map(source)).collect();
+            Ok((reader(file, &footer, &chosen, rows)?, sources))
         });
-        let (reader, places) = begun.map_err(|error| match error.downcast::<Unfit>() {
+        let (reader, sources) = begun.map_err(|error| match error.downcast::<Unfit>() {
             Ok(unfit) => self.located.misfit("its columns are wrong", *unfit, self.bounded),
-            Err(error) => self.located.trouble(error),
+            Err(error) => match error.downcast_ref() {
+                Some(ParquetError::EOF(why)) => self.located.incomplete(why.clone(), self.bounded),
+                _ => self.located.damaged(error, self.bounded),
+            },
         })?;
-        (self.reader, self.places) = (Some(reader), places);
-        Ok(())
+        self.sources = sources;
+        Ok(reader)
     }
 
-    /// Makes the columns that are wanted of those that are there.
-    fn convert(&self, found: &RecordBatch) -> Result<RecordBatch, Failure> {
-        let options = CastOptions {
-            safe: true,
-            ..CastOptions::default()
-        };
-        let wanted = self.columns.wanted().fields().iter();
-        let columns = wanted.clone().zip(&self.places).map(|(field, place)| match place {
-            None => Ok(new_null_array(field.data_type(), found.num_rows())),
-            Some(place) => cast_with_options(found.column(*place), field.data_type(), &options),
-        });
-        let columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let fields = wanted.map(|field| field.as_ref().clone().with_nullable(true));
-        let schema = Schema::new(fields.collect::<Vec<_>>());
-        let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(found.num_rows()));
-        Ok(RecordBatch::try_new_with_options(Arc::new(schema), columns, &rows)?)
-    }
-
-    /// Takes out the rows that lack a value of a column that is NOT NULL.
-    fn check(&self, batch: &RecordBatch, intake: &mut Intake) -> Result<RecordBatch, Failure> {
-        let mut missing: HashMap<usize, &str> = HashMap::new();
-        for (field, column) in self.columns.wanted().fields().iter().zip(batch.columns()) {
-            if !field.is_nullable() && column.null_count() > 0 {
-                let rows = (0..column.len()).filter(|row| column.is_null(*row));
-                missing.extend(rows.map(|row| (row, field.name().as_str())));
+    /// Converts a batch to the declared types. Rows with a value that does not fit, or without one that is NOT NULL, are rejected.
+    fn rows_of(&self, found: &RecordBatch, intake: &mut Intake) -> Result<RecordBatch, Failure> {
+        let mut reasons: BTreeMap<usize, Unfit> = BTreeMap::new();
+        let mut columns = Vec::new();
+        for (field, source) in self.columns.wanted().fields().iter().zip(&self.sources) {
+            let (name, mut failed) = (field.name(), Vec::new());
+            let column = match source {
+                Some((index, decoded)) => convert(found.column(*index), decoded, field.data_type(), &mut failed)?,
+                None => new_null_array(field.data_type(), found.num_rows()),
+            };
+            for row in failed {
+                reasons.entry(row).or_insert_with(|| mistyped(field));
             }
-        }
-        let mut batch = batch.clone();
-        if !missing.is_empty() {
-            for row in 0..batch.num_rows() {
-                if let Some(name) = missing.get(&row) {
-                    let unfit = Unfit::new(format!("{name}: no value, but the column is NOT NULL"));
-                    let place = format!("{}: row {}", self.located.path.display(), self.rows + row as u64);
-                    intake.rejected.push(Rejected::new(&unfit, place, b""));
+            if !field.is_nullable() && column.null_count() > 0 {
+                let missing = || Unfit::new(format!("{name}: no value, but the column is NOT NULL"));
+                for row in (0..column.len()).filter(|row| column.is_null(*row)) {
+                    reasons.entry(row).or_insert_with(missing);
                 }
             }
-            let whole: BooleanArray = (0..batch.num_rows())
-                .map(|row| Some(!missing.contains_key(&row)))
-                .collect();
-            batch = filter_record_batch(&batch, &whole)?;
+            columns.push(column);
         }
-        let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-        Ok(RecordBatch::try_new_with_options(
-            Arc::clone(self.columns.wanted()),
-            batch.columns().to_vec(),
-            &rows,
-        )?)
+        let kept: Option<BooleanArray> =
+            (!reasons.is_empty()).then(|| (0..found.num_rows()).map(|row| Some(!reasons.contains_key(&row))).collect());
+        if let Some(kept) = &kept {
+            columns = columns.iter().map(|column| filter(column, kept)).collect::<Result<_, _>>()?;
+        }
+        let rows = kept.map_or(found.num_rows(), |kept| kept.true_count());
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let batch = RecordBatch::try_new_with_options(Arc::clone(self.columns.wanted()), columns, &options)?;
+        for (row, reason) in &reasons {
+            let place = format!("{}: row {}", self.located.path.display(), self.rows + *row as u64);
+            intake.rejected.push(Rejected::new(reason, place, b""));
+        }
+        Ok(batch)
     }
+}
+
+fn mistyped(field: &Field) -> Unfit {
+    let hint = match field.data_type() {
+        DataType::Utf8 => ": not UTF-8; declare it as BYTES",
+        _ => "",
+    };
+    Unfit::new(format!("{}: not a value of {}{hint}", field.name(), type_name(field.data_type())))
 }
 
 /// Refuses a column that cannot become what it was declared as.
 fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
-    match can_cast_types(found.data_type(), declared.data_type()) {
-        true => Ok(()),
-        false => Err(Unfit::new(format!(
+    let converted = convert(&new_empty_array(found.data_type()), found, declared.data_type(), &mut Vec::new());
+    converted.map(drop).map_err(|_| {
+        Unfit::new(format!(
             "column {} is {}, which cannot be read as {}",
             found.name(),
-            found.data_type(),
+            type_name(&sql_type(found, &DataType::Binary)),
             type_name(declared.data_type())
-        ))),
-    }
+        ))
+    })
 }
 
 /// Refuses columns that are compressed in a way that nobody here knows.
@@ -216,19 +227,6 @@ fn check_compression(metadata: &ParquetMetaData, mask: &ProjectionMask) -> Resul
     Ok(())
 }
 
-/// The schema of a file, in which timestamps of 96 bits are milliseconds: as nanoseconds they reach from 1677 to 2262 only, and
-/// some programs write 9999 for what never ends.
-fn far(metadata: &ArrowReaderMetadata) -> Schema {
-    let roots = metadata.parquet_schema().root_schema().get_fields();
-    let fields = metadata.schema().fields().iter().zip(roots).map(|(field, root)| {
-        match root.is_primitive() && root.get_physical_type() == PhysicalType::INT96 {
-            true => field.as_ref().clone().with_data_type(EVENT_TIME),
-            false => field.as_ref().clone(),
-        }
-    });
-    Schema::new(fields.collect::<Vec<_>>())
-}
-
 impl Split for ParquetRows {
     fn read(&mut self, _rows_max: usize, intake: &mut Intake) -> Result<Progress, ConnectError> {
         if self.ended {
@@ -236,27 +234,25 @@ impl Split for ParquetRows {
         }
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
-            None => {
-                // It is read again behind an error.
-                match self.located.open()? {
-                    Some(file) => self.begin(file)?,
-                    None => return Err(self.located.gone(&format!("{} rows", self.rows))),
-                }
-                return Ok(Progress::More);
-            }
+            // After an error.
+            None => match self.located.open()? {
+                Some(file) => self.begin(file)?,
+                None => return Err(self.located.gone(&format!("{} rows", self.rows))),
+            },
         };
-        let found = guarded(|| Ok(reader.next().transpose()?));
-        let Some(found) = found.map_err(|error| self.located.trouble(error))? else {
+        let next = guarded(|| {
+            let found = reader.next().transpose()?;
+            found.map(|found| Ok((found.num_rows(), self.rows_of(&found, intake)?))).transpose()
+        });
+        let Some((count, batch)) = next.map_err(|error| self.located.damaged(error, self.bounded))? else {
             self.ended = true;
             return Ok(Progress::End);
         };
-        let converted = self.convert(&found).and_then(|batch| self.check(&batch, intake));
-        let batch = converted.map_err(|error| self.located.trouble(error))?;
         intake.bytes += batch.get_array_memory_size() as u64;
         if batch.num_rows() > 0 {
             intake.batches.push(batch);
         }
-        self.rows += found.num_rows() as u64;
+        self.rows += count as u64;
         self.reader = Some(reader);
         Ok(Progress::More)
     }
@@ -292,7 +288,7 @@ fn instants(schema: &SchemaRef) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-fn unwritten(error: parquet::errors::ParquetError) -> ConnectError {
+fn unwritten(error: ParquetError) -> ConnectError {
     ConnectError::lost("cannot write Parquet", error)
 }
 
@@ -313,7 +309,7 @@ impl ParquetBuffer {
             }
             _ => Arc::clone(column),
         });
-        let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        let rows = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns.collect(), &rows);
         let batch = batch.map_err(|error| unwritten(error.into()))?;
         self.writer.write(&batch).map_err(unwritten)
@@ -340,6 +336,7 @@ mod tests {
     use parquet::schema::parser::parse_message_type;
 
     use super::*;
+    use crate::batch::EVENT_TIME;
     use crate::connect::{SourceContext, Waker, open_source};
 
     const FOR_EVER: i64 = 253_402_214_400_000;

@@ -1,0 +1,212 @@
+//! Conversion of Parquet columns to SQL types.
+
+use std::sync::Arc;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Int64Type, TimestampMillisecondType};
+use arrow_array::{Array, ArrayRef, ListArray, StringArray, StructArray, new_null_array};
+use arrow_buffer::OffsetBuffer;
+use arrow_cast::cast;
+use arrow_schema::{ArrowError, Fields};
+
+use crate::batch::{DataType, EVENT_TIME, Field, TIME, TimeUnit};
+use crate::format::{nested_of, nested_texts};
+
+/// A logical type of Parquet that is decoded as bytes, and read as text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Logical {
+    Uuid,
+    Enum,
+    Interval,
+}
+
+impl Logical {
+    const KEY: &str = "proffer.logical_type";
+
+    pub(super) fn mark(self, field: Field) -> Field {
+        let pair = (Logical::KEY.to_owned(), format!("{self:?}"));
+        field.with_metadata(std::collections::HashMap::from([pair]))
+    }
+
+    fn of(field: &Field) -> Option<Logical> {
+        let name = field.metadata().get(Logical::KEY)?;
+        let all = [Logical::Uuid, Logical::Enum, Logical::Interval];
+        all.into_iter().find(|logical| format!("{logical:?}") == *name)
+    }
+}
+
+/// The SQL type that holds all values of a column. Plain byte arrays get the type `bytes`.
+pub(super) fn sql_type(field: &Field, bytes: &DataType) -> DataType {
+    let inner = |field: &Field, name: &str| Field::new(name, sql_type(field, bytes), true);
+    match field.data_type() {
+        _ if Logical::of(field).is_some() => DataType::Utf8,
+        DataType::Boolean => DataType::Boolean,
+        DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => DataType::Int32,
+        DataType::Int64 | DataType::UInt32 => DataType::Int64,
+        DataType::UInt64 => DataType::Decimal128(20, 0),
+        DataType::Float16 | DataType::Float32 | DataType::Float64 => DataType::Float64,
+        DataType::Decimal32(precision, scale @ 0..)
+        | DataType::Decimal64(precision, scale @ 0..)
+        | DataType::Decimal128(precision, scale @ 0..)
+        | DataType::Decimal256(precision @ ..=38, scale @ 0..) => DataType::Decimal128(*precision, *scale),
+        DataType::Timestamp(..) => EVENT_TIME,
+        DataType::Date32 | DataType::Date64 => DataType::Date32,
+        DataType::Time32(_) | DataType::Time64(_) => TIME,
+        DataType::Binary | DataType::LargeBinary | DataType::BinaryView => bytes.clone(),
+        DataType::FixedSizeBinary(_) => DataType::Binary,
+        DataType::List(item) => DataType::List(Arc::new(inner(item, Field::LIST_FIELD_DEFAULT_NAME))),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(|field| inner(field, field.name())).collect()),
+        _ => DataType::Utf8,
+    }
+}
+
+/// Converts a column that was decoded as `found`. Rows with a value that does not fit are appended to `failed`.
+///
+/// # Errors
+/// No value of that type can be converted, whatever the rows are.
+pub(super) fn convert(
+    array: &ArrayRef,
+    found: &Field,
+    wanted: &DataType,
+    failed: &mut Vec<usize>,
+) -> Result<ArrayRef, ArrowError> {
+    match (found.data_type(), wanted) {
+        (DataType::Null, _) => Ok(new_null_array(wanted, array.len())),
+        (DataType::List(item), DataType::List(wanted)) => {
+            let list = array.as_list::<i32>();
+            let values = within(list.offsets(), failed, |failed| {
+                convert(list.values(), item, wanted.data_type(), failed)
+            })?;
+            let list = ListArray::try_new(Arc::clone(wanted), list.offsets().clone(), values, list.nulls().cloned());
+            Ok(Arc::new(list?))
+        }
+        (DataType::Struct(found), DataType::Struct(wanted)) => row(array.as_struct(), found, wanted, failed),
+        (DataType::List(_) | DataType::Struct(_) | DataType::Map(..), DataType::Utf8) => {
+            Ok(Arc::new(json(array, found, failed)?))
+        }
+        _ => {
+            let converted = scalar(array, found, wanted)?;
+            if converted.null_count() > array.null_count() {
+                failed.extend((0..array.len()).filter(|row| converted.is_null(*row) && array.is_valid(*row)));
+            }
+            Ok(converted)
+        }
+    }
+}
+
+/// Converts the elements of lists or maps, and appends the rows of those that fail to `failed`.
+fn within<T>(offsets: &OffsetBuffer<i32>, failed: &mut Vec<usize>, convert: impl FnOnce(&mut Vec<usize>) -> T) -> T {
+    let mut elements = Vec::new();
+    let converted = convert(&mut elements);
+    let row = |element: usize| offsets.partition_point(|offset| *offset as usize <= element).checked_sub(1);
+    failed.extend(elements.into_iter().filter_map(row));
+    converted
+}
+
+/// Fields are found by name, as columns are. If none is, and there are as many, they are taken in order.
+fn row(array: &StructArray, found: &Fields, wanted: &Fields, failed: &mut Vec<usize>) -> Result<ArrayRef, ArrowError> {
+    let position = |name: &str| {
+        let exact = found.iter().position(|field| field.name() == name);
+        exact.or_else(|| found.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
+    };
+    let mut positions: Vec<_> = wanted.iter().map(|field| position(field.name())).collect();
+    if positions.iter().all(Option::is_none) {
+        if found.len() != wanted.len() {
+            return Err(ArrowError::CastError("none of the fields is there".to_owned()));
+        }
+        positions = (0..found.len()).map(Some).collect();
+    }
+    let columns = wanted.iter().zip(positions).map(|(field, position)| match position {
+        Some(position) => convert(array.column(position), &found[position], field.data_type(), failed),
+        None => Ok(new_null_array(field.data_type(), array.len())),
+    });
+    let columns = columns.collect::<Result<_, _>>()?;
+    let row = StructArray::try_new_with_length(wanted.clone(), columns, array.nulls().cloned(), array.len());
+    Ok(Arc::new(row?))
+}
+
+/// Values that do not fit become NULL.
+fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef, ArrowError> {
+    let texts = |text: fn(&[u8]) -> Option<String>| {
+        let values = array.as_fixed_size_binary_opt().into_iter().flatten();
+        Arc::new(values.map(|value| text(value?)).collect::<StringArray>()) as ArrayRef
+    };
+    let milliseconds = |per_ms: i64| -> Result<ArrayRef, ArrowError> {
+        let numbers = cast(array, &DataType::Int64)?;
+        let numbers = numbers.as_primitive::<Int64Type>();
+        Ok(Arc::new(numbers.unary::<_, TimestampMillisecondType>(|number| number.div_euclid(per_ms))))
+    };
+    match (array.data_type(), Logical::of(found), wanted) {
+        (found, _, wanted) if found == wanted => Ok(Arc::clone(array)),
+        (DataType::FixedSizeBinary(_), Some(Logical::Uuid), DataType::Utf8) => Ok(texts(uuid)),
+        (DataType::FixedSizeBinary(_), Some(Logical::Interval), DataType::Utf8) => Ok(texts(interval)),
+        (DataType::FixedSizeBinary(_), _, DataType::Utf8) => cast(&cast(array, &DataType::Binary)?, wanted),
+        // A cast would round times before 1970 up.
+        (DataType::Timestamp(TimeUnit::Microsecond, _), _, &EVENT_TIME) => milliseconds(1_000),
+        (DataType::Timestamp(TimeUnit::Nanosecond, _), _, &EVENT_TIME) => milliseconds(1_000_000),
+        // The values are UTC, whichever zone the writer shows them in.
+        (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, wanted),
+        (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => {
+            Ok(nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), wanted))
+        }
+        _ => cast(array, wanted),
+    }
+}
+
+fn uuid(bytes: &[u8]) -> Option<String> {
+    Some(uuid::Uuid::from_slice(bytes).ok()?.to_string())
+}
+
+/// Months, days and milliseconds as a duration of ISO 8601.
+fn interval(bytes: &[u8]) -> Option<String> {
+    let ([months, days, ms], []) = bytes.as_chunks() else {
+        return None;
+    };
+    let [months, days, ms] = [months, days, ms].map(|part| u32::from_le_bytes(*part));
+    Some(format!("P{months}M{days}DT{}S", f64::from(ms) / 1e3))
+}
+
+/// The values as JSON. A map is an object.
+fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
+    let value = |values: &StringArray, index| if values.is_valid(index) { values.value(index) } else { "null" }.to_owned();
+    let member = |name: &str, value: String| format!("{}:{value}", serde_json::Value::from(name));
+    let texts = |text: &dyn Fn(usize) -> String| (0..array.len()).map(|row| array.is_valid(row).then(|| text(row))).collect();
+    let joined = |offsets: &OffsetBuffer<i32>, row: usize, element: &dyn Fn(usize) -> String| {
+        let elements = offsets[row] as usize..offsets[row + 1] as usize;
+        elements.map(element).collect::<Vec<_>>().join(",")
+    };
+    Ok(match found.data_type() {
+        DataType::List(item) => {
+            let list = array.as_list::<i32>();
+            let values = within(list.offsets(), failed, |failed| json(list.values(), item, failed))?;
+            texts(&|row| format!("[{}]", joined(list.offsets(), row, &|index| value(&values, index))))
+        }
+        DataType::Struct(fields) => {
+            let columns = fields.iter().zip(array.as_struct().columns());
+            let columns = columns.map(|(field, column)| Ok((field.name(), json(column, field, failed)?)));
+            let columns = columns.collect::<Result<Vec<_>, ArrowError>>()?;
+            texts(&|row| {
+                let members = columns.iter().map(|(name, values)| member(name, value(values, row)));
+                format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+            })
+        }
+        DataType::Map(entries, _) => {
+            let (map, DataType::Struct(fields)) = (array.as_map(), entries.data_type()) else {
+                return Err(ArrowError::CastError("the map has no entries".to_owned()));
+            };
+            let keys = within(map.offsets(), failed, |failed| convert(map.keys(), &fields[0], &DataType::Utf8, failed))?;
+            let values = within(map.offsets(), failed, |failed| json(map.values(), &fields[1], failed))?;
+            let entry = |index| member(keys.as_string::<i32>().value(index), value(&values, index));
+            texts(&|row| format!("{{{}}}", joined(map.offsets(), row, &entry)))
+        }
+        _ => {
+            // Each value is written as the only element of an array.
+            let values = convert(array, found, &sql_type(found, &DataType::Binary), failed)?;
+            let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
+            let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
+            let lists = nested_texts(&ListArray::try_new(item, offsets, values, None)?);
+            let lists = lists.as_string::<i32>().iter();
+            lists.map(|list| list?.strip_prefix('[')?.strip_suffix(']')).collect()
+        }
+    })
+}

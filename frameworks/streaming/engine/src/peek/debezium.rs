@@ -1,0 +1,134 @@
+//! Debezium change records: the columns of the table, from the schema in the records or else from the rows.
+
+use std::collections::HashSet;
+
+use super::{Declared, Found, json};
+use crate::format::{JsonKind as Kind, Node};
+
+/// One change record.
+struct Change<'a, 'b> {
+    operation: &'b str,
+    before: Option<&'b Node<'a>>,
+    after: Option<&'b Node<'a>>,
+    schema: Option<&'b Node<'a>>,
+}
+
+fn member<'a, 'b>(node: &'b Node<'a>, name: &str) -> Option<&'b Node<'a>> {
+    let Kind::Object(members) = &node.kind else { return None };
+    let found = members.iter().find(|(known, _)| known == name);
+    found.map(|(_, value)| value).filter(|value| !matches!(value.kind, Kind::Null))
+}
+
+fn text<'b>(node: &'b Node<'_>, name: &str) -> Option<&'b str> {
+    member(node, name).map(|value| match &value.kind {
+        Kind::Text(text) => text,
+        _ => value.text,
+    })
+}
+
+fn fields<'a, 'b>(schema: &'b Node<'a>) -> impl Iterator<Item = (&'b str, &'b Node<'a>)> {
+    let fields = match member(schema, "fields").map(|fields| &fields.kind) {
+        Some(Kind::List(fields)) => &fields[..],
+        _ => &[],
+    };
+    fields.iter().filter_map(|field| Some((text(field, "field")?, field)))
+}
+
+fn change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
+    let envelope = member(record, "payload").unwrap_or(record);
+    let row = |name| member(envelope, name).filter(|row| matches!(row.kind, Kind::Object(_)));
+    let schema = member(record, "schema").and_then(|schema| fields(schema).find(|(name, _)| *name == "after"));
+    let change = Change {
+        operation: text(envelope, "op").filter(|operation| ["c", "r", "u", "d"].contains(operation))?,
+        before: row("before"),
+        after: row("after"),
+        schema: schema.map(|(_, schema)| schema),
+    };
+    change.before.or(change.after).map(|_| change)
+}
+
+/// The table, if most records are changes.
+pub(super) fn found(records: &[&Node<'_>]) -> Option<Found> {
+    let changes: Vec<_> = records.iter().filter_map(|record| change(record)).collect();
+    let is_tombstone = |record: &&&Node<'_>| {
+        matches!(record.kind, Kind::Null) || record.text.contains("\"payload\"") && member(record, "payload").is_none()
+    };
+    if changes.len() * 2 <= records.len() - records.iter().filter(is_tombstone).count() {
+        return None;
+    }
+    let rows: Vec<_> = changes.iter().filter_map(|change| change.after.or(change.before)).collect();
+    let mut found = json::objects(&rows)?;
+    // The newest schema has the columns that were added meanwhile.
+    match changes.iter().rev().find_map(|change| change.schema) {
+        Some(schema) => {
+            let columns = fields(schema).map(|(name, field)| Declared::new(name, data_type(field)));
+            (found.columns, found.options) = (columns.collect(), Vec::new());
+        }
+        None => {
+            let comment = "The records have no schema: dates, times and decimals may appear as numbers or base64.";
+            found.comments.push(comment.to_owned());
+        }
+    }
+    for column in &mut found.columns {
+        if column.pattern.is_some() {
+            *column = Declared::new(&column.name, "VARCHAR");
+        }
+        column.disorder_ms = None;
+    }
+    found.options.insert(0, ("format", "debezium".to_owned()));
+    found.key = key(&found.columns, &changes);
+    Some(found)
+}
+
+/// Records do not name the primary key. It is taken to be `id` and as many of the first columns as make inserted rows unique.
+fn key(columns: &[Declared], changes: &[Change<'_, '_>]) -> Vec<String> {
+    let names = columns.iter().map(|column| column.name.as_str());
+    let rows = changes.iter().filter_map(|change| change.after.or(change.before));
+    let mut names: Vec<_> = names.filter(|name| rows.clone().all(|row| member(row, name).is_some())).collect();
+    names.sort_by_key(|name| !name.eq_ignore_ascii_case("id"));
+    let is_unique = |key: &[&str]| {
+        let mut present = HashSet::new();
+        changes.iter().all(|change| {
+            let value = |name: &&str| member(change.after.or(change.before)?, name).map(|value| value.text);
+            let values: Vec<_> = key.iter().map(value).collect();
+            match change.operation {
+                "c" | "r" => present.insert(values),
+                "d" => {
+                    present.remove(&values);
+                    true
+                }
+                _ => true,
+            }
+        })
+    };
+    // Records that were delivered twice make no key unique.
+    let length = (1..=names.len()).find(|length| is_unique(&names[..*length])).unwrap_or(1);
+    let first = columns.first().map(|column| column.name.as_str());
+    let names = names.iter().copied().chain(first.filter(|_| names.is_empty()));
+    names.take(length).map(str::to_owned).collect()
+}
+
+/// The SQL type for a field of a Kafka Connect schema.
+fn data_type(field: &Node<'_>) -> String {
+    let name = text(field, "name").unwrap_or_default();
+    let parameter = |name| text(member(field, "parameters")?, name)?.parse::<u8>().ok();
+    let temporal = name.strip_prefix("io.debezium.time.");
+    let logical = temporal.or_else(|| name.strip_prefix("org.apache.kafka.connect.data."));
+    match (logical.unwrap_or(name), text(field, "type").unwrap_or_default()) {
+        ("Date" | "IsoDate", _) => "DATE",
+        ("Timestamp" | "MicroTimestamp" | "NanoTimestamp" | "ZonedTimestamp" | "IsoTimestamp", _) => "TIMESTAMP",
+        ("Time" | "MicroTime" | "NanoTime", _) => "TIME",
+        ("Decimal", _) => match (parameter("connect.decimal.precision").unwrap_or(38), parameter("scale")) {
+            (precision @ 1..=38, Some(scale)) if scale <= precision => return format!("DECIMAL({precision}, {scale})"),
+            _ => "VARCHAR",
+        },
+        ("io.debezium.data.VariableScaleDecimal", _) | (_, "float" | "double" | "float32" | "float64") => "DOUBLE",
+        (_, "boolean") => "BOOLEAN",
+        (_, "int8" | "int16" | "int32") => "INT",
+        (_, "int64") => "BIGINT",
+        (_, "bytes") => "BYTES",
+        (_, "array") => return format!("ARRAY<{}>", member(field, "items").map_or("VARCHAR".to_owned(), data_type)),
+        _ => "VARCHAR",
+    }
+    .to_owned()
+}

@@ -1,0 +1,136 @@
+//! A trial run of a declaration with the real reader, which corrects what the sample did not show.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::TimestampMillisecondType;
+use proffer_proto::causes::with_causes;
+
+use super::{Declared, Found, PeekError, name_of, statement};
+use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};
+use crate::connect::{ConnectError, Intake, Progress, SourceContext, Waker, open_source};
+use crate::format::BATCH_BYTES_MAX;
+use crate::plan::{Kind, SourceSpec};
+use crate::sql;
+
+/// How much of a file is read.
+const BYTES_MAX: u64 = 64 << 20;
+/// A record shows one wrong column at a time, so each correction needs another run.
+const RUNS_MAX: usize = 12;
+
+/// The result of reading a file.
+#[derive(Default)]
+struct Trial {
+    /// By reason, how many records were rejected, and where the first one is.
+    rejected: BTreeMap<String, (u64, String)>,
+    /// By TIMESTAMP column, its latest value and the most that a value was behind an earlier one.
+    times: BTreeMap<String, (i64, i64)>,
+    is_partial: bool,
+}
+
+/// Corrects types and options until the file is read without rejections, and describes those that remain.
+pub(super) fn correct(path: &Path, found: &mut Found) -> Result<(), PeekError> {
+    let mut trial = run(path, found)?;
+    for _ in 1..RUNS_MAX {
+        let reasons = trial.rejected.iter();
+        let corrected = reasons.filter(|(reason, (_, place))| correct_one(found, reason, place)).count();
+        if corrected == 0 {
+            break;
+        }
+        trial = run(path, found)?;
+    }
+    for column in &mut found.columns {
+        if let (Some(disorder), Some((_, seen))) = (&mut column.disorder_ms, trial.times.get(&column.name)) {
+            *disorder = *seen;
+        }
+    }
+    for (reason, (count, place)) in trial.rejected {
+        let comment = format!("Rejected records: {count}, the first at {place}: {reason}");
+        found.comments.push(comment);
+    }
+    if trial.is_partial {
+        found.comments.push(format!("Only the first {} MiB were checked.", BYTES_MAX >> 20));
+    }
+    Ok(())
+}
+
+/// Removes the cause of a rejection, and says whether that was possible.
+fn correct_one(found: &mut Found, reason: &str, place: &str) -> bool {
+    let has = |key: &str, value: &str| found.options.contains(&(key, value.to_owned()));
+    let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
+    let is_wrong = |column: &&mut Declared| reason.starts_with(&format!("{}: not a value of ", column.name));
+    if let Some(column) = found.columns.iter_mut().find(is_wrong) {
+        let wider = match column.data_type.as_str() {
+            "VARCHAR" if is_parquet => "BYTES",
+            "VARCHAR" => return false,
+            "BIGINT" => "DOUBLE",
+            "DATE" if column.pattern.is_none() => "TIMESTAMP",
+            _ => "VARCHAR",
+        };
+        *column = Declared {
+            comment: Some(format!("the value at {place} is no {}", column.data_type)),
+            ..Declared::new(&column.name, wider)
+        };
+        return true;
+    }
+    let option = match reason {
+        "not UTF-8" if is_csv && !found.has_unicode => ("encoding", "windows-1252".to_owned()),
+        _ if reason.starts_with("longer than ") => ("record_bytes_max", BATCH_BYTES_MAX.to_string()),
+        _ => return false,
+    };
+    let is_new = found.options.iter().all(|(key, _)| *key != option.0);
+    found.options.extend(is_new.then_some(option));
+    is_new
+}
+
+fn run(path: &Path, found: &Found) -> Result<Trial, PeekError> {
+    let script = format!("{}SELECT * FROM {};", statement(path, found), name_of(path));
+    let undeclarable = |why: String| PeekError::Unknown(format!("it cannot be declared: {why}"));
+    let plan = sql::plan_printed(&script).map_err(|error| undeclarable(error.to_string()))?;
+    let mut trial = Trial::default();
+    for node in &plan.nodes {
+        if let Kind::Source(spec) = &node.kind {
+            trial.read(spec).map_err(|error| PeekError::Unknown(with_causes(&error)))?;
+        }
+    }
+    Ok(trial)
+}
+
+impl Trial {
+    fn read(&mut self, spec: &SourceSpec) -> Result<(), ConnectError> {
+        let context = SourceContext {
+            index: 0,
+            peers: 1,
+            waker: Waker::none(),
+        };
+        let mut source = open_source(&spec.schema, &spec.options, &context)?;
+        let mut bytes = 0;
+        for name in source.discover()?.splits {
+            let mut split = source.open(&name, None)?;
+            let mut progress = Progress::More;
+            while progress == Progress::More && bytes < BYTES_MAX {
+                let mut intake = Intake::default();
+                progress = split.read(ROWS_MAX, &mut intake)?;
+                bytes += intake.bytes;
+                intake.batches.iter().for_each(|batch| self.observe(batch));
+                for rejected in intake.rejected {
+                    self.rejected.entry(rejected.reason).or_insert((0, rejected.place)).0 += 1;
+                }
+            }
+            self.is_partial |= progress == Progress::More;
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, batch: &RecordBatch) {
+        let columns = batch.schema_ref().fields().iter().zip(batch.columns());
+        for (field, column) in columns.filter(|(field, _)| *field.data_type() == EVENT_TIME) {
+            let (latest, disorder) = self.times.entry(field.name().clone()).or_insert((i64::MIN, 0));
+            for time in column.as_primitive::<TimestampMillisecondType>().iter().flatten() {
+                *latest = time.max(*latest);
+                *disorder = latest.saturating_sub(time).max(*disorder);
+            }
+        }
+    }
+}
