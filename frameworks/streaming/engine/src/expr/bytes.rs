@@ -2,11 +2,50 @@
 
 use super::function::{Change, Function};
 use super::types::is_whole;
-use super::{CallError, Expr};
+use super::{CallError, Expr, Value};
 use crate::batch::DataType;
 
-/// A function whose first argument is BYTES. None if it is not, or if the function has no form for BYTES.
-pub(super) fn call(name: &str, arguments: &[Expr]) -> Option<Expr> {
+/// A function of BYTES. None if no argument is BYTES, or if the function has no form for them.
+pub(super) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
+    let place = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
+    match name {
+        "CONCAT" => {
+            let empty = || Expr::literal(Value::Bytes(Vec::new()));
+            let append = |all, next: &Expr| {
+                let next = next.clone().cast(&DataType::Binary)?;
+                concatenated(all, Expr::call("COALESCE", vec![next, empty()])?)
+            };
+            Some(arguments.iter().try_fold(empty(), append))
+        }
+        // They would leave out the values that are not UTF-8.
+        "CONCAT_WS" | "ARRAY_JOIN" | "ARRAY_TO_STRING" => Some(Err(CallError::at(
+            place,
+            format!("{name} takes no BYTES; TO_BASE64 or CAST(... AS VARCHAR) makes them a text"),
+        ))),
+        _ => of_one(name, arguments).map(Ok),
+    }
+}
+
+fn has_bytes(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => *item.data_type() == DataType::Binary,
+        other => *other == DataType::Binary,
+    }
+}
+
+/// Refuses PostgreSQL's literal `'\x00ff'`, which would silently become the UTF-8 of its characters.
+pub(super) fn check_cast(value: &Expr, data_type: &DataType) -> Result<(), CallError> {
+    match (value.as_literal(), data_type) {
+        (Some(Value::Text(text)), DataType::Binary) if text.starts_with("\\x") => Err(CallError::at(
+            0,
+            "a string has no escapes here: write BYTES in hexadecimal as X'00ff'",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A function whose first argument is BYTES, and whose others are integers.
+fn of_one(name: &str, arguments: &[Expr]) -> Option<Expr> {
     let (bytes, numbers) = arguments.split_first()?;
     let is_number = |number: &Expr| is_whole(&number.data_type) || number.data_type == DataType::Null;
     if bytes.data_type != DataType::Binary || !numbers.iter().all(is_number) {

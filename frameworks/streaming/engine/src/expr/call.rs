@@ -297,10 +297,7 @@ impl Expr {
     /// There is no such function, or it takes other arguments.
     pub fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr, CallError> {
         let name = name.to_ascii_uppercase();
-        if let Some(made) = bytes::call(&name, &arguments)
-            .map(Ok)
-            .or_else(|| time_of_day::call(&name, &arguments))
-        {
+        if let Some(made) = bytes::call(&name, &arguments).or_else(|| time_of_day::call(&name, &arguments)) {
             return made;
         }
         if let Some(known) = PLAIN.iter().find(|plain| plain.name == name) {
@@ -646,6 +643,7 @@ impl Expr {
     /// # Errors
     /// No value of the type can be one of the other.
     pub fn cast(self, data_type: &DataType) -> Result<Expr, CallError> {
+        bytes::check_cast(&self, data_type)?;
         let from = &self.data_type;
         let text = |one: &DataType| *one == DataType::Utf8;
         let time = |one: &DataType| *one == EVENT_TIME;
@@ -812,7 +810,10 @@ fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
     for (text, moment, place) in [(&left, &right, 0), (&right, &left, 1)] {
         let literal = matches!(text.as_literal(), Some(Value::Text(_)));
         if literal && let Some(example) = example_literal(&moment.data_type) {
-            let read = text.clone().cast_to(&moment.data_type);
+            let read = text
+                .clone()
+                .cast(&moment.data_type)
+                .map_err(|error| CallError::at(place, error.message))?;
             if read.as_literal() == Some(&Value::Null) {
                 let message = format!("{text} is no {}; {example} is one", type_name(&moment.data_type));
                 return Err(CallError::at(place, message));

@@ -151,3 +151,78 @@ impl Batcher {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::batch::{DataType, Field, Schema, TIME};
+    use crate::format::{Columns, Encoding, Records};
+    use crate::options::Options;
+
+    /// Reads records, and returns their rows as the same format writes them, and then the reasons of the rejected ones.
+    fn copy(format: &str, columns: &[(&str, DataType)], records: &[&[u8]]) -> Vec<Vec<u8>> {
+        let fields = columns
+            .iter()
+            .map(|(name, data_type)| Field::new(*name, data_type.clone(), true));
+        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let options = || Options::new([("format".to_owned(), format.to_owned())]);
+        let mut batcher = Batcher::new(&Decoding::parse(&Columns::all(&schema), &mut options()).unwrap());
+        let (mut intake, mut written) = (Intake::default(), Records::default());
+        for record in records {
+            batcher.record(record, String::new, &mut intake);
+        }
+        batcher.finish(&mut intake);
+        let mut encoder = Encoding::parse(&schema, &mut options()).unwrap().encoder();
+        encoder.encode(&intake.batches[0], &mut written);
+        let reasons = intake.rejected.iter().map(|rejected| rejected.reason.as_bytes());
+        written.iter().chain(reasons).map(<[u8]>::to_vec).collect()
+    }
+
+    #[test]
+    fn bytes_and_times_are_written_as_they_were_read() {
+        let raw: [&[u8]; 3] = [b"\xef\xbb\xbfa", b"\0\xff\r\n", b""];
+        assert_eq!(copy("raw", &[("b", DataType::Binary)], &raw), raw);
+        let columns = [("b", DataType::Binary), ("t", TIME)];
+        let csv: [&[u8]; 3] = [b"AP8Q,23:59:59.000001", b"\"\",24:00:00", b","];
+        assert_eq!(copy("csv", &columns, &csv), csv);
+        let json: [&[u8]; 2] = [br#"{"b":"/w==","t":"00:00:00.5"}"#, br#"{"b":"","t":null}"#];
+        assert_eq!(copy("json", &columns, &json), json);
+        let wrong: [&[u8]; 5] = [
+            json[0],
+            br#"{"b":1234}"#,
+            br#"{"b":"a b"}"#,
+            br#"{"t":1200}"#,
+            br#"{"t":"24:00:01"}"#,
+        ];
+        let (no_bytes, no_time) = (
+            b"b: not a value of BYTES".as_slice(),
+            b"t: not a value of TIME".as_slice(),
+        );
+        assert_eq!(
+            copy("json", &columns, &wrong),
+            [json[0], no_bytes, no_bytes, no_time, no_time]
+        );
+    }
+
+    #[test]
+    fn the_prefix_of_a_schema_registry_is_skipped_before_json() {
+        let records: [&[u8]; 4] = [
+            b"\0\0\x01\x86\xff{\"n\":1}",
+            b"{\"n\":2}",
+            b"\0\0\0\0\xff{\"n\":\"x\"}",
+            b"\0\0\0\0\x07\x02\xff",
+        ];
+        let expected = [
+            r#"{"n":1}"#,
+            r#"{"n":2}"#,
+            "n: not a value of INT",
+            "not JSON behind the prefix of a schema registry: Avro and Protobuf are not supported",
+        ];
+        assert_eq!(
+            copy("json", &[("n", DataType::Int32)], &records),
+            expected.map(str::as_bytes)
+        );
+    }
+}
