@@ -8,6 +8,8 @@
 //!
 //! How a running job is looked at and stopped, and what the ends of its workers mean, is in [`crate::report`].
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// The environment variable that holds a worker's [`Assignment`] as JSON.
@@ -21,6 +23,9 @@ pub const SECRET_VARIABLE: &str = "PROFFER_STREAM_SECRET";
 /// it, and then workers neither read nor write commit records.
 pub const RESET_VARIABLE: &str = "PROFFER_STREAM_RESET_VERSION";
 
+/// How long the cleanup of a job is tried. By then Kafka has aborted transactions with the default timeout.
+pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
 /// What a worker is to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
@@ -30,7 +35,8 @@ pub struct Assignment {
     pub attempt: u64,
     /// Which of the peers this worker is, from 0.
     pub index: usize,
-    /// The data-plane addresses of all workers in order, `host:port`, this one included.
+    /// The data-plane addresses of all workers in order, `host:port`, this one included. None in a cleanup task, which
+    /// only ends the open transactions of a job: workers of older releases refuse that, and do not run the job.
     pub peers: Vec<String>,
     /// What whoever gives orders to the workers of this attempt shows them: 1 to 32 bytes of printable ASCII.
     pub token: String,
@@ -51,6 +57,12 @@ pub struct Assignment {
     /// What seldom needs to be set.
     #[serde(default)]
     pub tuning: Tuning,
+}
+
+impl Assignment {
+    pub(crate) fn is_cleanup(&self) -> bool {
+        self.peers.is_empty() && self.token.is_empty()
+    }
 }
 
 /// What a job computes.

@@ -49,6 +49,7 @@ mod sleeper;
 mod state;
 mod streaming;
 mod streaming_chaos;
+mod streaming_kafka;
 mod streaming_places;
 mod streaming_sql;
 mod systemd;

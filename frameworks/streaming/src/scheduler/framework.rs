@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use super::attend::Attended;
 use super::catalogue::{Catalogue, JobStatus};
 use super::change::{Accepted, Change};
+use super::cleanup::Cleanup;
 use super::follow::{self, Follower};
 use super::job::{Effect, Job, Knock, News};
 use super::permissions::Refusal;
@@ -78,6 +79,7 @@ pub struct Streaming {
     pub(super) counts: HashMap<String, (Current, u64)>,
     /// Who looks after the workers of each job.
     pub(super) attended: HashMap<String, Attended>,
+    pub(super) cleanups: Vec<Cleanup>,
     watches: Vec<Follower>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// Offers that may be used.
@@ -144,6 +146,7 @@ impl Streaming {
             jobs,
             counts: HashMap::new(),
             attended: HashMap::new(),
+            cleanups: Vec::new(),
             watches: Vec::new(),
             catalogue,
             held: Vec::new(),
@@ -191,6 +194,9 @@ impl Streaming {
             tracing::warn!(job = name, trouble, "job cannot be looked after");
         }
         self.carry_out(context, name, effects).await;
+        if phase != before {
+            self.schedule_cleanup(context, name).await;
+        }
         self.attend(context, name);
         self.publish(name);
     }
@@ -381,6 +387,7 @@ impl Scheduler for Streaming {
                 }
             }
             self.attend(context, &name);
+            self.schedule_cleanup(context, &name).await;
         }
         self.place_soon(context);
     }
@@ -450,6 +457,9 @@ impl Scheduler for Streaming {
         );
         if let Some(agent_id) = status.agent_id.as_ref().filter(|_| is_of_agent(&status)) {
             self.silent.hear(&agent_id.value);
+        }
+        if self.update_cleanup(context, &status) {
+            return;
         }
         let name = task_id.split('.').next().unwrap_or_default().to_owned();
         let is_present = self.jobs.get(&name).is_some_and(|job| job.has_task(task_id));

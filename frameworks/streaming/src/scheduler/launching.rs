@@ -14,10 +14,10 @@ use proffer_stream_engine::job_id;
 
 use super::framework::{Message, Streaming};
 use super::job::{Need, Outlook};
-use super::record::{Attempt, Millis, Worker};
+use super::record::{Attempt, Millis, Record, Worker};
 use super::shortfall::{Search, Shortfall};
 use super::{StoreError, script, worker};
-use crate::assignment::{Assignment, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
+use crate::assignment::{Assignment, Current, RESET_VARIABLE, SECRET_VARIABLE, snapshot_key};
 use crate::report::last_words_key;
 
 /// How long offers are held while a job waits for more. Masters penalize a framework that holds an offer for a second while
@@ -42,7 +42,8 @@ impl Streaming {
         let needs = self.jobs.iter().map(|(name, job)| (name.clone(), job.need(now)));
         let needs: Vec<(String, Need)> = needs.filter(|(_, need)| *need != Need::Nothing).collect();
         self.forget_shortfalls(&needs);
-        let (mut waiting, mut used) = (BTreeSet::new(), false);
+        let mut waiting = BTreeSet::new();
+        let mut used = self.place_cleanups(context, &mut waiting);
         for (name, need) in needs {
             let role = self.jobs[&name].record().spec().role_or(&self.config.role).to_owned();
             match need {
@@ -183,7 +184,7 @@ impl Streaming {
     }
 
     /// The offers on which places are, which nobody else may use now.
-    fn use_up(&mut self, places: &[Placement]) -> Vec<OfferId> {
+    pub(super) fn use_up(&mut self, places: &[Placement]) -> Vec<OfferId> {
         let mut ids: Vec<OfferId> = places.iter().flat_map(|place| place.offer_ids.clone()).collect();
         ids.sort_by(|left, right| left.value.cmp(&right.value));
         ids.dedup();
@@ -241,21 +242,7 @@ impl Streaming {
             return self.postpone(context, name, offers, Err(error));
         }
         let spec = record.spec();
-        let mut assignment = Assignment {
-            job: id,
-            attempt: attempt.number,
-            index: 0,
-            peers: attempt.workers.iter().map(Worker::address).collect(),
-            token: attempt.token.clone(),
-            program: script::program(&record.versions),
-            epoch_ms: spec.epoch_ms,
-            store: spec.store.clone().unwrap_or_else(|| self.config.store.clone()),
-            masters: self.config.masters.to_string(),
-            namespace: self.config.namespace(),
-            begin: current.clone(),
-            version,
-            tuning: worker::tuning(spec),
-        };
+        let mut assignment = self.assignment(&record, Some(&attempt), current.clone(), version);
         let role = spec.role_or(&self.config.role);
         let mut gang = Gang::new(format!("{name}.{}", attempt.number))
             .role(role)
@@ -279,6 +266,33 @@ impl Streaming {
         context.launch_gang(offers, gang);
         self.step(context, name, |job, now, _| job.launched(now, record, current, places))
             .await;
+    }
+
+    /// The assignment of the first worker of an attempt. Without an attempt, that of a cleanup.
+    pub(super) fn assignment(
+        &self,
+        record: &Record,
+        attempt: Option<&Attempt>,
+        begin: Current,
+        version: u64,
+    ) -> Assignment {
+        let spec = record.spec();
+        let workers = attempt.iter().flat_map(|attempt| &attempt.workers);
+        Assignment {
+            job: self.store.id(record.name()).to_owned(),
+            attempt: begin.attempt,
+            index: 0,
+            peers: workers.map(Worker::address).collect(),
+            token: attempt.map(|attempt| attempt.token.clone()).unwrap_or_default(),
+            program: script::program(&record.versions),
+            epoch_ms: spec.epoch_ms,
+            store: spec.store.clone().unwrap_or_else(|| self.config.store.clone()),
+            masters: self.config.masters.to_string(),
+            namespace: self.config.namespace(),
+            begin,
+            version,
+            tuning: worker::tuning(spec),
+        }
     }
 
     fn postpone(

@@ -8,6 +8,7 @@
 //! | [`silence`], [`shortfall`] | pure: agents that are left out for a while; why a job finds no places |
 //! | `task_updates`, `worker` | what an update means; the tasks of workers, and how worker 0 is asked |
 //! | `framework`, `launching`, `attend`, `change` | shell: the loop on the SDK |
+//! | `cleanup` | shell: tasks that end the transactions of cancelled and failed jobs |
 //! | `permissions`, `roles` | shell: authorization of changes; the roles of the framework |
 //! | `store`, `memory`, `follow` | shell: what survives the process, also where masters lose it, and what workers write beside it |
 //! | [`catalogue`] | what runs where, as others see it |
@@ -17,6 +18,7 @@
 mod attend;
 pub mod catalogue;
 mod change;
+mod cleanup;
 pub mod failures;
 mod follow;
 mod framework;

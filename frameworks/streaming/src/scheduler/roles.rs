@@ -19,7 +19,9 @@ impl Streaming {
     /// Subscribes to the roles of the jobs that have not ended, as far as the scheduler's credential has them.
     pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
         let running = self.jobs.values().filter(|job| !job.has_ended());
-        let needed = running.map(|job| job.record().spec().role_or(&self.config.role).to_owned());
+        let cleanups = self.cleanups.iter().map(|cleanup| &cleanup.spec);
+        let specs = running.map(|job| job.record().spec()).chain(cleanups);
+        let needed = specs.map(|spec| spec.role_or(&self.config.role).to_owned());
         let mut roles: BTreeSet<String> = needed.collect();
         if !roles.is_subset(&self.roles) && self.now() >= self.recheck_at {
             if let Err(error) = self.refresh_permissions().await {

@@ -1,6 +1,7 @@
 //! The script of a job: its validation before a launch, and its planner version.
 
 use proffer_sdk::proto::Rejection;
+use proffer_stream_engine::plan::{Kind, Node};
 use proffer_stream_engine::sql::{self, PlannerVersion};
 
 use super::record::Versions;
@@ -53,4 +54,20 @@ pub(super) fn program(versions: &Versions) -> Program {
         Some(PlannerVersion::V1) | None => Program::UpdatingSql(script.clone()),
         Some(version) => Program::UpdatingSql(sql::pin_version(script, version)),
     }
+}
+
+/// Whether a script has a Kafka sink with transactions.
+pub(super) fn has_transactions(script: &str) -> bool {
+    let is_transactional = |node: &Node| {
+        let Kind::Sink(sink) = &node.kind else { return false };
+        let is = |key: &str, value: &str| {
+            sink.options
+                .get(key)
+                .is_some_and(|given| given.eq_ignore_ascii_case(value))
+        };
+        is("connector", "kafka") && !is("guarantee", "at-least-once")
+    };
+    sql::plan_accepted(script)
+        .or_else(|_| sql::plan(script))
+        .is_ok_and(|plan| plan.nodes.iter().any(is_transactional))
 }

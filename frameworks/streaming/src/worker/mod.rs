@@ -18,6 +18,7 @@
 //! | `port`, `handshake`, `connections` | connect the workers |
 //! | `encryption`, `data_stream` | keep others out of these connections |
 //! | `control_messages` | what workers tell each other |
+//! | `cleanup` | ends the transactions of a job that was cancelled or has failed |
 //! | `pages` | what everybody may ask |
 //!
 //! A program becomes a worker when it calls [`run`] with the graph of its job:
@@ -37,6 +38,7 @@
 //! }
 //! ```
 
+mod cleanup;
 mod commit;
 mod connections;
 mod control_messages;
@@ -138,8 +140,10 @@ pub struct AssignmentError(String);
 pub fn assignment() -> Result<Assignment, AssignmentError> {
     let text = std::env::var(ASSIGNMENT_VARIABLE)
         .map_err(|_| AssignmentError("expected the assignment of a worker, as JSON".to_owned()))?;
-    let assignment = serde_json::from_str(&text).map_err(|error| AssignmentError(error.to_string()))?;
-    check(&assignment)?;
+    let assignment: Assignment = serde_json::from_str(&text).map_err(|error| AssignmentError(error.to_string()))?;
+    if !assignment.is_cleanup() {
+        check(&assignment)?;
+    }
     Ok(assignment)
 }
 
@@ -156,6 +160,9 @@ pub fn refuse(error: &AssignmentError) -> ExitCode {
 /// Logs to stderr as `PROFFER_STREAM_LOG_LEVEL` says (`info`), unless the process has set up logging before.
 pub fn run<E: Display>(assignment: Assignment, build: impl Fn() -> Result<Graph, E> + Send + Sync + 'static) -> Exit {
     log();
+    if assignment.is_cleanup() {
+        return cleanup::run(&assignment, || build().map_err(|error| error.to_string()));
+    }
     let (me, masters) = match check(&assignment) {
         Ok(checked) => checked,
         Err(error) => {
@@ -327,7 +334,12 @@ fn compute(
             }
             event => drop(told.send(Input::Dataflow(event))),
         };
-        let end = match build() {
+        let (build, troubled) = (Arc::clone(&build), tell.clone());
+        let report = move |place: &str, text| {
+            let place = place.to_owned();
+            let _ = troubled.send(Input::Trouble { place, text });
+        };
+        let end = match dataflow::retry_opening(move || build(), report) {
             Ok(graph) => dataflow::run(worker, graph, &settings, restore, &orders, hear),
             Err(fault) => End::Fault(fault),
         };

@@ -100,6 +100,15 @@ fn supersedes(record: &Current, entry: &Current) -> bool {
     record.manifest != entry.manifest && (record.attempt, record.epoch) > (written_by, entry.epoch)
 }
 
+/// The newest committed snapshot of the attempt before a cleanup. After a restore from a backup, only the store knows it.
+pub(super) fn manifest_for_cleanup(assignment: &Assignment, store: &Store) -> Result<Option<String>, StoreError> {
+    let (_, record) = store.read_commit_record::<CommitRecord>(&assignment.job)?;
+    let recorded = record.map(|record| record.current);
+    let newer = recorded
+        .filter(|recorded| recorded.attempt + 1 == assignment.attempt && supersedes(recorded, &assignment.begin));
+    Ok(newer.as_ref().unwrap_or(&assignment.begin).manifest.clone())
+}
+
 impl Ahead {
     /// Corrects the masters' entry.
     pub(super) fn apply(&self, entry: &mut Current) {

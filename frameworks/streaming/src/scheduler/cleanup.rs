@@ -1,0 +1,163 @@
+//! Cleanup tasks for jobs whose workers were killed and have no successor: cancelled and failed jobs, and stops that timed out.
+//!
+//! An open Kafka transaction holds back all `read_committed` consumers of its partitions. Only a task of the job has the
+//! credentials to end it. The cleanup takes the next attempt number, so the old workers cannot commit another snapshot. It is
+//! idempotent and needs nothing more from the masters, so the job may be restarted or removed meanwhile.
+//!
+//! Cleanups are not stored. A new scheduler repeats them for jobs that ended within [`CLEANUP_TIMEOUT`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proffer_sdk::offers::Matcher;
+use proffer_sdk::proto::v1::{TaskId, TaskStatus};
+use proffer_sdk::{Context, Gang};
+
+use super::failures::Fault;
+use super::framework::{Message, Streaming};
+use super::job::News;
+use super::record::{Millis, Outcome, Record};
+use super::spec::JobSpec;
+use super::{task_updates, worker};
+use crate::assignment::{Assignment, CLEANUP_TIMEOUT, Current};
+
+const TIMEOUT_MS: Millis = CLEANUP_TIMEOUT.as_millis() as Millis;
+/// How long a cleanup waits for the job's workers to terminate. Until then they may open transactions.
+const WORKERS_TIMEOUT_MS: Millis = 5_000;
+const RETRY_MS: Millis = 1_000;
+
+/// A cleanup that has not finished.
+#[derive(Debug)]
+pub(super) struct Cleanup {
+    pub(super) spec: JobSpec,
+    assignment: Assignment,
+    /// The tasks of the job's last attempt.
+    workers: Vec<TaskId>,
+    since: Millis,
+    not_before: Millis,
+    task: Option<TaskId>,
+}
+
+/// Whether a job that has ended may have left transactions open.
+fn is_needed(record: &Record, now: Millis) -> bool {
+    let is_recent = record
+        .ended_ms
+        .is_some_and(|ended| now.saturating_sub(ended) < TIMEOUT_MS);
+    let has_run = record.attempt.is_some() && record.outcome != Some(Outcome::Finished);
+    is_recent && has_run && record.spec().sql.as_deref().is_none_or(super::script::has_transactions)
+}
+
+impl Streaming {
+    /// Schedules the cleanup of a job, if it has ended and needs one.
+    pub(super) async fn schedule_cleanup(&mut self, context: &mut Context<Message>, name: &str) {
+        let now = self.now();
+        let Some(record) = self.jobs.get(name).map(|job| job.record().clone()) else {
+            return;
+        };
+        if !is_needed(&record, now) {
+            return;
+        }
+        let last = record.attempt.as_ref().map_or(0, |attempt| attempt.number);
+        let next = |current: &Current| {
+            // A program is opaque. One that has never committed a snapshot is taken not to work.
+            let has_worked = record.spec().sql.is_some() || current.manifest.is_some();
+            (current.ended.is_none() && has_worked).then(|| Current {
+                attempt: current.attempt.max(last).saturating_add(1),
+                ..current.clone()
+            })
+        };
+        let (current, version) = match self.store.begin(name, self.counts.get(name).cloned(), next).await {
+            Ok(Ok(begun)) => begun,
+            Ok(Err(_)) => return,
+            Err(error) => {
+                self.note(context, Err(error), "cannot schedule the cleanup of a job");
+                return;
+            }
+        };
+        self.counts.insert(name.to_owned(), (current.clone(), version));
+        let workers = record.attempt.iter().flat_map(|attempt| &attempt.workers);
+        self.cleanups.push(Cleanup {
+            assignment: self.assignment(&record, None, current, version),
+            workers: workers.map(|worker| worker.task_id.as_str().into()).collect(),
+            spec: record.versions.spec,
+            since: now,
+            not_before: now,
+            task: None,
+        });
+    }
+
+    /// Launches the cleanups that fit on the held offers, and adds the roles of the others to `waiting`. Returns whether offers
+    /// were used.
+    pub(super) fn place_cleanups(&mut self, context: &mut Context<Message>, waiting: &mut BTreeSet<String>) -> bool {
+        let (now, mut used) = (self.now(), false);
+        for mut cleanup in std::mem::take(&mut self.cleanups) {
+            if now.saturating_sub(cleanup.since) >= TIMEOUT_MS {
+                if let Some(task) = &cleanup.task {
+                    context.kill_with(task, Some(worker::grace(Duration::ZERO)));
+                }
+                report_failure(context, &cleanup, "timed out");
+                continue;
+            }
+            let role = cleanup.spec.role_or(&self.config.role).to_owned();
+            let workers_run = cleanup.workers.iter().any(|task| context.tasks().get(task).is_some());
+            let is_due = now >= cleanup.not_before && (!workers_run || now >= cleanup.since + WORKERS_TIMEOUT_MS);
+            if cleanup.task.is_none() && is_due && self.roles.contains(&role) {
+                cleanup.task = self.launch_cleanup(context, &cleanup, &role);
+                used |= cleanup.task.is_some();
+                waiting.extend(cleanup.task.is_none().then_some(role));
+            }
+            self.cleanups.push(cleanup);
+        }
+        used
+    }
+
+    fn launch_cleanup(&mut self, context: &mut Context<Message>, cleanup: &Cleanup, role: &str) -> Option<TaskId> {
+        let Cleanup { spec, assignment, .. } = cleanup;
+        let now = self.now();
+        let offers = self
+            .held
+            .iter()
+            .filter(|offer| !self.silent.is_out(now, &offer.agent_id.value));
+        let place = Matcher::new(offers).place(&worker::shape(spec, role))?;
+        let unique = &uuid::Uuid::new_v4().simple().to_string()[..8];
+        let id = format!("{}.cleanup.{}-{unique}", spec.name, assignment.attempt);
+        let mut task = worker::task(spec, &self.config, assignment, &id, &place);
+        task.name = format!("{}.cleanup", spec.name);
+        tracing::info!(job = spec.name, task_id = id, "launches cleanup");
+        let offers = self.use_up(&[place]);
+        context.launch_gang(offers, Gang::new(&*id).role(role).info(task));
+        Some(id.as_str().into())
+    }
+
+    /// Handles the update of a cleanup task. Returns false for other tasks.
+    pub(super) fn update_cleanup(&mut self, context: &mut Context<Message>, status: &TaskStatus) -> bool {
+        let is_its = |cleanup: &Cleanup| cleanup.task.as_ref() == Some(&status.task_id);
+        let Some(index) = self.cleanups.iter().position(is_its) else {
+            return false;
+        };
+        match task_updates::of(status) {
+            None | Some(News::Running) => {}
+            Some(News::Done) => drop(self.cleanups.remove(index)),
+            Some(News::Lost(failure)) if matches!(failure.fault, Fault::Own | Fault::Hopeless) => {
+                let why = format!("task {} failed", status.task_id.value);
+                report_failure(context, &self.cleanups.remove(index), &why);
+            }
+            Some(News::Lost(_) | News::NoRoom) => {
+                let not_before = self.now() + RETRY_MS;
+                let cleanup = &mut self.cleanups[index];
+                (cleanup.task, cleanup.not_before) = (None, not_before);
+            }
+        }
+        true
+    }
+}
+
+fn report_failure(context: &mut Context<Message>, cleanup: &Cleanup, why: &str) {
+    let job = &cleanup.spec.name;
+    tracing::warn!(
+        job,
+        why,
+        "cleanup failed: Kafka transactions may stay open until they time out"
+    );
+    context.report("job-cleanup-failed", job, why);
+}

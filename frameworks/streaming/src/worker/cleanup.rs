@@ -1,0 +1,57 @@
+//! The worker of a cleanup task: it ends the open transactions of a job that was cancelled or has failed, and reads nothing.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use proffer_sdk::proto::causes::with_causes;
+use proffer_stream_engine::connect::ConnectError;
+use proffer_stream_engine::dataflow::{self, Graph};
+use proffer_stream_engine::state::store::{Store, StoreError};
+
+use super::recovery;
+use crate::assignment::{Assignment, CLEANUP_TIMEOUT};
+use crate::report::Exit;
+
+const BACKOFF: Duration = Duration::from_secs(2);
+
+/// Retries while Kafka or the store is unavailable, until [`CLEANUP_TIMEOUT`].
+pub(super) fn run(assignment: &Assignment, build: impl Fn() -> Result<Graph, String>) -> Exit {
+    let deadline = Instant::now() + CLEANUP_TIMEOUT;
+    loop {
+        match build().map(|graph| clean_up(assignment, graph)) {
+            Ok(Ok(())) => return Exit::Ended,
+            Ok(Err(error @ (ConnectError::Again { .. } | ConnectError::Busy))) if Instant::now() < deadline => {
+                tracing::warn!(error = with_causes(&error), "cannot end the job's transactions yet");
+                thread::sleep(BACKOFF);
+            }
+            Ok(Err(error)) => {
+                tracing::error!(error = with_causes(&error), "cannot end the job's transactions");
+                return Exit::Fault;
+            }
+            Err(error) => {
+                tracing::error!(error, "cannot build the job");
+                return Exit::Program;
+            }
+        }
+    }
+}
+
+fn clean_up(assignment: &Assignment, graph: Graph) -> Result<(), ConnectError> {
+    let read = || -> Result<_, StoreError> {
+        let store = Store::open(&assignment.store)?;
+        let path = recovery::manifest_for_cleanup(assignment, &store)?;
+        let manifest = path.map(|path| store.read_manifest(&path)).transpose()?;
+        Ok(manifest.map(|manifest| (store, manifest)))
+    };
+    let snapshot = match read() {
+        Ok(snapshot) => snapshot,
+        // Without a snapshot there is nothing to commit. The store may be the reason why the job has failed.
+        Err(_) if assignment.begin.manifest.is_none() => None,
+        Err(error) if error.is_not_found() => {
+            return Err(ConnectError::lost("cannot read the snapshot", with_causes(&error)));
+        }
+        Err(error) => return Err(ConnectError::again("cannot read the snapshot", with_causes(&error))),
+    };
+    let snapshot = snapshot.as_ref().map(|(store, manifest)| (store, manifest));
+    dataflow::clean_up(graph, &assignment.job, assignment.attempt, snapshot)
+}
