@@ -1,27 +1,52 @@
 //! Aggregates by their names in SQL.
 
 use crate::batch::DataType;
-use crate::expr::{Expr, Value, type_name};
-use crate::plan::Function;
+use crate::expr::{Expr, Value, accepted, type_name};
+use crate::plan::{Function, Statistic};
 
-const NAMES: [&str; 12] = [
+const NAMES: [&str; 32] = [
+    "ANY_VALUE",
+    "APPROX_COUNT_DISTINCT",
     "APPROX_PERCENTILE",
+    "ARG_MAX",
+    "ARG_MIN",
+    "ARRAY_AGG",
     "AVG",
+    "BOOL_AND",
+    "BOOL_OR",
     "COUNT",
+    "COUNT_IF",
+    "EVERY",
     "FIRST_VALUE",
+    "GROUPING",
+    "GROUPING_ID",
+    "GROUP_CONCAT",
     "LAST_VALUE",
+    "LISTAGG",
     "MAX",
+    "MAX_BY",
+    "MEDIAN",
     "MIN",
+    "MIN_BY",
+    "PERCENTILE_CONT",
     "STDDEV",
     "STDDEV_POP",
     "STDDEV_SAMP",
+    "STRING_AGG",
     "SUM",
-    "APPROX_COUNT_DISTINCT",
+    "VARIANCE",
+    "VAR_POP",
+    "VAR_SAMP",
 ];
 
 /// Whether a function is of many rows.
 pub(super) fn is_aggregate(name: &str) -> bool {
     NAMES.contains(&name)
+}
+
+/// Whether an aggregate takes ORDER BY or WITHIN GROUP.
+pub(super) fn is_ordered(name: &str) -> bool {
+    ["ARRAY_AGG", "GROUP_CONCAT", "LISTAGG", "PERCENTILE_CONT", "STRING_AGG"].contains(&name)
 }
 
 /// An aggregate that a query asks for.
@@ -43,25 +68,7 @@ impl Wanted {
         distinct: bool,
         filter: Option<Expr>,
     ) -> Result<Wanted, String> {
-        let function = match name {
-            "COUNT" | "APPROX_COUNT_DISTINCT" => Function::Count,
-            "SUM" => Function::Sum,
-            "MIN" => Function::Min,
-            "MAX" => Function::Max,
-            "AVG" => Function::Avg,
-            "FIRST_VALUE" => Function::FirstValue,
-            "LAST_VALUE" => Function::LastValue,
-            "STDDEV" | "STDDEV_SAMP" => Function::StddevSample,
-            "STDDEV_POP" => Function::StddevPopulation,
-            _ => match values.pop().as_ref().and_then(Expr::as_literal).and_then(fraction) {
-                Some(fraction) => Function::ApproximatePercentile(fraction),
-                None => {
-                    return Err(
-                        "APPROX_PERCENTILE takes a number and a fraction from 0 to 1: (price, 0.99)".to_owned(),
-                    );
-                }
-            },
-        };
+        let function = function(name, &mut values)?;
         let counts = function == Function::Count;
         let distinct = distinct || name == "APPROX_COUNT_DISTINCT";
         let argument = match (values.pop(), values.is_empty()) {
@@ -74,9 +81,12 @@ impl Wanted {
                 ));
             }
         };
-        let whole = matches!(function, Function::Min | Function::Max);
-        if distinct && !counts && !whole {
-            return Err(format!("DISTINCT goes with COUNT, not with {name}"));
+        let takes_distinct = matches!(function, Function::Count | Function::Sum | Function::Statistic(_));
+        let ignores_repeats = matches!(function, Function::Min | Function::Max | Function::AnyValue);
+        if distinct && !takes_distinct && !ignores_repeats {
+            return Err(format!(
+                "{name} does not take DISTINCT; select the distinct rows in a subquery"
+            ));
         }
         let (argument, data_type) = match argument {
             Some(argument) => typed(function, name, argument)?,
@@ -87,7 +97,7 @@ impl Wanted {
         Ok(Wanted {
             function,
             argument: argument.filter(|argument| !counted(argument)),
-            distinct: distinct && counts,
+            distinct: distinct && takes_distinct,
             filter,
             data_type,
             is_grouping: false,
@@ -106,9 +116,61 @@ impl Wanted {
         }
     }
 
+    /// The same by an event time that the operator does not read itself, if the order of rows matters.
+    pub(super) fn by_time(&self, time: &Expr) -> Wanted {
+        let (function, value) = match (self.function, &self.argument) {
+            (Function::FirstValue | Function::AnyValue, Some(value)) => (Function::FirstByTime, value),
+            (Function::LastValue, Some(value)) => (Function::LastByTime, value),
+            _ => return self.clone(),
+        };
+        let fields = [("time", time), ("value", value)].map(|(name, field)| (name.to_owned(), field.clone()));
+        Wanted {
+            function,
+            argument: Some(Expr::row(fields.into())),
+            ..self.clone()
+        }
+    }
+
     pub(super) fn nullable(&self) -> bool {
         self.function != Function::Count
     }
+}
+
+/// The function of a name. An argument that is a parameter is taken off the values.
+fn function(name: &str, values: &mut Vec<Expr>) -> Result<Function, String> {
+    // Version 1 keeps DOUBLEs in the state of statistics.
+    let is_version_1 = accepted::is_version_1();
+    let mut parameter = || values.pop().and_then(|last| last.as_literal().cloned());
+    Ok(match name {
+        "COUNT" | "APPROX_COUNT_DISTINCT" => Function::Count,
+        "SUM" => Function::Sum,
+        "MIN" => Function::Min,
+        "MAX" => Function::Max,
+        "FIRST_VALUE" => Function::FirstValue,
+        "LAST_VALUE" => Function::LastValue,
+        "ANY_VALUE" if is_version_1 => Function::FirstValue,
+        "AVG" if is_version_1 => Function::Avg,
+        "STDDEV" | "STDDEV_SAMP" if is_version_1 => Function::StddevSample,
+        "STDDEV_POP" if is_version_1 => Function::StddevPopulation,
+        "ANY_VALUE" => Function::AnyValue,
+        "AVG" => Function::Statistic(Statistic::Mean),
+        "STDDEV" | "STDDEV_SAMP" => Function::Statistic(Statistic::StddevSample),
+        "STDDEV_POP" => Function::Statistic(Statistic::StddevPopulation),
+        "VARIANCE" | "VAR_SAMP" => Function::Statistic(Statistic::VarianceSample),
+        "VAR_POP" => Function::Statistic(Statistic::VariancePopulation),
+        "MEDIAN" | "PERCENTILE_CONT" => {
+            let fraction = parameter().as_ref().and_then(fraction);
+            Function::Percentile(fraction.ok_or("PERCENTILE_CONT takes a fraction from 0 to 1")?)
+        }
+        "NTH_VALUE" => match parameter() {
+            Some(Value::Int(n @ 1..=10_000)) => Function::NthValue(n.unsigned_abs()),
+            _ => return Err("NTH_VALUE takes a value and a constant from 1 to 10000: (price, 2)".to_owned()),
+        },
+        _ => {
+            let usage = "APPROX_PERCENTILE takes a number and a fraction from 0 to 1: (price, 0.99)";
+            Function::ApproximatePercentile(parameter().as_ref().and_then(fraction).ok_or(usage)?)
+        }
+    })
 }
 
 fn fraction(value: &Value) -> Option<f64> {
@@ -121,12 +183,16 @@ fn fraction(value: &Value) -> Option<f64> {
     (0.0..=1.0).contains(&fraction).then_some(fraction)
 }
 
-/// Whether the result for DECIMALs is one.
-fn exact(function: Function) -> bool {
-    matches!(
-        function,
-        Function::Count | Function::Sum | Function::Min | Function::Max
-    )
+/// Whether a function takes DECIMALs of a precision as they are, and not as DOUBLEs.
+fn takes_decimals(function: Function, precision: u8) -> bool {
+    match function {
+        Function::Avg | Function::StddevSample | Function::StddevPopulation | Function::ApproximatePercentile(_) => {
+            false
+        }
+        Function::FirstValue | Function::LastValue => !accepted::is_version_1(),
+        Function::Statistic(statistic) => statistic == Statistic::Mean || precision <= Statistic::SQUARED_DIGITS_MAX,
+        _ => true,
+    }
 }
 
 /// The argument as the aggregate takes it, and the type of the result.
@@ -138,13 +204,20 @@ fn typed(function: Function, name: &str, argument: Expr) -> Result<(Option<Expr>
     );
     let argument = match given {
         DataType::Null => Expr::null(DataType::Int64),
-        DataType::Decimal128(..) if !exact(function) => argument.cast_to(&DataType::Float64),
+        DataType::Decimal128(precision, _) if !takes_decimals(function, precision) => {
+            argument.cast_to(&DataType::Float64)
+        }
         DataType::Duration(_) => return Err(format!("{name} takes no INTERVAL; TIMESTAMPDIFF makes it a number")),
         _ => argument,
     };
     let data_type = match function {
         Function::Count => DataType::Int64,
-        Function::Min | Function::Max | Function::FirstValue | Function::LastValue => argument.data_type().clone(),
+        Function::Min
+        | Function::Max
+        | Function::FirstValue
+        | Function::LastValue
+        | Function::NthValue(_)
+        | Function::AnyValue => argument.data_type().clone(),
         _ if !number && given != DataType::Null => {
             return Err(format!("{name} takes a number; this is {}", type_name(&given)));
         }

@@ -1,256 +1,339 @@
-//! Aggregates that are made of others: of all values as an array, and of the greatest row.
+//! Calls of aggregates, as expressions over the aggregates that operators compute. GROUP BY and OVER share them.
 
 use sqlparser::ast::{
     DuplicateTreatment, Function as Call, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments,
-    OrderByExpr, Spanned,
+    NullTreatment, OrderByExpr, Spanned,
 };
 
-use super::aggregate::Wanted;
+use super::aggregate::{self, Wanted};
 use super::error::Refusal;
-use super::expr::Binder;
+use super::expr::{Binder, is_star};
+use super::modifiers::null_treatment;
+use super::relation::AGGREGATES;
 use crate::batch::DataType;
-use crate::expr::{CallError, Expr, Function as Scalar, Value, list_of, percentile, type_name};
+use crate::expr::{CallError, Expr, Function as Scalar, Value, accepted, list_of, percentile, type_name};
 use crate::plan::{Descending, Function, Order};
 
-const NAMES: [&str; 19] = [
-    "ARG_MAX",
-    "ARG_MIN",
-    "ARRAY_AGG",
-    "BOOL_AND",
-    "BOOL_OR",
-    "EVERY",
-    "GROUPING",
-    "GROUPING_ID",
-    "GROUP_CONCAT",
-    "LISTAGG",
-    "MAX_BY",
-    "MEDIAN",
-    "MIN_BY",
-    "PERCENTILE_CONT",
-    "STRING_AGG",
-    "VARIANCE",
-    "VAR_POP",
-    "VAR_SAMP",
-    "ANY_VALUE",
-];
+/// The most expressions in the ORDER BY of an aggregate.
+const ORDER_MAX: usize = 32;
 
-/// Whether an aggregate is made of others.
-pub(super) fn is_collected(name: &str, call: &Call) -> bool {
-    NAMES.contains(&name) || (["SUM", "AVG"].contains(&name) && is_distinct(call))
-}
-
-fn is_distinct(call: &Call) -> bool {
-    let FunctionArguments::List(list) = &call.args else {
-        return false;
-    };
-    list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
-}
-
-/// What stands between the parentheses, and behind them.
-struct Given {
-    values: Vec<Expr>,
+/// The bound arguments and modifiers of a call.
+pub(super) struct Given {
+    pub(super) values: Vec<Expr>,
     order: Vec<(Expr, Descending)>,
     filter: Option<Expr>,
-    distinct: bool,
+    pub(super) distinct: bool,
+    pub(super) nulls: Option<NullTreatment>,
 }
 
 impl Binder<'_> {
-    /// An aggregate that is made of others: the expression that computes it of them.
-    pub(super) fn collected(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
+    /// An aggregate without OVER.
+    pub(super) fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
         let span = call.name.span();
-        let Some(wanted) = self.aggregates.take() else {
+        let Some(all) = self.aggregates.take() else {
             let message = format!("{name} is of many rows: it stands in SELECT and HAVING, and not within another one");
             return Err(Refusal::new(span, message));
         };
-        let given = self.given(call);
-        self.aggregates = Some(wanted);
-        let made = self.collect(name, given?);
-        made.map_err(|error| Refusal::new(span, error.message))
+        // The same aggregate is computed once.
+        let mut column = |wanted: Wanted| {
+            let place = all.iter().position(|other| *other == wanted).unwrap_or(all.len());
+            let label = if wanted.function.name() == "ARRAY_AGG" {
+                "ARRAY_AGG"
+            } else {
+                name
+            };
+            let column = Expr::column_of(
+                AGGREGATES + place,
+                &label.to_lowercase(),
+                wanted.data_type.clone(),
+                wanted.nullable(),
+            );
+            if place == all.len() {
+                all.push(wanted);
+            }
+            column
+        };
+        let made = self.given(name, call).and_then(|given| {
+            let made = compose(name, given, &mut column);
+            made.map_err(|error| Refusal::new(span, error.message))
+        });
+        self.aggregates = Some(all);
+        made
     }
 
-    fn given(&mut self, call: &Call) -> Result<Given, Refusal> {
+    pub(super) fn given(&mut self, name: &str, call: &Call) -> Result<Given, Refusal> {
+        let refuse = |what: &str| Err(Refusal::new(call.name.span(), format!("{} takes {what}", call.name)));
         let (mut values, mut by): (Vec<Expr>, Vec<&OrderByExpr>) = (Vec::new(), call.within_group.iter().collect());
+        let mut distinct = false;
         if let FunctionArguments::List(list) = &call.args {
-            for argument in &list.args {
+            distinct = list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
+            for argument in list.args.iter().filter(|_| !is_star(call)) {
                 match argument {
                     FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => values.push(self.bind(expr)?),
-                    _ => return Err(Refusal::new(call.name.span(), format!("{} takes values", call.name))),
+                    _ => return refuse("values, without names"),
                 }
             }
             for clause in &list.clauses {
                 match clause {
                     FunctionArgumentClause::OrderBy(order) => by.extend(order),
+                    FunctionArgumentClause::IgnoreOrRespectNulls(_) => {}
                     FunctionArgumentClause::Separator(text) => {
                         let text = text.value.clone().into_string().unwrap_or_default();
                         values.push(Expr::literal(Value::Text(text)));
                     }
-                    _ => {
-                        let message = format!("{} takes values, and ORDER BY behind them", call.name);
-                        return Err(Refusal::new(call.name.span(), message));
-                    }
+                    _ => return refuse("values, and ORDER BY behind them"),
                 }
             }
         }
         let mut order = Vec::new();
-        for by in by {
+        for by in by.into_iter().filter(|_| aggregate::is_ordered(name)) {
             self.ordered(by, &mut order)?;
         }
-        let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
+        let filter = call.filter.as_ref().filter(|_| aggregate::is_aggregate(name));
         Ok(Given {
             values,
             order,
-            filter,
-            distinct: is_distinct(call),
+            filter: filter.map(|filter| self.condition(filter)).transpose()?,
+            distinct,
+            nulls: null_treatment(call),
         })
     }
+}
 
-    fn collect(&mut self, name: &str, given: Given) -> Result<Expr, CallError> {
-        let Given {
-            values,
-            order,
-            filter,
-            distinct,
-        } = given;
-        let count = values.len();
-        let mut values = values.into_iter();
-        let mut next = || values.next().unwrap_or_else(|| Expr::literal(Value::Null));
-        let takes = |least: usize, most: usize, what: &str| match (least..=most).contains(&count) {
-            true => Ok(()),
-            false => Err(CallError::plain(format!(
-                "{name} takes ({what}); here are {count} values"
-            ))),
-        };
+/// The expression of a call. `column` gives the column that stands for an aggregate.
+pub(super) fn compose(name: &str, given: Given, column: &mut dyn FnMut(Wanted) -> Expr) -> Result<Expr, CallError> {
+    let mut composer = Composer { name, given, column };
+    if accepted::is_version_1()
+        && let Some(expr) = composer.as_in_version_1()?
+    {
+        return Ok(expr);
+    }
+    composer.composed()
+}
+
+struct Composer<'a> {
+    name: &'a str,
+    given: Given,
+    column: &'a mut dyn FnMut(Wanted) -> Expr,
+}
+
+impl Composer<'_> {
+    fn composed(&mut self) -> Result<Expr, CallError> {
+        let (name, values) = (self.name, self.given.values.clone());
         match name {
             "ARRAY_AGG" => {
-                takes(1, 1, "value [ORDER BY ...]")?;
-                Ok(self.array_of(next(), order, filter, distinct))
+                let [value] = self.values("value [ORDER BY ...]")?;
+                if self.given.nulls == Some(NullTreatment::IgnoreNulls) && !accepted::is_version_1() {
+                    self.skip_nulls(&value)?;
+                }
+                self.array_of(value)
             }
             "STRING_AGG" | "LISTAGG" | "GROUP_CONCAT" => {
-                takes(1, 2, "value, text between the values [ORDER BY ...]")?;
-                let value = next().cast(&DataType::Utf8)?;
-                let between = if count == 2 {
-                    next()
-                } else {
-                    Expr::literal(Value::Text(",".to_owned()))
-                };
-                let there = not_null(&value, filter)?;
-                let array = self.array_of(value, order, there, distinct);
-                Expr::call("ARRAY_JOIN", vec![array, between])
-            }
-            "SUM" | "AVG" => {
-                takes(1, 1, "number")?;
-                let value = next();
-                let there = not_null(&value, filter)?;
-                let sum = Expr::call(
-                    "ARRAY_SUM",
-                    vec![self.array_of(value.clone(), Vec::new(), there.clone(), true)],
-                )?;
-                if name == "SUM" {
-                    return Ok(sum);
+                if values.len() == 1 {
+                    self.given.values.push(Expr::literal(Value::Text(",".to_owned())));
                 }
-                let number = Expr::call("CARDINALITY", vec![self.array_of(value, Vec::new(), there, true)])?;
-                Expr::arithmetic(Scalar::Divide, sum.cast(&DataType::Float64)?, number)
-            }
-            "MEDIAN" | "PERCENTILE_CONT" => {
-                let (value, fraction) = match (name, order.into_iter().next()) {
-                    ("MEDIAN", _) => (next(), 0.5),
-                    (_, Some((value, Descending(descending)))) => {
-                        let Some(Value::Double(fraction)) = next().cast_to(&DataType::Float64).as_literal().cloned()
-                        else {
-                            return Err(CallError::plain("PERCENTILE_CONT takes a fraction from 0 to 1"));
-                        };
-                        (value, if descending { 1.0 - fraction } else { fraction })
-                    }
-                    _ => {
-                        let usage = "PERCENTILE_CONT is written PERCENTILE_CONT(0.95) WITHIN GROUP (ORDER BY x)";
-                        return Err(CallError::plain(usage));
-                    }
-                };
-                let there = not_null(&value, filter)?;
-                percentile(self.array_of(value, Vec::new(), there, false), fraction)
-            }
-            "VARIANCE" | "VAR_SAMP" | "VAR_POP" => {
-                takes(1, 1, "number")?;
-                let root = if name == "VAR_POP" { "STDDEV_POP" } else { "STDDEV_SAMP" };
-                let deviation = self.plain(root, next(), filter)?;
-                Expr::call("POWER", vec![deviation, Expr::literal(Value::Int(2))])
-            }
-            "BOOL_OR" | "BOOL_AND" | "EVERY" => {
-                takes(1, 1, "condition")?;
-                let value = next();
-                if !matches!(value.data_type(), DataType::Boolean | DataType::Null) {
-                    let message = format!("{name} takes a condition; this is {}", type_name(value.data_type()));
+                let [value, separator] = self.values("value, text between the values [ORDER BY ...]")?;
+                if *value.data_type() == DataType::Binary {
+                    let message = format!("{name} takes no BYTES; TO_BASE64 or CAST(... AS VARCHAR) makes them a text");
                     return Err(CallError::plain(message));
                 }
-                self.plain(if name == "BOOL_OR" { "MAX" } else { "MIN" }, value, filter)
+                let value = value.cast(&DataType::Utf8)?;
+                self.skip_nulls(&value)?;
+                Expr::call("ARRAY_JOIN", vec![self.array_of(value)?, separator])
             }
-            "GROUPING" | "GROUPING_ID" => {
-                takes(1, 63, "key, ...")?;
-                let mut bits = self.column_of_aggregate(name, Wanted::grouping(next()));
-                for _ in 1..count {
-                    let shifted = Expr::arithmetic(Scalar::Multiply, bits, Expr::literal(Value::BigInt(2)))?;
-                    let bit = self.column_of_aggregate(name, Wanted::grouping(next()));
-                    bits = Expr::arithmetic(Scalar::Add, shifted, bit)?;
+            "MEDIAN" | "PERCENTILE_CONT" => {
+                let (value, fraction) = self.percentile()?;
+                self.plain(name, vec![value, Expr::literal(Value::Double(fraction))])
+            }
+            "BOOL_OR" => self.plain("MAX", vec![self.condition()?]),
+            "BOOL_AND" | "EVERY" => self.plain("MIN", vec![self.condition()?]),
+            "COUNT_IF" => {
+                self.restrict(self.condition()?)?;
+                self.plain("COUNT", Vec::new())
+            }
+            "COUNT" if self.given.distinct && values.len() > 1 => {
+                values.iter().try_for_each(|value| self.skip_nulls(value))?;
+                let row = Expr::row(values.into_iter().map(|value| (String::new(), value)).collect());
+                self.plain(name, vec![row])
+            }
+            "FIRST_VALUE" | "LAST_VALUE" | "NTH_VALUE"
+                if self.given.nulls == Some(NullTreatment::RespectNulls) && !accepted::is_version_1() =>
+            {
+                // Aggregates skip NULLs, and a ROW around a value is never NULL.
+                let mut values = values;
+                if let Some(value) = values.first_mut() {
+                    *value = Expr::row(vec![("value".to_owned(), value.clone())]);
                 }
-                Ok(bits)
+                value_of(self.plain(name, values)?)
             }
-            "ANY_VALUE" => {
-                takes(1, 1, "value")?;
-                self.plain("FIRST_VALUE", next(), filter)
-            }
-            _ => {
-                takes(2, 2, "value, by what")?;
-                let (value, by) = (next(), next());
+            "MAX_BY" | "ARG_MAX" | "MIN_BY" | "ARG_MIN" => {
+                let [value, by] = self.values("value, by what")?;
                 let row = Expr::row(vec![("by".to_owned(), by), ("value".to_owned(), value)]);
-                let greatest = name.contains("MAX");
-                let row = self.plain(if greatest { "MAX" } else { "MIN" }, row, filter)?;
-                row.field("value", true)
-                    .ok_or_else(|| CallError::plain("there is no such value"))
+                value_of(self.plain(if name.contains("MAX") { "MAX" } else { "MIN" }, vec![row])?)
             }
+            "GROUPING" | "GROUPING_ID" => self.grouping(values),
+            _ => self.plain(name, values),
         }
     }
 
-    /// An aggregate that there is under its name.
-    fn plain(&mut self, name: &str, value: Expr, filter: Option<Expr>) -> Result<Expr, CallError> {
-        let wanted = Wanted::new(name, vec![value], false, filter).map_err(CallError::plain)?;
-        Ok(self.column_of_aggregate(name, wanted))
+    /// The aggregates whose state was that of others in planner version 1.
+    fn as_in_version_1(&mut self) -> Result<Option<Expr>, CallError> {
+        Ok(Some(match self.name {
+            "SUM" | "AVG" if self.given.distinct => {
+                let [value] = self.values("number")?;
+                self.skip_nulls(&value)?;
+                let array = self.array_of(value)?;
+                let sum = Expr::call("ARRAY_SUM", vec![array.clone()])?;
+                if self.name == "SUM" {
+                    return Ok(Some(sum));
+                }
+                let count = Expr::call("CARDINALITY", vec![array])?;
+                Expr::arithmetic(Scalar::Divide, sum.cast(&DataType::Float64)?, count)?
+            }
+            "MEDIAN" | "PERCENTILE_CONT" => {
+                let (value, fraction) = self.percentile()?;
+                (self.given.order, self.given.distinct) = (Vec::new(), false);
+                self.skip_nulls(&value)?;
+                percentile(self.array_of(value)?, fraction)?
+            }
+            "VARIANCE" | "VAR_SAMP" | "VAR_POP" => {
+                let root = if self.name == "VAR_POP" {
+                    "STDDEV_POP"
+                } else {
+                    "STDDEV_SAMP"
+                };
+                self.given.distinct = false;
+                let deviation = self.plain(root, self.given.values.clone())?;
+                Expr::call("POWER", vec![deviation, Expr::literal(Value::Int(2))])?
+            }
+            "ANY_VALUE" => {
+                self.given.distinct = false;
+                return Ok(None);
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn values<const N: usize>(&self, usage: &str) -> Result<[Expr; N], CallError> {
+        let (name, count) = (self.name, self.given.values.len());
+        let values = self.given.values.clone().try_into();
+        values.map_err(|_| CallError::plain(format!("{name} takes ({usage}); here are {count} values")))
+    }
+
+    fn condition(&self) -> Result<Expr, CallError> {
+        let [value] = self.values("condition")?;
+        if !matches!(value.data_type(), DataType::Boolean | DataType::Null) {
+            let message = format!(
+                "{} takes a condition; this is {}",
+                self.name,
+                type_name(value.data_type())
+            );
+            return Err(CallError::plain(message));
+        }
+        Ok(value.cast_to(&DataType::Boolean))
+    }
+
+    /// The value and the fraction of MEDIAN or PERCENTILE_CONT.
+    fn percentile(&self) -> Result<(Expr, f64), CallError> {
+        if self.name == "MEDIAN" {
+            let [value] = self.values("number")?;
+            return Ok((value, 0.5));
+        }
+        let usage = || CallError::plain("PERCENTILE_CONT is written PERCENTILE_CONT(0.95) WITHIN GROUP (ORDER BY x)");
+        // NULLS FIRST and NULLS LAST add a condition before the value. NULLs do not count here.
+        let mut order = self.given.order.iter().filter(|(by, _)| !is_null_test(by));
+        let (Some((value, Descending(descending))), None) = (order.next(), order.next()) else {
+            return Err(usage());
+        };
+        let [fraction] = self.values("fraction").map_err(|_| usage())?;
+        match fraction.cast_to(&DataType::Float64).as_literal() {
+            Some(Value::Double(fraction)) => Ok((value.clone(), if *descending { 1.0 - fraction } else { *fraction })),
+            _ => Err(CallError::plain("PERCENTILE_CONT takes a fraction from 0 to 1")),
+        }
+    }
+
+    /// One bit for each key, the last one lowest: 1 where the grouping set leaves the key out.
+    fn grouping(&mut self, keys: Vec<Expr>) -> Result<Expr, CallError> {
+        if !(1..64).contains(&keys.len()) || self.given.filter.is_some() {
+            return Err(CallError::plain(format!(
+                "{} takes 1 to 63 keys of GROUP BY, and no FILTER",
+                self.name
+            )));
+        }
+        let mut bits = Expr::literal(Value::BigInt(0));
+        for key in keys {
+            let shifted = Expr::arithmetic(Scalar::Multiply, bits, Expr::literal(Value::BigInt(2)))?;
+            bits = Expr::arithmetic(Scalar::Add, shifted, (self.column)(Wanted::grouping(key)))?;
+        }
+        Ok(bits)
+    }
+
+    /// Adds a condition to the FILTER.
+    fn restrict(&mut self, condition: Expr) -> Result<(), CallError> {
+        self.given.filter = Some(match self.given.filter.take() {
+            Some(filter) => Expr::and(filter, condition)?,
+            None => condition,
+        });
+        Ok(())
+    }
+
+    fn skip_nulls(&mut self, value: &Expr) -> Result<(), CallError> {
+        self.restrict(value.clone().is_null().opposite()?)
+    }
+
+    /// An aggregate that an operator has under this name.
+    fn plain(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr, CallError> {
+        let wanted = Wanted::new(name, values, self.given.distinct, self.given.filter.clone());
+        Ok((self.column)(wanted.map_err(CallError::plain)?))
     }
 
     /// All values as an array.
-    fn array_of(&mut self, value: Expr, order: Vec<(Expr, Descending)>, filter: Option<Expr>, distinct: bool) -> Expr {
+    fn array_of(&mut self, value: Expr) -> Result<Expr, CallError> {
+        let (name, Given { order, distinct, .. }) = (self.name, &self.given);
+        if !accepted::is_accepted() {
+            if order.len() > ORDER_MAX {
+                return Err(CallError::plain(format!(
+                    "{name} is ordered by {ORDER_MAX} expressions at most"
+                )));
+            }
+            let is_value = |by: &Expr| by.clone().cast(value.data_type()).is_ok_and(|by| by == value);
+            let is_own =
+                |by: &Expr| is_value(by) || is_null_test(by) && by.as_call().is_some_and(|(_, of)| is_value(&of[0]));
+            if *distinct && !order.iter().all(|(by, _)| is_own(by)) {
+                return Err(CallError::plain(format!(
+                    "with DISTINCT, {name} can only be ordered by its value"
+                )));
+            }
+        }
         let element = match value.data_type() {
             DataType::Null => DataType::Utf8,
             other => other.clone(),
         };
-        let descending = (0..32).zip(&order).filter(|(_, (_, by))| by.0);
+        let descending = (0..ORDER_MAX).zip(order).filter(|(_, (_, by))| by.0);
         let by = Order {
             columns: order.len() as u8,
             descending: descending.fold(0, |bits, (place, _)| bits | 1 << place),
         };
-        let mut row: Vec<(String, Expr)> = Vec::with_capacity(order.len() + 1);
-        row.extend(
-            (1..)
-                .zip(order)
-                .map(|(place, (by, _)): (i32, _)| (format!("by_{place}"), by)),
-        );
-        row.push(("value".to_owned(), value));
+        let row = (1_usize..)
+            .zip(order)
+            .map(|(place, (by, _))| (format!("by_{place}"), by.clone()));
         let wanted = Wanted {
             function: Function::Collect(by),
-            argument: Some(Expr::row(row)),
-            distinct,
-            filter,
+            argument: Some(Expr::row(row.chain([("value".to_owned(), value)]).collect())),
+            distinct: *distinct,
+            filter: self.given.filter.clone(),
             data_type: list_of(element),
             is_grouping: false,
         };
-        self.column_of_aggregate("ARRAY_AGG", wanted)
+        Ok((self.column)(wanted))
     }
 }
 
-/// A condition that leaves out what is NULL as well.
-fn not_null(value: &Expr, filter: Option<Expr>) -> Result<Option<Expr>, CallError> {
-    let there = value.clone().is_null().opposite()?;
-    Ok(Some(match filter {
-        Some(filter) => Expr::and(filter, there)?,
-        None => there,
-    }))
+fn is_null_test(expr: &Expr) -> bool {
+    matches!(expr.as_call(), Some((Scalar::IsNull, _)))
+}
+
+fn value_of(row: Expr) -> Result<Expr, CallError> {
+    let value = row.field("value", true);
+    value.ok_or_else(|| CallError::plain("there is no such value"))
 }

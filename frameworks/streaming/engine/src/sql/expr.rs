@@ -2,14 +2,13 @@
 
 use sqlparser::ast::{
     AccessExpr, ArrayElemTypeDef, BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField,
-    DuplicateTreatment, ExactNumberInfo, Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, InTarget, Interval, OrderByExpr, OrderBySort, Spanned, StructField, Subscript,
-    TrimWhereField, UnaryOperator, Value as SqlValue, WindowType,
+    ExactNumberInfo, Expr as Ast, Function as Call, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, InTarget,
+    Interval, OrderByExpr, OrderByOptions, OrderBySort, Spanned, StructField, Subscript, TrimWhereField, UnaryOperator,
+    Value as SqlValue,
 };
 use sqlparser::tokenizer::Span;
 
 use super::aggregate::{self, Wanted};
-use super::collect::is_collected;
 use super::error::Refusal;
 use super::over::{Overs, is_over};
 use super::relation::{self, Column, Ranking};
@@ -540,9 +539,6 @@ impl<'a> Binder<'a> {
         if let Some(bound) = window::bound(&name) {
             return Ok(bound);
         }
-        if is_collected(&name, call) {
-            return self.collected(&name, call);
-        }
         if aggregate::is_aggregate(&name) {
             return self.aggregate(&name, call);
         }
@@ -573,75 +569,6 @@ impl<'a> Binder<'a> {
         })
     }
 
-    fn aggregate(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
-        let span = call.name.span();
-        let Some(wanted) = self.aggregates.take() else {
-            let message = format!("{name} is of many rows: it stands in SELECT and HAVING, and not within another one");
-            return Err(Refusal::new(span, message));
-        };
-        let made = self.aggregate_of(name, call);
-        self.aggregates = Some(wanted);
-        made.map(|aggregate| self.column_of_aggregate(name, aggregate))
-    }
-
-    /// The column that stands for an aggregate. The same aggregate is computed once.
-    pub(super) fn column_of_aggregate(&mut self, name: &str, aggregate: Wanted) -> Expr {
-        let (data_type, nullable) = (aggregate.data_type.clone(), aggregate.nullable());
-        let place = self.aggregates.as_mut().map_or(0, |wanted| {
-            wanted.iter().position(|other| *other == aggregate).unwrap_or_else(|| {
-                wanted.push(aggregate);
-                wanted.len() - 1
-            })
-        });
-        Expr::column_of(relation::AGGREGATES + place, &name.to_lowercase(), data_type, nullable)
-    }
-
-    fn aggregate_of(&mut self, name: &str, call: &Call) -> Result<Wanted, Refusal> {
-        let span = call.name.span();
-        let distinct = match &call.args {
-            FunctionArguments::List(list) => list.duplicate_treatment == Some(DuplicateTreatment::Distinct),
-            _ => false,
-        };
-        let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
-        let mut values = Vec::new();
-        if !is_star(call) {
-            for argument in arguments(call)? {
-                values.push(self.bind(argument)?);
-            }
-        }
-        Wanted::new(name, values, distinct, filter).map_err(|message| Refusal::new(span, message))
-    }
-
-    /// `ROW_NUMBER() OVER (PARTITION BY ... ORDER BY ...)`.
-    fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, Refusal> {
-        let refuse = |message: &str| Err(Refusal::new(span, message));
-        let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
-        let spec = super::over::spec_of(over, named, span)?;
-        if spec.window_frame.is_some() {
-            return refuse("ROW_NUMBER counts all rows before: it has no ROWS and no RANGE");
-        }
-        let Some(ranking) = self.ranking.take() else {
-            return refuse(
-                "ROW_NUMBER stands in SELECT alone, under a name that the query around it compares: WHERE n <= 10",
-            );
-        };
-        let partition = spec
-            .partition_by
-            .iter()
-            .map(|expr| self.bind(expr))
-            .collect::<Result<_, _>>()?;
-        let mut order = Vec::new();
-        for by in &spec.order_by {
-            self.ordered(by, &mut order)?;
-        }
-        if order.is_empty() {
-            return refuse("ROW_NUMBER needs an order: OVER (PARTITION BY ... ORDER BY ...)");
-        }
-        *ranking = Some(Ranking { partition, order, span });
-        self.ranking = Some(ranking);
-        Ok(relation::number())
-    }
-
     /// Adds what rows are ordered by.
     pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
         let expr = self.bind(&by.expr)?;
@@ -651,12 +578,18 @@ impl<'a> Binder<'a> {
 
 /// Adds something that rows are ordered by. NULLs come last, and with DESC first, unless it is said otherwise.
 pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
-    let descending = match by.options.sort {
+    let OrderByExpr {
+        expr: _,
+        options: OrderByOptions { sort, nulls_first },
+        with_fill,
+    } = by;
+    let descending = match sort {
+        _ if with_fill.is_some() => return Err(Refusal::new(by.expr.span(), "there is no WITH FILL")),
         None | Some(OrderBySort::Asc) => false,
         Some(OrderBySort::Desc) => true,
         Some(_) => return Err(Refusal::new(by.expr.span(), "the order is ASC or DESC")),
     };
-    if let Some(first) = by.options.nulls_first.filter(|first| *first != descending) {
+    if let Some(first) = nulls_first.filter(|first| *first != descending) {
         order.push((expr.clone().is_null(), Descending(first)));
     }
     order.push((expr, Descending(descending)));

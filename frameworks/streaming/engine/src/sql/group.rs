@@ -15,7 +15,7 @@ use super::relation::{
 use super::select::is_added;
 use super::volatile::is_written_alike;
 use crate::batch::{DataType, EVENT_TIME, Field, Schema};
-use crate::expr::{Expr, Function, Value};
+use crate::expr::{Expr, Function, Value, accepted};
 use crate::plan::{Aggregate, Kind, Window};
 
 /// The rows of groups, and what became of what they were made of.
@@ -95,10 +95,7 @@ impl Planner {
         wanted: &[Named],
         scope: &str,
     ) -> Result<Grouped, Refusal> {
-        let inside = wanted
-            .iter()
-            .flat_map(|(_, wanted)| wanted.argument.iter().chain(&wanted.filter));
-        if inside.clone().any(|expr| uses(expr, |column| column >= WINDOW_START)) {
+        if inputs(wanted).any(|expr| uses(expr, |column| column >= WINDOW_START)) {
             let message = "the bounds of a window are the same for all of its rows: they stand outside of an aggregate";
             return Err(Refusal::new(Span::empty(), message));
         }
@@ -118,7 +115,17 @@ impl Planner {
             let message = "rows are grouped by window_start and window_end themselves, not by what is computed of them";
             return Err(Refusal::new(Span::empty(), message));
         }
-        let exprs: Vec<Expr> = keys.iter().chain(inside).cloned().collect();
+        // Only windows by event time read it themselves. In version 1, all others go by arrival.
+        let window_time = windowed.as_ref().and_then(|windowed| windowed.window.time());
+        let time = self.nodes[node].event_time;
+        let time = time.filter(|time| window_time != Some(*time) && !accepted::is_version_1());
+        let mut wanted = wanted.to_vec();
+        if let Some(time) = time.map(|time| Expr::column(&self.schema(node), time)) {
+            wanted
+                .iter_mut()
+                .for_each(|(_, wanted)| *wanted = wanted.by_time(&time));
+        }
+        let exprs: Vec<Expr> = keys.iter().chain(inputs(&wanted)).cloned().collect();
         let (node, places) = self.as_columns(node, &exprs, scope)?;
         let (key_places, mut rest) = (places[..keys.len()].to_vec(), places[keys.len()..].iter().copied());
         let aggregates = wanted.iter().map(|(_, wanted)| Aggregate {
@@ -130,7 +137,7 @@ impl Planner {
         });
         let aggregates: Vec<Aggregate> = aggregates.collect();
         let windowed = windowed.ok_or(without);
-        self.aggregated(relation, node, &keys, key_places, aggregates, wanted, windowed, scope)
+        self.aggregated(relation, node, &keys, key_places, aggregates, &wanted, windowed, scope)
     }
 
     /// By which windows rows are grouped, whose bounds are taken out of the keys.
@@ -341,6 +348,13 @@ impl Planner {
         relation.table.clear();
         Ok(())
     }
+}
+
+/// The arguments and filters of aggregates.
+fn inputs(wanted: &[Named]) -> impl Iterator<Item = &Expr> {
+    wanted
+        .iter()
+        .flat_map(|(_, wanted)| wanted.argument.iter().chain(&wanted.filter))
 }
 
 /// The start of a window as an expression, and whether it is the column. Where windows overlap, and rows that are in them

@@ -1,11 +1,11 @@
 //! The modifiers of a function call, such as DISTINCT and FILTER: each is obeyed or refused, never ignored.
 
 use sqlparser::ast::{
-    DuplicateTreatment, Function as Call, FunctionArgumentList, FunctionArguments, NullTreatment, Spanned,
+    DuplicateTreatment, Function as Call, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
+    NullTreatment, Spanned,
 };
 
-use super::aggregate::is_aggregate;
-use super::collect::is_collected;
+use super::aggregate::{is_aggregate, is_ordered};
 use super::error::Refusal;
 use crate::expr::accepted;
 
@@ -19,7 +19,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         args,
         within_group,
         filter,
-        null_treatment,
+        null_treatment: _,
         over,
     } = call;
     let (is_distinct, has_arguments, has_clauses) = match args {
@@ -30,13 +30,22 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         }) => (
             *duplicate_treatment == Some(DuplicateTreatment::Distinct),
             !args.is_empty(),
-            !clauses.is_empty(),
+            clauses
+                .iter()
+                .any(|clause| !matches!(clause, FunctionArgumentClause::IgnoreOrRespectNulls(_))),
         ),
         FunctionArguments::None | FunctionArguments::Subquery(_) => (false, false, false),
     };
-    let collects = is_collected(name, call);
-    let aggregates = collects || is_aggregate(name);
-    let skips_nulls = ["FIRST_VALUE", "LAST_VALUE"].contains(&name);
+    let (collects, aggregates, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
+    let picks = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
+    // The state of version 1 has no room for distinct values with OVER, nor for the other treatment of NULLs.
+    let is_version_1 = accepted::is_version_1();
+    let can_skip_nulls = picks || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
+    let can_keep_nulls = if picks {
+        !is_version_1
+    } else {
+        !aggregates || name == "ARRAY_AGG"
+    };
     let counts_distinct = name == "APPROX_COUNT_DISTINCT" || is_distinct && !["MIN", "MAX"].contains(&name);
     let ignored = [
         (*parameters != FunctionArguments::None, "a second list of arguments"),
@@ -51,19 +60,19 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         (filter.is_some() && !aggregates, "FILTER; aggregates do"),
         (is_distinct && !aggregates, "DISTINCT; aggregates do"),
         (
-            over.is_some() && counts_distinct,
-            "distinct values with OVER; count them with GROUP BY, and join the result",
+            over.is_some() && counts_distinct && is_version_1,
+            "distinct values with OVER in planner version 1",
         ),
         (
-            *null_treatment == Some(NullTreatment::IgnoreNulls) && !skips_nulls,
+            nulls == Some(NullTreatment::IgnoreNulls) && !can_skip_nulls,
             "IGNORE NULLS; filter the rows first",
         ),
         (
-            *null_treatment == Some(NullTreatment::RespectNulls) && skips_nulls,
-            "RESPECT NULLS; it always skips them",
+            nulls == Some(NullTreatment::RespectNulls) && !can_keep_nulls,
+            "RESPECT NULLS",
         ),
         (
-            has_arguments && ["ROW_NUMBER", "RANK", "DENSE_RANK"].contains(&name),
+            has_arguments && ["ROW_NUMBER", "RANK", "DENSE_RANK", "PERCENT_RANK", "CUME_DIST"].contains(&name),
             "arguments; the order is in OVER",
         ),
     ];
@@ -73,4 +82,16 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         }
         _ => Ok(()),
     }
+}
+
+/// IGNORE NULLS or RESPECT NULLS, behind the parentheses or between them.
+pub(super) fn null_treatment(call: &Call) -> Option<NullTreatment> {
+    let FunctionArguments::List(list) = &call.args else {
+        return call.null_treatment;
+    };
+    let inside = list.clauses.iter().find_map(|clause| match clause {
+        FunctionArgumentClause::IgnoreOrRespectNulls(treatment) => Some(*treatment),
+        _ => None,
+    });
+    inside.or(call.null_treatment)
 }

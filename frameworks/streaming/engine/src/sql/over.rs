@@ -1,22 +1,35 @@
 //! Functions with OVER: what is asked for, and the steps that compute it.
 
+mod frame;
+
 use std::sync::Arc;
 
-use sqlparser::ast::{
-    Expr as Ast, Function as Call, NamedWindowDefinition, NamedWindowExpr, Spanned, WindowFrameBound, WindowFrameUnits,
-    WindowSpec, WindowType,
-};
+use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spanned, WindowSpec, WindowType};
 use sqlparser::tokenizer::Span;
 
+use self::frame::{frame, is_clock, spec_of};
 use super::aggregate::{self, Wanted};
-use super::correlated::KEY_WINDOW;
+use super::collect::{Given, compose};
 use super::error::Refusal;
-use super::expr::{Binder, Length, arguments, is_star, length_of};
+use super::expr::Binder;
 use super::planner::Planner;
-use super::relation::{NUMBER, OVERS, Ranking, Relation, Windows, number};
-use crate::batch::{DataType, EVENT_TIME, Field, Schema};
-use crate::expr::{Expr, Function, Value, accepted, common_type};
-use crate::plan::{Descending, Due, Frame, Kind, OverCall, OverFunction};
+use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
+use crate::batch::{DataType, Field, Schema};
+use crate::expr::{Expr, Value, accepted, common_type};
+use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
+
+/// The functions that go with OVER alone.
+const NAMES: [&str; 9] = [
+    "ROW_NUMBER",
+    "RANK",
+    "DENSE_RANK",
+    "PERCENT_RANK",
+    "CUME_DIST",
+    "NTILE",
+    "LAG",
+    "LEAD",
+    "NTH_VALUE",
+];
 
 /// The functions with OVER of a SELECT.
 #[derive(Debug)]
@@ -60,11 +73,11 @@ impl WantedOver {
 
 /// Whether a function goes with OVER alone.
 pub(super) fn is_over(name: &str) -> bool {
-    ["ROW_NUMBER", "RANK", "DENSE_RANK", "LAG", "LEAD"].contains(&name)
+    NAMES.contains(&name)
 }
 
-/// The columns of a frame, before they are known.
-const LATER: usize = 0;
+/// What a call with OVER computes: the function, its arguments, and the type of its result.
+type Computed = (OverFunction, Vec<Expr>, DataType);
 
 impl Binder<'_> {
     /// `function(...) OVER (PARTITION BY ... ORDER BY ...)`
@@ -72,130 +85,153 @@ impl Binder<'_> {
         let span = call.name.span();
         let Some(overs) = self.overs.take() else {
             let message = format!(
-                "{name} with OVER stands in SELECT alone, and not within another one; a query around it can look at the result"
+                "{name} with OVER stands in SELECT and QUALIFY alone, and not within another one; a query around it can look at the result"
             );
             return Err(Refusal::new(span, message));
         };
-        let made = self.over_of(name, call, over, &overs.named).map(|wanted| {
-            // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
-            let is_same = |first: &Ranking| first.partition == wanted.partition && first.order == wanted.order;
-            let first = self.ranking.as_deref().and_then(Option::as_ref);
-            if wanted.function == OverFunction::Number && first.is_some_and(is_same) && !accepted::is_version_1() {
-                return number();
-            }
-            let place = overs.wanted.iter().position(|other| *other == wanted);
-            let place = place.unwrap_or_else(|| {
-                overs.wanted.push(wanted);
-                overs.wanted.len() - 1
-            });
-            let data_type = overs.wanted[place].data_type.clone();
-            Expr::column_of(OVERS + place, &name.to_lowercase(), data_type, true)
-        });
+        let ranking = self.ranking.take_if(|_| !accepted::is_accepted());
+        let first = ranking.as_deref().and_then(Option::as_ref);
+        let made = spec_of(over, &overs.named, span).and_then(|spec| self.over_of(name, call, &spec, first, overs));
+        self.ranking = ranking.or(self.ranking.take());
         self.overs = Some(overs);
         made
     }
 
+    /// `first` is the pending ROW_NUMBER of the SELECT, if there is one.
     fn over_of(
         &mut self,
         name: &str,
         call: &Call,
-        over: &WindowType,
-        named: &[NamedWindowDefinition],
-    ) -> Result<WantedOver, Refusal> {
+        spec: &WindowSpec,
+        first: Option<&Ranking>,
+        overs: &mut Overs,
+    ) -> Result<Expr, Refusal> {
         let span = call.name.span();
+        let refuse = |message: String| Refusal::new(span, message);
+        let Ranking {
+            partition, mut order, ..
+        } = self.ranking_of(spec, span)?;
+        let aggregates = name == "NTH_VALUE" || aggregate::is_aggregate(name) && !name.starts_with("GROUPING");
+        if !aggregates && !is_over(name) {
+            return Err(refuse(format!(
+                "OVER goes with aggregates and {}, not with {name}",
+                NAMES.join(", ")
+            )));
+        }
+        if !aggregates && order.is_empty() {
+            return Err(refuse(format!(
+                "{name} needs an order: OVER (PARTITION BY ... ORDER BY ...)"
+            )));
+        }
+        // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
+        let is_same = |first: &Ranking| first.partition == partition && first.order == order;
+        if name == "ROW_NUMBER" && first.is_some_and(is_same) && !accepted::is_version_1() {
+            return Ok(relation::number());
+        }
+        let mut given = self.given(name, call)?;
+        let frame = aggregates.then(|| frame(spec, &mut order, span)).transpose()?;
+        let mut column = |(function, arguments, data_type): Computed| {
+            let column = Expr::column_of(
+                OVERS + overs.wanted.len(),
+                &name.to_lowercase(),
+                data_type.clone(),
+                true,
+            );
+            overs.wanted.push(WantedOver {
+                partition: partition.clone(),
+                order: order.clone(),
+                function,
+                arguments,
+                data_type,
+                span,
+            });
+            column
+        };
+        let Some(frame) = frame else {
+            return positional(name, given, &mut column).map_err(refuse);
+        };
+        // Version 1 has no distinct values with OVER.
+        let has_distinct = !accepted::is_version_1();
+        given.distinct &= has_distinct;
+        given.nulls.get_or_insert(NullTreatment::RespectNulls);
+        let made = compose(name, given, &mut |wanted: Wanted| {
+            let function = match wanted.distinct && has_distinct {
+                true => OverFunction::Distinct(wanted.function, frame),
+                false => OverFunction::Aggregate(wanted.function, frame),
+            };
+            let argument = filtered(wanted.argument, wanted.filter);
+            column((function, argument.into_iter().collect(), wanted.data_type))
+        });
+        made.map_err(|error| refuse(error.message))
+    }
+
+    /// The first ROW_NUMBER of a SELECT. It stays pending, since a bound on it makes a top-n step.
+    pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, Refusal> {
+        let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
         let spec = spec_of(over, named, span)?;
-        let partition = spec
-            .partition_by
-            .iter()
-            .map(|expr| self.bind(expr))
-            .collect::<Result<_, _>>()?;
-        let mut order = Vec::new();
+        let slot = self.ranking.take();
+        let ranking = self.ranking_of(&spec, span)?;
+        if ranking.order.is_empty() {
+            let message = "ROW_NUMBER needs an order: OVER (PARTITION BY ... ORDER BY ...)";
+            return Err(Refusal::new(span, message));
+        }
+        self.ranking = slot;
+        if let Some(slot) = &mut self.ranking {
+            **slot = Some(ranking);
+        }
+        Ok(relation::number())
+    }
+
+    /// The partition and the order of a window.
+    fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, Refusal> {
+        let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
+        let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
         for by in &spec.order_by {
             self.ordered(by, &mut order)?;
         }
-        let is_by_clock = matches!(order.as_slice(), [(by, _)] if is_clock(by));
-        let mut values = Vec::new();
-        if !is_star(call) {
-            for argument in arguments(call)? {
-                values.push(self.bind(argument)?);
-            }
-        }
-        let (function, values, data_type) = match name {
-            "ROW_NUMBER" => (OverFunction::Number, Vec::new(), DataType::Int64),
-            "RANK" => (OverFunction::Rank, Vec::new(), DataType::Int64),
-            "DENSE_RANK" => (OverFunction::DenseRank, Vec::new(), DataType::Int64),
-            "LAG" | "LEAD" => shift(name, values).map_err(|message| Refusal::new(span, message))?,
-            _ if aggregate::is_aggregate(name) => {
-                let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
-                let wanted = Wanted::new(name, values, false, None).map_err(|message| Refusal::new(span, message))?;
-                let argument = filtered(wanted.argument, filter);
-                let frame = frame(&spec, !order.is_empty(), is_by_clock, span)?;
-                let function = OverFunction::Aggregate(wanted.function, frame);
-                (function, argument.into_iter().collect(), wanted.data_type)
-            }
-            _ => {
-                let message =
-                    format!("OVER goes with aggregates, ROW_NUMBER, RANK, DENSE_RANK, LAG and LEAD, not with {name}");
-                return Err(Refusal::new(span, message));
-            }
-        };
-        let needs_order = !matches!(function, OverFunction::Aggregate(..));
-        if needs_order && order.is_empty() {
-            let message = format!("{name} needs an order: OVER (PARTITION BY ... ORDER BY ...)");
-            return Err(Refusal::new(span, message));
-        }
-        Ok(WantedOver {
-            partition,
-            order,
-            function,
-            arguments: values,
-            data_type,
-            span,
-        })
+        Ok(Ranking { partition, order, span })
     }
 }
 
-/// The window that stands in OVER, or has the name that does.
-pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: Span) -> Result<WindowSpec, Refusal> {
-    let find = |name: &sqlparser::ast::Ident| {
-        let known = named
-            .iter()
-            .find(|known| known.0.value.eq_ignore_ascii_case(&name.value));
-        match known.map(|known| &known.1) {
-            Some(NamedWindowExpr::WindowSpec(spec)) => Ok(spec.clone()),
-            _ => {
-                let message = format!("there is no window {name}: WINDOW {name} AS (PARTITION BY ... ORDER BY ...)");
-                Err(Refusal::new(name.span, message).or_at(span))
-            }
-        }
-    };
-    let mut spec = match over {
-        WindowType::NamedWindow(name) => find(name)?,
-        WindowType::WindowSpec(spec) => match &spec.window_name {
-            None => spec.clone(),
-            Some(name) => {
-                let mut whole = find(name)?;
-                whole.partition_by.extend(spec.partition_by.iter().cloned());
-                whole.order_by.extend(spec.order_by.iter().cloned());
-                whole.window_frame = spec.window_frame.clone().or(whole.window_frame);
-                whole
-            }
+/// A function of the place of a row in its partition. As in PostgreSQL, these have no frame.
+fn positional(name: &str, given: Given, column: &mut dyn FnMut(Computed) -> Expr) -> Result<Expr, String> {
+    let (function, data_type) = match name {
+        "ROW_NUMBER" => (OverFunction::Number, DataType::Int64),
+        "RANK" => (OverFunction::Rank, DataType::Int64),
+        "DENSE_RANK" => (OverFunction::DenseRank, DataType::Int64),
+        "PERCENT_RANK" => (OverFunction::PercentRank, DataType::Float64),
+        "CUME_DIST" => (OverFunction::CumulativeShare, DataType::Float64),
+        "NTILE" => match given.values.iter().map(Expr::as_literal).collect::<Vec<_>>()[..] {
+            [Some(Value::Int(tiles @ 1..))] => (OverFunction::Tile(tiles.unsigned_abs()), DataType::Int64),
+            _ => return Err("NTILE takes a constant number of buckets, from 1".to_owned()),
         },
+        _ => {
+            let (rows, arguments, data_type) = shift(name, given.values)?;
+            if given.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || accepted::is_version_1() {
+                return Ok(column((OverFunction::Shift(rows), arguments, data_type)));
+            }
+            let (function, start, end) = match rows {
+                ..=0 => (
+                    Function::NthValue(rows.unsigned_abs() as u32),
+                    Bound::Rows(1),
+                    Bound::Unbounded,
+                ),
+                1 => (Function::LastValue, Bound::Unbounded, Bound::Rows(-1)),
+                _ => return Err("LAG with IGNORE NULLS looks one value back; filter the rows first".to_owned()),
+            };
+            let function = OverFunction::Aggregate(function, Frame::Between { start, end, key: 0 });
+            let found = column((function, arguments[..1].to_vec(), data_type));
+            return match arguments.get(1) {
+                Some(default) => Expr::call("COALESCE", vec![found, default.clone()]).map_err(|error| error.message),
+                None => Ok(found),
+            };
+        }
     };
-    if let Ok(keys) = find(&sqlparser::ast::Ident::new(KEY_WINDOW)) {
-        spec.partition_by.extend(keys.partition_by);
-    }
-    Ok(spec)
+    Ok(column((function, Vec::new(), data_type)))
 }
 
-fn is_clock(expr: &Expr) -> bool {
-    matches!(expr.as_call(), Some((Function::Now, _)))
-}
-
-type Shift = (OverFunction, Vec<Expr>, DataType);
-
-/// `LAG(value [, rows [, default]])`
-fn shift(name: &str, values: Vec<Expr>) -> Result<Shift, String> {
+/// `LAG(value [, rows [, default]])`: how many rows back, the value and the default, and their type.
+fn shift(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), String> {
     let usage =
         || format!("{name} takes a value, and perhaps how many rows away it is, and what stands where there is none");
     let mut values = values.into_iter();
@@ -216,7 +252,7 @@ fn shift(name: &str, values: Vec<Expr>) -> Result<Shift, String> {
     }
     let arguments = arguments.into_iter().map(|value| value.cast_to(&data_type)).collect();
     let rows = if name == "LEAD" { -rows } else { rows };
-    Ok((OverFunction::Shift(rows), arguments, data_type))
+    Ok((rows, arguments, data_type))
 }
 
 /// An argument that is NULL where a condition is not TRUE.
@@ -226,48 +262,46 @@ fn filtered(argument: Option<Expr>, filter: Option<Expr>) -> Option<Expr> {
     Expr::case(vec![(filter, argument)], None).ok()
 }
 
-fn frame(spec: &WindowSpec, is_ordered: bool, is_by_clock: bool, span: Span) -> Result<Frame, Refusal> {
-    let refuse = || {
-        let message = "rows are counted up to the present one: ROWS BETWEEN 9 PRECEDING AND CURRENT ROW, or RANGE BETWEEN \
-                       INTERVAL '1' HOUR PRECEDING AND CURRENT ROW";
-        Refusal::new(span, message)
-    };
-    let Some(frame) = &spec.window_frame else {
-        return Ok(match is_ordered {
-            true => Frame::Before { peers: !is_by_clock },
-            false => Frame::All,
-        });
-    };
-    let to_all = matches!(frame.end_bound, Some(WindowFrameBound::Following(None)));
-    let from_all = matches!(frame.start_bound, WindowFrameBound::Preceding(None));
-    if to_all && from_all {
-        return Ok(Frame::All);
+/// How far a function reads behind a row. Version 1 computes a frame of the whole partition with the steps that do not wait.
+fn lookahead(wanted: &WantedOver) -> Option<Bound> {
+    let is_whole = matches!(wanted.function.aggregate(), Some((_, Frame::All)));
+    wanted
+        .function
+        .lookahead()
+        .filter(|_| !(is_whole && accepted::is_version_1()))
+}
+
+/// When the rows of a step are sorted, given the columns of its order and of the end of its window.
+fn due(
+    calls: &[&WantedOver],
+    order: &[(usize, Descending)],
+    window: Option<usize>,
+    event_time: Option<usize>,
+) -> Result<Due, Refusal> {
+    let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
+    let by = &calls[0].order;
+    if by.iter().any(|(by, _)| is_clock(by)) {
+        let (call, message) = match (reads_to_end, &by[..]) {
+            (Some(call), _) => (
+                call,
+                "by the wall clock, no function reads to the end of the partition: order by a column",
+            ),
+            (None, [(_, Descending(false))]) => return Ok(Due::Arrival),
+            _ if accepted::is_accepted() => return Ok(Due::Arrival),
+            _ => (
+                &calls[0],
+                "ORDER BY PROCTIME() takes rows as they come: it stands alone, without DESC",
+            ),
+        };
+        return Err(Refusal::new(call.span, message));
     }
-    if !matches!(frame.end_bound, None | Some(WindowFrameBound::CurrentRow)) {
-        return Err(refuse());
-    }
-    let by_rows = frame.units == WindowFrameUnits::Rows;
-    match (&frame.start_bound, frame.units) {
-        (WindowFrameBound::Preceding(None), WindowFrameUnits::Rows | WindowFrameUnits::Range) => {
-            Ok(Frame::Before { peers: !by_rows })
+    Ok(match (window, order.first()) {
+        (Some(end), _) => Due::Window(end),
+        (None, Some((column, Descending(false)))) if event_time == Some(*column) && reads_to_end.is_none() => {
+            Due::Time(*column)
         }
-        (WindowFrameBound::CurrentRow, WindowFrameUnits::Rows) => Ok(Frame::Rows(0)),
-        (WindowFrameBound::Preceding(Some(rows)), WindowFrameUnits::Rows) => {
-            let rows = Binder::new(&[]).bind(rows)?;
-            match rows.as_literal() {
-                Some(Value::Int(rows @ 0..=100_000)) => Ok(Frame::Rows(*rows as usize)),
-                _ => Err(refuse()),
-            }
-        }
-        (WindowFrameBound::Preceding(Some(length)), WindowFrameUnits::Range) => match &**length {
-            Ast::Interval(interval) => match length_of(interval)? {
-                Length::Ms(ms) if ms >= 0 => Ok(Frame::Span { ms, time: LATER }),
-                _ => Err(refuse()),
-            },
-            _ => Err(refuse()),
-        },
-        _ => Err(refuse()),
-    }
+        _ => Due::End,
+    })
 }
 
 impl Planner {
@@ -327,7 +361,7 @@ impl Planner {
     ) -> Result<Vec<Expr>, Refusal> {
         let mut found: Vec<Option<usize>> = vec![None; wanted.len()];
         // What waits for later rows has a step of its own, behind the others: it leaves no event time.
-        let waits = |place: &usize| matches!(wanted[*place].function, OverFunction::Shift(..0));
+        let waits = |place: &usize| lookahead(&wanted[*place]).is_some();
         let open = |found: &[Option<usize>]| {
             let open = || (0..wanted.len()).filter(|place| found[*place].is_none());
             open().find(|place| !waits(place)).or_else(|| open().next())
@@ -383,34 +417,17 @@ impl Planner {
             Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
             _ => None,
         };
-        let due = match (window, order.first()) {
-            _ if by_clock => Due::Arrival,
-            (Some(end), _) => Due::Window(end),
-            (None, Some((column, Descending(false)))) if event_time == Some(*column) => Due::Time(*column),
-            _ => Due::End,
-        };
+        let together: Vec<&WantedOver> = together.iter().map(|place| &wanted[*place]).collect();
+        let due = due(&together, &order, window, event_time)?;
         let schema = self.schema(node);
         let mut fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
         let (mut calls, mut rest) = (Vec::new(), rest.iter().copied());
-        for place in together {
-            let wanted = &wanted[*place];
+        for wanted in &together {
             let mut function = wanted.function;
-            if let OverFunction::Aggregate(_, Frame::Span { time, .. }) = &mut function {
-                match order.first() {
-                    Some((column, Descending(false))) if *schema.field(*column).data_type() == EVENT_TIME => {
-                        *time = *column;
-                    }
-                    _ => {
-                        let message = "RANGE with an INTERVAL goes with ORDER BY a TIMESTAMP";
-                        return Err(Refusal::new(wanted.span, message));
-                    }
-                }
-                if due == Due::Arrival {
-                    return Err(Refusal::new(
-                        wanted.span,
-                        "by the wall clock there are ROWS, and no RANGE",
-                    ));
-                }
+            if let OverFunction::Aggregate(_, Frame::Span { time, .. })
+            | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut function
+            {
+                *time = order[0].0;
             }
             let mut arguments = (0..wanted.arguments.len()).filter_map(|_| rest.next());
             calls.push(OverCall {
@@ -420,13 +437,11 @@ impl Planner {
                 data_type: wanted.data_type.clone(),
             });
             let name = function.name().to_lowercase();
-            let is_count = matches!(function, OverFunction::Aggregate(crate::plan::Function::Count, _));
+            let is_count = matches!(function.aggregate(), Some((Function::Count, _)));
             let never_null = is_count || wanted.arguments.is_empty();
             fields.push(Arc::new(Field::new(name, wanted.data_type.clone(), !never_null)));
         }
-        let waits = calls
-            .iter()
-            .any(|call| matches!(call.function, OverFunction::Shift(..0)));
+        let waits = together.iter().any(|call| lookahead(call).is_some());
         let event_time = match due {
             Due::Time(_) if !waits => event_time,
             Due::Window(end) => Some(end),
