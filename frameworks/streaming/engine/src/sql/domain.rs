@@ -8,11 +8,14 @@ use sqlparser::ast::{
     Expr as Ast, GroupByExpr, Ident, JoinOperator, ObjectName, OrderByExpr, Query, Select, SetExpr, Spanned,
     TableFactor, TableWithJoins,
 };
+use sqlparser::tokenizer::Span;
 
+use super::aggregate::Wanted;
 use super::correlated::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
 use super::error::Refusal;
+use super::expr::Binder;
 use super::planner::Planner;
-use super::relation::{self, Column, Relation, Windows};
+use super::relation::{self, Column, Relation, Windows, uses};
 use super::select::{Near, is_cut, order_of};
 use super::single::{sides, with_columns};
 use super::within::truth;
@@ -76,6 +79,27 @@ fn domain_keys(near: &Near) -> Vec<Ast> {
     let keys = &domain.columns[..domain.columns.len() / 2];
     let name = |key: &Column| Ast::Identifier(Ident::with_quote('"', &key.name));
     keys.iter().map(name).collect()
+}
+
+/// Refuses an aggregate of outer columns alone. By the standard it is one of the outer query, over that query's rows.
+pub(super) fn check_aggregates(relation: &Relation, wanted: &[Wanted], near: &Near, span: Span) -> Result<(), Refusal> {
+    let keys = domain_keys(near);
+    let keys = keys
+        .iter()
+        .filter_map(|key| Binder::new(&relation.columns).bind(key).ok());
+    let outer: Vec<Expr> = keys.collect();
+    let is_inner = |column: usize| !outer.iter().any(|key| uses(key, |known| known == column));
+    let is_outer = |wanted: &Wanted| {
+        let mut inputs = wanted.argument.iter().chain(&wanted.filter);
+        inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
+    };
+    match wanted.iter().any(is_outer) {
+        true => Err(Refusal::new(
+            span,
+            "an aggregate in a subquery must use a column of the subquery: compute that of the outer rows in a query in FROM",
+        )),
+        false => Ok(()),
+    }
 }
 
 impl Planner {

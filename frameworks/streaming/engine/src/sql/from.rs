@@ -35,7 +35,12 @@ impl Planner {
             None => (Vec::new(), None),
         };
         let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
-        let (selection, asking) = without_queries(selection.clone(), &parts);
+        let (selection, mut asking) = without_queries(selection.clone(), &parts);
+        let split = split_join_conditions(&parts);
+        for (place, plain, queries) in &split {
+            parts[*place].constraint = plain.as_ref().map_or(Constraint::None, Constraint::On);
+            asking.extend(queries.iter().cloned());
+        }
         let mut relation = match parts.len() {
             0 => {
                 let relation = self.one_row(scope)?;
@@ -158,10 +163,6 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<(), Refusal> {
-        if tables.parts.is_empty() {
-            let message = "UNNEST stands behind the table whose array it takes apart";
-            return Err(Refusal::new(span, message));
-        }
         let before = self.joined_so_far(tables, span, scope)?;
         let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
         let condition = match constraint {
@@ -220,10 +221,11 @@ impl Planner {
         Ok((rows.relation, on.map_err(|refusal| refusal.or_at(query.span()))?))
     }
 
-    /// Takes the tables that are planned so far, of which there is at least one, and joins them.
+    /// Takes the tables that are planned so far, and joins them. Without any there is one row.
     fn joined_so_far(&mut self, tables: &mut Tables<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
         let mut parts = std::mem::take(&mut tables.parts);
         let joined = match parts.len() {
+            0 => self.one_row(scope)?,
             1 => parts.remove(0).relation,
             _ => {
                 let early = tables.early.and_then(|condition| known_part(condition, &parts));
@@ -480,7 +482,7 @@ fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
     within::all_of(conditions.into_iter().filter(is_known).cloned())
 }
 
-/// Takes the parts of a condition out of it that have queries as values.
+/// Takes the conjuncts with subqueries out of a condition.
 fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, Vec<Ast>) {
     let columns = columns_of(parts);
     let mut conditions = Vec::new();
@@ -494,6 +496,21 @@ fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, 
         true => (condition, asking),
         false => (within::all_of(plain.into_iter().cloned()), asking),
     }
+}
+
+/// The inner joins whose ON has subqueries: the place of each, the rest of its condition, and the conjuncts that move to WHERE.
+fn split_join_conditions(parts: &[Part<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
+    // No condition moves across a join that pads the rows before it.
+    let pads_left = |part: &Part<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
+    let first = parts.iter().rposition(pads_left).unwrap_or(0);
+    let split = |(place, part): (usize, &Part<'_>)| {
+        let (JoinKind::Inner, Constraint::On(on)) = (part.outer, &part.constraint) else {
+            return None;
+        };
+        let (plain, queries) = without_queries(Some((*on).clone()), &parts[..=place]);
+        (!queries.is_empty()).then_some((place, plain, queries))
+    };
+    parts.iter().enumerate().skip(first).filter_map(split).collect()
 }
 
 /// The event time at which a table is looked at; none for the present one. `before` are the columns that can be named.

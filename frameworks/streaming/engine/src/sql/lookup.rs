@@ -1,18 +1,19 @@
-//! Subqueries that look up one row of a TABLE by its primary key. They join the table directly, so the outer rows are not kept and
-//! never retracted.
+//! Subqueries whose table is joined directly, so that the outer rows are neither kept for ever nor retracted: lookups in a TABLE by its
+//! primary key, and NOT EXISTS within a span of event time.
 
-use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr};
+use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
 
 use super::correlated::{Decorrelated, Rows, Usage, scoped};
 use super::error::Refusal;
 use super::expr::Binder;
 use super::factor::{self, Factor};
 use super::planner::{Planner, all, conjuncts};
-use super::relation::{Relation, uses};
+use super::relation::{Relation, Windows, uses};
 use super::select::{Near, is_cut};
 use super::single::sides;
 use super::within::{Within, not, three_valued, truth};
 use crate::expr::{Comparison, Expr, Function, accepted, common_type};
+use crate::plan::Kind;
 
 /// A lookup. Its expressions number the outer values, then the columns of the table.
 #[derive(Debug)]
@@ -21,13 +22,29 @@ pub(super) struct Lookup {
     outer: usize,
     conditions: Vec<Expr>,
     values: Vec<Expr>,
-    /// A column of the primary key.
+    /// A column of the table that is not NULL in a row that matches.
     key: usize,
     /// Whether the left side of IN supplies a part of the key.
     is_by_operand: bool,
 }
 
 impl Lookup {
+    /// The place of a column of the table's node among the columns of the table.
+    fn place_of(&self, column: usize) -> Option<usize> {
+        let mut columns = self.table.columns.iter();
+        columns.position(|known| known.expr.as_column() == Some(column))
+    }
+
+    /// Whether a condition equates a column with a constant or with outer values.
+    fn fixes(&self, column: usize) -> bool {
+        let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer);
+        let fixes = |one: &Expr, other: &Expr| one.as_column() == Some(column) && is_outer(other);
+        self.conditions.iter().any(|condition| match condition.as_call() {
+            Some((Function::Compare(Comparison::Equal), [one, other])) => fixes(one, other) || fixes(other, one),
+            _ => false,
+        })
+    }
+
     /// An expression as one that numbers `arguments`, then the columns of the table.
     fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
         expr.moved(&|column| match column < self.outer {
@@ -97,9 +114,56 @@ impl Planner {
         self.has_end(outer.node) && self.has_end(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
     }
 
+    /// The lookup that a subquery is, if it fixes the whole primary key of a TABLE.
     fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<Decorrelated> {
+        let (mut lookup, outer) = self.bound(query, usage, outer, near)?;
+        let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
+        let keys = keys.collect::<Option<Vec<usize>>>()?;
+        lookup.key = *keys.first()?;
+        let open = keys.iter().map(|key| lookup.outer + key);
+        let open: Vec<usize> = open.filter(|key| !lookup.fixes(*key)).collect();
+        lookup.is_by_operand = match (&open[..], &lookup.values[..]) {
+            ([], _) => false,
+            ([key], [value]) if usage == Usage::Any(Comparison::Equal) && value.as_column() == Some(*key) => true,
+            _ => return None,
+        };
+        Some(Decorrelated {
+            types: lookup.values.iter().map(|value| value.data_type().clone()).collect(),
+            rows: Rows::Lookup(Box::new(lookup)),
+            outer,
+        })
+    }
+
+    /// Plans NOT EXISTS as an interval join, if it bounds the event time of a stream by that of the outer rows.
+    pub(super) fn interval_anti_join(
+        &mut self,
+        relation: &Relation,
+        query: &Query,
+        near: &Near,
+        scope: &str,
+    ) -> Option<Relation> {
+        let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, near)?;
+        let time = self.nodes[lookup.table.node].event_time;
+        lookup.key = lookup.place_of(time.filter(|_| lookup.table.table.is_empty())?)?;
+        let mut relation = relation.clone();
+        let planned = self.attempt(|planner| {
+            let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
+            match planner.nodes[relation.node].kind {
+                Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
+                _ => Err(Refusal::new(query.span(), "the event times are not bounded")),
+            }
+        });
+        relation.node = planned.ok()?;
+        Some(relation)
+    }
+
+    /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
+    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<(Lookup, Vec<Expr>)> {
         let (select, name, alias) = plain_select(query)?;
         let table = self.table(name, near).ok()?.named(alias);
+        if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
+            return None;
+        }
         let columns = scoped(&outer.columns, &table.columns);
         let count = outer.columns.len();
         let (mut conditions, mut values) = (Vec::new(), Vec::new());
@@ -122,21 +186,6 @@ impl Planner {
                 _ => return None,
             }
         }
-        let place = |key: &usize| {
-            table
-                .columns
-                .iter()
-                .position(|column| column.expr.as_column() == Some(*key))
-        };
-        let keys = table.table.iter().map(place).collect::<Option<Vec<usize>>>()?;
-        let mut open = keys.iter().filter(|key| !is_fixed(&conditions, count + **key, count));
-        let is_by_operand = match (open.next(), open.next(), &values[..]) {
-            (None, ..) => false,
-            (Some(key), None, [value]) if usage == Usage::Any(Comparison::Equal) => {
-                (value.as_column() == Some(count + key)).then_some(true)?
-            }
-            _ => return None,
-        };
         let mut used: Vec<usize> = (0..count).collect();
         used.retain(|outer| {
             conditions
@@ -152,15 +201,14 @@ impl Planner {
             outer: used.len(),
             conditions: conditions.iter().map(|part| part.moved(&renumber)).collect(),
             values: values.iter().map(|value| value.moved(&renumber)).collect(),
-            key: *keys.first()?,
-            is_by_operand,
+            key: 0,
+            is_by_operand: false,
             table,
         };
-        Some(Decorrelated {
-            rows: Rows::Lookup(Box::new(lookup)),
-            outer: used.iter().map(|place| outer.columns[*place].expr.clone()).collect(),
-            types: values.iter().map(|value| value.data_type().clone()).collect(),
-        })
+        Some((
+            lookup,
+            used.iter().map(|place| outer.columns[*place].expr.clone()).collect(),
+        ))
     }
 
     /// Joins a scalar lookup, and returns its value.
@@ -201,15 +249,6 @@ impl Planner {
         let holds = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
         Ok(Expr::and(found, joined.over(&holds))?)
     }
-}
-
-/// Whether a condition equates a column with a value that uses only the first `outer` columns.
-fn is_fixed(conditions: &[Expr], column: usize, outer: usize) -> bool {
-    let fixes = |one: &Expr, other: &Expr| one.as_column() == Some(column) && !uses(other, |column| column >= outer);
-    conditions.iter().any(|condition| match condition.as_call() {
-        Some((Function::Compare(Comparison::Equal), [one, other])) => fixes(one, other) || fixes(other, one),
-        _ => false,
-    })
 }
 
 /// The SELECT of a query that only filters one table, the name of the table, and its alias.

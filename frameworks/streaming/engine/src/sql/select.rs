@@ -8,6 +8,7 @@ use sqlparser::ast::{
 };
 
 use self::items::Asked;
+use super::domain::check_aggregates;
 use super::error::Refusal;
 use super::expr::{Binder, add_order};
 use super::grouping::{self, GroupingSet};
@@ -59,7 +60,12 @@ impl Planner {
     }
 
     /// Plans the queries of WITH. Returns them behind those that were named before.
-    pub(super) fn with(&mut self, with: Option<&With>, near: &Near, scope: &str) -> Result<Vec<(String, Relation)>, Refusal> {
+    pub(super) fn with(
+        &mut self,
+        with: Option<&With>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Vec<(String, Relation)>, Refusal> {
         let mut known = near.to_vec();
         let Some(with) = with else { return Ok(known) };
         let With {
@@ -214,6 +220,7 @@ impl Planner {
             mut ranking,
             mut overs,
         } = asked;
+        check_aggregates(&relation, &wanted, near, select.span())?;
         self.join_aggregated_singles(&mut relation, &singles, &mut wanted, scope)?;
         let spans: Vec<_> = items.iter().map(|item| item.span).collect();
         let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
@@ -449,7 +456,8 @@ fn added(ast: &Ast) -> String {
 
 /// What is ordered by: a column by its number, or what it says of the result, or of the rows that this is made of.
 fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
-    if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
+    // Stored jobs of version 1 order by the number as a constant.
+    if let Some(place) = whole_number(ast).filter(|_| !(accepted::is_accepted() && accepted::is_version_1())) {
         let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
         let message = || format!("there is no column {place}: there are {}", relation.shown().count());
         return column

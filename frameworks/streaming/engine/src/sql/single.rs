@@ -52,7 +52,12 @@ fn is_declaration(column: &Column) -> bool {
 fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Expr {
     let data_type = subquery.data_type().clone();
     let arguments = arguments.into_iter().map(|argument| (String::new(), argument));
-    let row = Expr::row([("subquery".to_owned(), subquery)].into_iter().chain(arguments).collect());
+    let row = Expr::row(
+        [("subquery".to_owned(), subquery)]
+            .into_iter()
+            .chain(arguments)
+            .collect(),
+    );
     let field = row.field("subquery", true).filter(|_| data_type != DataType::Null);
     field.unwrap_or_else(|| Expr::null(data_type))
 }
@@ -110,8 +115,8 @@ impl Binder<'_> {
             });
         }
         let Some(queries) = &mut self.queries else {
-            let message = "a subquery is an expression in SELECT, WHERE and HAVING only: select it in a query in FROM, and use \
-                           that column here";
+            let message = "a subquery can stand in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join: select it in a \
+                           query in FROM, and use that column here";
             return Err(Refusal::new(query.span(), message));
         };
         let query = query.clone();
@@ -230,7 +235,8 @@ impl Planner {
             return Ok(());
         }
         if let (Windows::Pending(_), [first, ..]) = (&relation.windows, singles) {
-            let message = "an aggregate of a window cannot contain a subquery: select it in the query that the window reads";
+            let message =
+                "an aggregate of a window cannot contain a subquery: select it in the query that the window reads";
             return Err(Refusal::new(first.span, message));
         }
         self.join_singles(relation, singles, inside, scope)
@@ -331,7 +337,10 @@ impl Planner {
         scope: &str,
     ) -> Result<Expr, Refusal> {
         let value = &rows.relation.columns[0].expr;
-        let aggregates = vec![("value", "MIN", Some(packed(value)), None), ("rows", "COUNT", None, None)];
+        let aggregates = vec![
+            ("value", "MIN", Some(packed(value)), None),
+            ("rows", "COUNT", None, None),
+        ];
         let summary = self.summarize(rows, aggregates, scope)?;
         let joined = self.join_keyed(relation, &summary, outer, scope)?;
         let several = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
@@ -421,7 +430,8 @@ pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
 
 /// Both sides of a join, numbered as its condition needs them.
 pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
-    let number = |(place, expr): (usize, &Expr)| Expr::column_of(place, "outer", expr.data_type().clone(), expr.nullable());
+    let number =
+        |(place, expr): (usize, &Expr)| Expr::column_of(place, "outer", expr.data_type().clone(), expr.nullable());
     let right = numbered(&right.columns, left.len()).into_iter();
     (
         left.iter().enumerate().map(number).collect(),

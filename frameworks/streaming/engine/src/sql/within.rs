@@ -139,6 +139,12 @@ impl Planner {
     ) -> Result<Relation, Refusal> {
         let mut relation = self.settled(relation, scope)?;
         let scope = &format!("{scope}.in");
+        if (within.usage, within.negated) == (Usage::Exists, true)
+            && !accepted::is_version_1()
+            && let Some(unmatched) = self.interval_anti_join(&relation, within.query, near, scope)
+        {
+            return Ok(unmatched);
+        }
         let operands = within.operands.iter();
         let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
         let operands = operands.collect::<Result<Vec<Expr>, Refusal>>()?;
@@ -188,8 +194,17 @@ impl Planner {
         // An inner join may exchange its sides, so the columns go through it.
         let mut left = with_columns(&relation, arguments);
         left.columns.splice(0..0, relation.columns.iter().cloned());
-        let on = on.iter().map(|part| part.moved(&|column| column + relation.columns.len()));
-        let joined = self.join(Joined::new(left), right, JoinKind::Inner, on.collect(), Span::empty(), scope)?;
+        let on = on
+            .iter()
+            .map(|part| part.moved(&|column| column + relation.columns.len()));
+        let joined = self.join(
+            Joined::new(left),
+            right,
+            JoinKind::Inner,
+            on.collect(),
+            Span::empty(),
+            scope,
+        )?;
         for (column, expr) in relation.columns.iter_mut().zip(joined.exprs) {
             column.expr = expr;
         }
@@ -379,7 +394,8 @@ fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<
     let operands = &mut arguments[plan.outer.len()..];
     if operands.len() != plan.types.len() {
         let (left, right) = (operands.len(), plan.types.len());
-        let message = format!("the left side and the subquery need the same number of columns; they have {left} and {right}");
+        let message =
+            format!("the left side and the subquery need the same number of columns; they have {left} and {right}");
         return Err(Refusal::new(Span::empty(), message));
     }
     if operands.len() > 1 && comparison != Comparison::Equal {

@@ -17,6 +17,7 @@ mod sql_expr;
 mod sql_jobs;
 mod sql_results;
 mod sql_run;
+mod subqueries;
 mod tables;
 mod typed;
 mod updates;

@@ -1,0 +1,97 @@
+//! The plans, refusals and failures of subqueries. Their rows are in `results/subqueries.txt`.
+
+use std::collections::BTreeMap;
+
+use proffer_stream_engine::local::{Handle, Local};
+use proffer_stream_engine::sql;
+
+use crate::sql_run::graph;
+
+/// Unbounded inputs, and a sink that takes no retractions.
+const TABLES: &str = "
+    CREATE SOURCE a (id INT, k INT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'files', path = '/in/a.json');
+    CREATE SOURCE b (id INT, k INT, ts TIMESTAMP, WATERMARK FOR ts AS ts) WITH (connector = 'files', path = '/in/b.json');
+    CREATE TABLE t (id INT PRIMARY KEY, k INT) WITH (connector = 'files', path = '/in/t.json');
+    CREATE SINK appended WITH (connector = 'files', path = '/out/appended');
+    CREATE SINK o WITH (connector = 'print');";
+
+#[test]
+fn lookups_windows_and_time_spans_need_no_retractions_and_no_unbounded_state() {
+    let windows = |table: &str| format!("TUMBLE({table}, ts, INTERVAL '1' MINUTE)");
+    let (a, b) = (windows("a"), windows("b"));
+    for query in [
+        "SELECT id, (SELECT k FROM t WHERE t.id = a.k), k IN (SELECT id FROM t) FROM a".to_owned(),
+        "SELECT id FROM a WHERE k = 1 OR NOT EXISTS (SELECT 1 FROM t WHERE t.id = a.k AND t.k < a.id)".to_owned(),
+        "SELECT id FROM a WHERE NOT EXISTS (SELECT 1 FROM b WHERE b.k = a.k AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR)"
+            .to_owned(),
+        format!("SELECT id FROM {a} WHERE k NOT IN (SELECT k FROM {b} WHERE b.window_end = a.window_end)"),
+        format!("SELECT id, (SELECT COUNT(*) FROM {b} WHERE b.window_end = a.window_end AND b.k < a.k) FROM {a}"),
+    ] {
+        let plan = sql::explain(&format!("{TABLES} INSERT INTO appended {query}"));
+        let plan = plan.unwrap_or_else(|error| panic!("{error}"));
+        assert!(!plan.contains("for ever") && !plan.contains("without limit"), "{plan}");
+    }
+}
+
+#[test]
+fn only_a_correlation_that_is_no_equality_needs_a_domain() {
+    let plan = |condition: &str| {
+        let query = format!("SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE {condition})");
+        sql::explain(&format!("{TABLES} INSERT INTO appended {query}")).unwrap()
+    };
+    assert!(!plan("b.k = a.k + 1").contains("domain"));
+    let mixed = plan("b.k = a.k AND b.id <> a.id");
+    assert!(mixed.contains("appended.in.domain"), "{mixed}");
+    assert!(mixed.contains("join on k = k where id <> id"), "{mixed}");
+}
+
+#[test]
+fn version_1_keeps_its_steps_with_state() {
+    let query = "SELECT id, (SELECT COUNT(*) FROM b WHERE b.k = a.k HAVING COUNT(*) > 1) FROM a WHERE k NOT IN (SELECT id FROM b)";
+    let plan = sql::plan_accepted(&format!("{TABLES} INSERT INTO o {query}")).unwrap();
+    let shown = plan.explain();
+    for step in [
+        "o.in.distinct: group by id",
+        "o.in.group: group: COUNT(*) FILTER (WHERE id IS NULL) AS unknown (",
+        "o.in.join-changes: left join on k = id",
+        "o.in.value.join-changes: left join",
+        "o.value.group: group by k",
+        "o.value.join-changes: left join on k = k",
+    ] {
+        assert!(shown.contains(step), "{step}\n{shown}");
+    }
+    assert!(!shown.contains("domain"), "{shown}");
+}
+
+#[test]
+fn a_refusal_names_the_cause() {
+    for (condition, message) in [
+        ("EXISTS (SELECT 1 FROM b WHERE b.k < a.kk)", "a has no column kk"),
+        (
+            "EXISTS (SELECT 1 FROM b WHERE b.k < a.k AND b.kk = 1)",
+            "b has no column kk",
+        ),
+        ("k IN (SELECT id, k FROM b)", "they have 1 and 2"),
+        ("k = (SELECT id, k FROM b)", "one column; this one has 2"),
+        ("(id, k) < ANY (SELECT id, k FROM b)", "a row value is compared"),
+        ("k = (SELECT SUM(a.id) FROM b)", "must use a column of the subquery"),
+        (
+            "EXISTS (WITH w AS (SELECT * FROM b WHERE b.k = a.k) SELECT 1 FROM w)",
+            "k is a column of the outer query",
+        ),
+    ] {
+        let script = format!("{TABLES} INSERT INTO o SELECT id FROM a WHERE {condition}");
+        let error = sql::plan(&script).map(drop).expect_err(condition);
+        assert!(error.message.contains(message), "{error}");
+    }
+}
+
+#[test]
+fn a_scalar_subquery_with_two_rows_fails_the_job() {
+    let script = "CREATE VIEW v (k, n) AS VALUES (1, 10), (1, 20), (2, 30);
+                  CREATE SINK o WITH (connector = 'blackhole') AS SELECT (SELECT n FROM v WHERE v.k = w.k) FROM v AS w";
+    let plan = sql::plan(script).unwrap();
+    let ended = Local::new("subquery", 2).run(move || graph(&plan, &BTreeMap::new()), &Handle::default());
+    let error = ended.unwrap_err().to_string();
+    assert!(error.contains("line 2 returned more than one row"), "{error}");
+}
