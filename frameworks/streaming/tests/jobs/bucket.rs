@@ -67,12 +67,9 @@ impl Moto {
             proffer_skip::skip!("PROFFER_PYTHON names no Python with moto");
             return None;
         };
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/engine/tests/all/others.py");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/jobs/s3_server.py");
         let mut command = Command::new(python);
-        command
-            .args([script, "s3"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+        command.arg(script).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let mut moto = Moto {
             answers: BufReader::new(process.stdout.take().unwrap()),

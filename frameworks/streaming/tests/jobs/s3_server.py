@@ -1,15 +1,15 @@
-"""The S3 of moto, for tests: prints its address, and then the keys of the bucket `data` for each line of input."""
+"""The S3 of moto: prints its address, and then the keys of the bucket `data` for each line of input."""
 
 import contextlib
 import json
 import logging
 import sys
 
+import boto3  # type: ignore[import-untyped]
+from moto.server import ThreadedMotoServer
 
-def s3():
-    import boto3
-    from moto.server import ThreadedMotoServer
 
+def main() -> None:
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0)
     # The output is for the test alone.
@@ -30,4 +30,4 @@ def s3():
         print(json.dumps([item["Key"] for item in objects]), flush=True)
 
 
-{"s3": s3}[sys.argv[1]]()
+main()
