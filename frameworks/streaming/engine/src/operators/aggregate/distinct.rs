@@ -7,8 +7,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Int64Array};
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 
 use super::accumulator::{Accumulator, Rows, other};
 use crate::batch::DataType;
@@ -26,13 +24,76 @@ pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     }
 }
 
+/// A hash table of words with linear probing. Unlike hashbrown's, it finds a word with one cache miss, which can be taken early.
+#[derive(Debug, Default)]
+struct Table {
+    /// None, or a power of two of which at most three quarters are used.
+    buckets: Vec<u64>,
+    len: usize,
+}
+
+const EMPTY: u64 = 0;
+
+impl Table {
+    /// The first bucket to probe for a hash.
+    #[inline]
+    fn peek(&self, hash: u64) -> u64 {
+        let mask = self.buckets.len().wrapping_sub(1);
+        self.buckets.get(hash as usize & mask).copied().unwrap_or(EMPTY)
+    }
+
+    /// Adds a word that is not [`EMPTY`], unless an equal one is there. Returns whether it was added.
+    #[inline]
+    fn insert(&mut self, word: u64, hash_of: impl Fn(u64) -> u64, is_equal: impl Fn(u64) -> bool) -> bool {
+        if self.len * 4 >= self.buckets.len() * 3 {
+            self.grow(&hash_of);
+        }
+        let bucket = self.probe(hash_of(word), is_equal);
+        let is_new = *bucket == EMPTY;
+        if is_new {
+            *bucket = word;
+            self.len += 1;
+        }
+        is_new
+    }
+
+    /// The bucket with an equal word, or the empty one where it belongs.
+    #[inline]
+    fn probe(&mut self, hash: u64, is_equal: impl Fn(u64) -> bool) -> &mut u64 {
+        let mask = self.buckets.len() - 1;
+        let mut at = hash as usize & mask;
+        while self.buckets[at] != EMPTY && !is_equal(self.buckets[at]) {
+            at = (at + 1) & mask;
+        }
+        &mut self.buckets[at]
+    }
+
+    #[cold]
+    fn grow(&mut self, hash_of: impl Fn(u64) -> u64) {
+        let larger = vec![EMPTY; (self.buckets.len() * 2).max(4)];
+        for word in std::mem::replace(&mut self.buckets, larger) {
+            if word != EMPTY {
+                *self.probe(hash_of(word), |_| false) = word;
+            }
+        }
+    }
+}
+
 /// The distinct values of one group. None of them is NULL.
 trait Set: Default + fmt::Debug + 'static {
-    /// Adds a value. Returns `None` if it is not of the set's type.
-    fn insert(&mut self, value: &[u8]) -> Option<()>;
+    /// The word that stands for a value in the table, or `None` if the value is not of the set's type.
+    fn word(value: &[u8]) -> Option<u64>;
+    /// Loads the memory that inserting a word will need.
+    fn peek(&self, word: u64) -> u64;
+    fn insert(&mut self, word: u64, value: &[u8]);
     fn for_each(&self, visit: impl FnMut(&[u8]));
     fn len(&self) -> usize;
     fn bytes(&self) -> usize;
+
+    fn add(&mut self, value: &[u8]) -> Option<()> {
+        self.insert(Self::word(value)?, value);
+        Some(())
+    }
 }
 
 /// The first byte of a value of fixed width that is not NULL.
@@ -40,60 +101,88 @@ const VALID: u8 = 1;
 
 /// Values of `WIDTH` bytes, which the table holds itself.
 #[derive(Debug, Default)]
-struct Words<const WIDTH: usize>(HashTable<[u8; WIDTH]>);
-
-fn hash_word<const WIDTH: usize>(word: &[u8; WIDTH]) -> u64 {
-    let mut padded = [0; 8];
-    padded[..WIDTH].copy_from_slice(word);
-    hash_number(u64::from_le_bytes(padded))
+struct Words<const WIDTH: usize> {
+    table: Table,
+    /// Whether the value is present whose word is [`EMPTY`].
+    has_empty: bool,
 }
 
 impl<const WIDTH: usize> Set for Words<WIDTH> {
     #[inline]
-    fn insert(&mut self, value: &[u8]) -> Option<()> {
-        let word: [u8; WIDTH] = value.strip_prefix(&[VALID])?.try_into().ok()?;
-        let entry = self.0.entry(hash_word(&word), |known| *known == word, hash_word);
-        entry.or_insert(word);
-        Some(())
+    fn word(value: &[u8]) -> Option<u64> {
+        let mut padded = [0; 8];
+        padded[..WIDTH].copy_from_slice(value.strip_prefix(&[VALID]).filter(|bytes| bytes.len() == WIDTH)?);
+        Some(u64::from_le_bytes(padded))
+    }
+
+    #[inline]
+    fn peek(&self, word: u64) -> u64 {
+        self.table.peek(hash_number(word))
+    }
+
+    #[inline]
+    fn insert(&mut self, word: u64, _: &[u8]) {
+        match word {
+            EMPTY => self.has_empty = true,
+            _ => drop(self.table.insert(word, hash_number, |known| known == word)),
+        }
     }
 
     fn for_each(&self, mut visit: impl FnMut(&[u8])) {
+        let words = self.table.buckets.iter().filter(|word| **word != EMPTY);
         let mut value = [VALID; 9];
-        for word in &self.0 {
-            value[1..=WIDTH].copy_from_slice(word);
+        for word in words.chain(self.has_empty.then_some(&EMPTY)) {
+            value[1..].copy_from_slice(&word.to_le_bytes());
             visit(&value[..=WIDTH]);
         }
     }
 
     fn len(&self) -> usize {
-        self.0.len()
+        self.table.len + usize::from(self.has_empty)
     }
 
     fn bytes(&self) -> usize {
-        self.0.allocation_size()
+        self.table.buckets.len() * size_of::<u64>()
     }
 }
 
-/// Values of any length, in one buffer.
+/// Values of any length. A word has the value's offset in its upper [`OFFSET_BITS`], and a part of its hash in the others.
 #[derive(Debug, Default)]
 struct Strings {
-    /// The hash of each value, and its offset in the buffer.
-    table: HashTable<(u64, usize)>,
+    table: Table,
     /// Each value behind its length.
     buffer: Vec<u8>,
 }
 
+/// Enough for 64 GiB in one group.
+const OFFSET_BITS: u32 = 36;
+const HASH_BITS: u32 = u64::BITS - OFFSET_BITS;
+const HASH_MASK: u64 = (1 << HASH_BITS) - 1;
+
+fn hash_of_string(word: u64) -> u64 {
+    hash_number(word & HASH_MASK)
+}
+
 impl Set for Strings {
     #[inline]
-    fn insert(&mut self, value: &[u8]) -> Option<()> {
-        let hash = hash_bytes(value);
-        let is_equal =
-            |&(known, offset): &(u64, usize)| known == hash && Reader(&self.buffer[offset..]).bytes() == Some(value);
-        if let Entry::Vacant(entry) = self.table.entry(hash, is_equal, |(hash, _)| *hash) {
-            entry.insert((hash, self.buffer.len()));
+    fn word(value: &[u8]) -> Option<u64> {
+        Some((hash_bytes(value) & HASH_MASK).max(EMPTY + 1))
+    }
+
+    #[inline]
+    fn peek(&self, word: u64) -> u64 {
+        self.table.peek(hash_of_string(word)) ^ u64::from(self.buffer.last().copied().unwrap_or(0))
+    }
+
+    #[inline]
+    fn insert(&mut self, word: u64, value: &[u8]) {
+        let offset = self.buffer.len() as u64;
+        assert!(offset >> OFFSET_BITS == 0, "a group has 64 GiB of distinct values");
+        let stored = |known: u64| Reader(&self.buffer[(known >> HASH_BITS) as usize..]).bytes();
+        let is_equal = |known: u64| known & HASH_MASK == word && stored(known) == Some(value);
+        if self.table.insert(offset << HASH_BITS | word, hash_of_string, is_equal) {
             put_bytes(&mut self.buffer, value);
         }
-        Some(())
     }
 
     fn for_each(&self, visit: impl FnMut(&[u8])) {
@@ -102,11 +191,11 @@ impl Set for Strings {
     }
 
     fn len(&self) -> usize {
-        self.table.len()
+        self.table.len
     }
 
     fn bytes(&self) -> usize {
-        self.table.allocation_size() + self.buffer.capacity()
+        self.table.buckets.len() * size_of::<u64>() + self.buffer.capacity()
     }
 }
 
@@ -125,6 +214,7 @@ impl<S: Set> CountDistinct<S> {
     }
 }
 
+const PREFETCHED_ROWS: usize = 128;
 const PLANNED: &str = "the values are of the planned type";
 
 impl<S: Set> Accumulator for CountDistinct<S> {
@@ -139,14 +229,24 @@ impl<S: Set> Accumulator for CountDistinct<S> {
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
         let values = self.format.rows(&[canonical_doubles(argument)]);
+        let mut words = Vec::with_capacity(slots.len());
         rows.each(slots, |row, slot| {
-            self.sets[slot].insert(values.row(row).data()).expect(PLANNED);
+            let value = values.row(row).data();
+            words.push((slot, S::word(value).expect(PLANNED), value));
         });
+        for words in words.chunks(PREFETCHED_ROWS) {
+            // Loads that no branch depends on wait for memory together.
+            let peeked = words.iter().map(|&(slot, word, _)| self.sets[slot].peek(word));
+            std::hint::black_box(peeked.fold(0, u64::wrapping_add));
+            for &(slot, word, value) in words {
+                self.sets[slot].insert(word, value);
+            }
+        }
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
         let set = &mut self.sets[slot];
-        other::<Self>(accumulator).sets[from].for_each(|value| set.insert(value).expect(PLANNED));
+        other::<Self>(accumulator).sets[from].for_each(|value| set.add(value).expect(PLANNED));
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
@@ -162,7 +262,7 @@ impl<S: Set> Accumulator for CountDistinct<S> {
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let set = &mut self.sets[slot];
         *set = S::default();
-        (0..reader.u32()?).try_for_each(|_| set.insert(reader.bytes()?))
+        (0..reader.u32()?).try_for_each(|_| set.add(reader.bytes()?))
     }
 
     fn bytes(&self) -> usize {
@@ -171,5 +271,39 @@ impl<S: Set> Accumulator for CountDistinct<S> {
 
     fn values_kept(&self) -> u64 {
         self.sets.iter().map(|set| set.len() as u64).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::{Int32Array, StringArray};
+
+    use super::*;
+
+    #[test]
+    fn counts_survive_growth_merges_and_snapshots() {
+        // The least integer is stored as the word of an empty bucket.
+        let numbers = || (0..6_000).map(|number| number % 3_000).chain([i32::MIN, i32::MIN]);
+        let wide = |number: i32| if number == i32::MIN { i64::MIN } else { number.into() };
+        let columns: [ArrayRef; 3] = [
+            Arc::new(Int32Array::from_iter_values(numbers())),
+            Arc::new(Int64Array::from_iter_values(numbers().map(wide))),
+            Arc::new(StringArray::from_iter_values(
+                numbers().map(|number| number.to_string()),
+            )),
+        ];
+        for column in &columns {
+            let [mut first, mut second] = [(); 2].map(|()| new(Some(column.data_type())));
+            first.resize(2);
+            second.resize(1);
+            let rows = Rows::of(Some(column));
+            first.update(&(0..6_002).map(|row| row % 2).collect::<Vec<_>>(), &rows);
+            assert_eq!(*first.finish(&[0, 1]), Int64Array::from(vec![1_501, 1_501]));
+            let mut bytes = Vec::new();
+            first.put(0, &mut bytes);
+            second.get(0, &mut Reader(&bytes)).unwrap();
+            second.merge(0, &*first, 1);
+            assert_eq!(*second.finish(&[0]), Int64Array::from(vec![3_001]));
+        }
     }
 }
