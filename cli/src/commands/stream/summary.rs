@@ -55,6 +55,9 @@ pub(super) fn summary(ends: &Ends, measures: &[(String, Measures)], losses: &[Lo
                     text,
                     "{step}: {count} in no window, without event time, the first {first}"
                 ),
+                reason @ Loss::UNKNOWN_VALUE => {
+                    writeln!(text, "{step}: {count} with NULL, {reason}, the first {first}")
+                }
                 reason => writeln!(text, "{step}: {count} rejected, {reason}, the first at {first}"),
             };
         }

@@ -2,15 +2,16 @@
 //! a batch passes them without being handed on.
 
 mod changing;
+mod deletions;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::batch::{DataType, Field, Schema, SchemaRef};
-use crate::connect::{self, DELETES, OptionError};
+use crate::batch::SchemaRef;
+use crate::connect::{self, OptionError};
 use crate::dataflow::{Body, Edge, EventTimes, Graph, Route, Vertex, rejected_schema};
-use crate::expr::{Comparison, Expr, Value};
+use crate::expr::Expr;
 use crate::format::Columns;
 use crate::operator::Operator;
 use crate::operators::aggregate::{LATE, WindowAggregate};
@@ -19,6 +20,7 @@ use crate::operators::join::stream::{Near, StreamJoin};
 use crate::operators::join::table::TableJoin;
 use crate::operators::join::versions::VersionJoin;
 use crate::operators::join::window::{WindowJoin, route};
+use crate::operators::latest::Latest;
 use crate::operators::over::Over;
 use crate::operators::session::SessionAggregate;
 use crate::operators::stateless::{Assign, Compute, Filter, Project, Union};
@@ -81,7 +83,7 @@ struct Lowering<'a> {
     plan: &'a Plan,
     vertices: Vec<Vertex>,
     places: HashMap<usize, Place>,
-    /// The tables whose rows may be deleted, as joins see them: their vertices, and the columns that say so.
+    /// The tables whose deletions are read: their vertices, and the columns that mark a deletion.
     tables: HashMap<usize, (usize, usize)>,
 }
 
@@ -160,10 +162,6 @@ impl Lowering<'_> {
             | Kind::TableJoin { .. } => {
                 let (join, routes) = self.join(node);
                 self.vertex(place, node, routes.map(Route::ByKey).into(), join, &[]);
-                if let (Kind::TableJoin { .. }, Some((table, _))) = (&node.kind, self.tables.get(&node.inputs[1])) {
-                    let joined = self.vertices.last_mut().expect("it was added a moment ago");
-                    (joined.inputs[1].from, joined.inputs[1].port) = (*table, 0);
-                }
             }
             Kind::TopN {
                 partition,
@@ -180,7 +178,7 @@ impl Lowering<'_> {
             }
             Kind::Changing(changing) => self.changing(place, node, changing),
             Kind::Latest { keys } => {
-                let latest = Box::new(TopN::latest(&node.schema, keys));
+                let latest = Box::new(Latest::new(Arc::clone(&node.schema), keys));
                 self.vertex(place, node, vec![Route::ByKey(keys.clone())], latest, &[]);
             }
         }
@@ -315,11 +313,7 @@ impl Lowering<'_> {
                 condition,
             } => {
                 let shape = shape(left_keys, right_keys, *outer, condition);
-                let join = TableJoin::new(&shape);
-                match self.tables.get(&node.inputs[1]) {
-                    Some((_, deletes)) => (Box::new(join.with_deletes(*deletes)), shape.keys),
-                    None => (Box::new(join), shape.keys),
-                }
+                (Box::new(TableJoin::new(&shape)), shape.keys)
             }
             Kind::VersionJoin {
                 left_keys,
@@ -350,17 +344,16 @@ impl Lowering<'_> {
         let idle = idle.transpose().map_err(wrong)?;
         let columns = Columns::new(&spec.schema, &spec.used);
         connect::check_source(&columns, &options).map_err(wrong)?;
-        let deletes = self.may_delete(place, node, spec).then_some(spec.used.len());
+        let deletes = spec.may_delete(&node.schema).then_some(spec.used.len());
         let moved = |column: usize| column + usize::from(deletes.is_some_and(|deletes| column >= deletes));
-        let (columns, schema) = match deletes {
-            Some(deletes) => with_deletes(spec, &node.schema, deletes),
-            None => (columns, Arc::clone(&node.schema)),
+        let (columns, schema, mut head) = match deletes {
+            Some(_) => deletions::records(spec, &node.schema),
+            None => (columns, Arc::clone(&node.schema), Vec::new()),
         };
         let exprs: Vec<_> = spec.computed.iter().map(|(_, expr)| expr.moved(&moved)).collect();
-        let head: Vec<Box<dyn Operator>> = match exprs.is_empty() {
-            true => Vec::new(),
-            false => vec![Box::new(Compute::new(exprs, &schema))],
-        };
+        if !exprs.is_empty() {
+            head.push(Box::new(Compute::new(exprs, &schema)));
+        }
         let event_times = spec.watermark.map(|watermark| EventTimes {
             column: moved(watermark.column),
             delay_ms: watermark.delay_ms,
@@ -380,42 +373,11 @@ impl Lowering<'_> {
         self.add(place, vertex);
         if let Some(deletes) = deletes {
             self.tables.insert(place, (self.vertices.len() - 1, deletes));
-            if self.users(place) > self.look_ups(place) + self.deletion_readers(place) {
+            if self.users(place) > self.deletion_readers(place) {
                 self.rows(place, node, &schema, deletes);
             }
         }
         Ok(())
-    }
-
-    /// How many joins look up in a node.
-    fn look_ups(&self, place: usize) -> usize {
-        let looks_up = |node: &&Node| matches!(node.kind, Kind::TableJoin { .. }) && node.inputs[1] == place;
-        self.plan.nodes.iter().filter(looks_up).count()
-    }
-
-    /// Whether records may delete rows of a table, and somebody wants to know.
-    fn may_delete(&self, place: usize, node: &Node, spec: &SourceSpec) -> bool {
-        spec.may_delete(&node.schema) && self.look_ups(place) + self.deletion_readers(place) > 0
-    }
-
-    /// Adds what gives the rows of a table to those who know nothing of deletions.
-    fn rows(&mut self, place: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
-        let is_deletion = Expr::column(schema, deletes);
-        let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
-        let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
-        let columns = columns.map(|column| Expr::column(schema, column)).collect();
-        let vertex = Vertex {
-            name: format!("{}/rows", node.name),
-            inputs: vec![Edge::here(self.places[&place].vertex)],
-            outputs: vec![Arc::clone(&node.schema)],
-            body: Body::Operator {
-                operators: vec![
-                    Box::new(Filter(is_row.expect("both are BOOLEAN"))),
-                    Box::new(Project::new(columns, Arc::clone(&node.schema))),
-                ],
-            },
-        };
-        self.add(place, vertex);
     }
 
     fn sink(&mut self, node: &Node, spec: &SinkSpec) -> Result<(), LowerError> {
@@ -444,18 +406,6 @@ impl Lowering<'_> {
         });
         Ok(())
     }
-}
-
-/// The columns of a table's records with the one that says which of them delete, and the schema of the rows that they make.
-fn with_deletes(spec: &SourceSpec, schema: &SchemaRef, deletes: usize) -> (Columns, SchemaRef) {
-    let field = Arc::new(Field::new(DELETES, DataType::Boolean, false));
-    let mut declared = spec.schema.fields().to_vec();
-    let used: Vec<usize> = spec.used.iter().copied().chain([declared.len()]).collect();
-    declared.push(Arc::clone(&field));
-    let mut fields = schema.fields().to_vec();
-    fields.insert(deletes, field);
-    let columns = Columns::new(&Arc::new(Schema::new(declared)), &used);
-    (columns, Arc::new(Schema::new(fields)))
 }
 
 fn assign(window: &Window, schema: &SchemaRef) -> Option<Assign> {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Lowering, Place};
+use super::Lowering;
 use crate::batch::{Schema, SchemaRef};
 use crate::changes;
-use crate::dataflow::{Body, Edge, Route, Vertex};
+use crate::dataflow::Route;
 use crate::key;
 use crate::operator::Operator;
 use crate::operators::aggregate::updating::UpdatingAggregate;
@@ -13,10 +13,10 @@ use crate::operators::deliver::{Gathered, InOrder};
 use crate::operators::first::FirstRows;
 use crate::operators::join::Shape;
 use crate::operators::join::updating::UpdatingJoin;
+use crate::operators::latest::Latest;
 use crate::operators::settle::Settle;
-use crate::operators::stateless::Deletions;
 use crate::operators::top::updating::{UpdatingTop, Which};
-use crate::plan::{Changing, Kind, Node, Step};
+use crate::plan::{Changing, Node, Step};
 
 /// The columns by which equal rows of a schema come to the same worker.
 fn whole_row(schema: &Schema) -> Vec<usize> {
@@ -48,10 +48,7 @@ impl Lowering<'_> {
                 let top = UpdatingTop::new(&input[0], schema, partition, order, which, *number, ttl_ms);
                 (Box::new(top), partition.clone())
             }
-            Step::Latest { keys } => {
-                let latest = UpdatingTop::new(&input[0], schema, keys, &[], Which::Last, false, ttl_ms);
-                (Box::new(latest), keys.clone())
-            }
+            Step::Latest { keys } => (Box::new(Latest::new(schema, keys)), keys.clone()),
             Step::First { keys, columns, number } => {
                 let first = FirstRows::new(&input[0], schema, keys, columns.clone(), *number, ttl_ms);
                 (Box::new(first), keys.clone())
@@ -89,32 +86,5 @@ impl Lowering<'_> {
             Step::Deletions => return self.deletions(place, node),
         };
         self.vertex(place, node, vec![Route::ByKey(route)], operator, &[]);
-    }
-
-    /// How many steps want to know which rows of a table delete others.
-    pub(super) fn deletion_readers(&self, place: usize) -> usize {
-        let reads = |node: &&Node| match &node.kind {
-            Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == place,
-            _ => false,
-        };
-        self.plan.nodes.iter().filter(reads).count()
-    }
-
-    fn deletions(&mut self, place: usize, node: &Node) {
-        let (table, column) = self.tables[&node.inputs[0]];
-        let number = self.vertices.len();
-        self.vertices.push(Vertex {
-            name: node.name.clone(),
-            inputs: vec![Edge::here(table)],
-            outputs: vec![Arc::clone(&node.schema)],
-            body: Body::Operator {
-                operators: vec![Box::new(Deletions::new(column, Arc::clone(&node.schema)))],
-            },
-        });
-        let at = Place {
-            vertex: number,
-            port: 0,
-        };
-        self.places.insert(place, at);
     }
 }

@@ -21,3 +21,4 @@ mod subqueries;
 mod tables;
 mod typed;
 mod updates;
+mod upserts;

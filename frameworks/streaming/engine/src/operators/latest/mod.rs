@@ -9,6 +9,7 @@
 //! ```
 //! A part with another common block is in the format of [`super::top::TopN`], which earlier releases wrote for bounded tables.
 
+mod key_changes;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod upserts;
 use arrow_array::RecordBatch;
 use arrow_select::filter::filter_record_batch;
 
+pub(crate) use self::key_changes::KeyChanges;
 pub(crate) use self::rows::LastRows;
 pub(crate) use self::upserts::{Stored, Upserts};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};

@@ -1,0 +1,89 @@
+//! Sources whose records can delete rows: Debezium, and Kafka topics with tombstones.
+
+use std::sync::Arc;
+
+use super::{Lowering, Place};
+use crate::batch::{DataType, Field, Schema, SchemaRef};
+use crate::changes::{BEFORE, DELETES};
+use crate::dataflow::{Body, Edge, Vertex};
+use crate::expr::{Comparison, Expr, Value};
+use crate::format::Columns;
+use crate::operator::Operator;
+use crate::operators::latest::KeyChanges;
+use crate::operators::stateless::{Deletions, Filter, Project};
+use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};
+
+/// The columns that are read of such a source, the schema of its rows, and the operators between the two. The rows have [`DELETES`]
+/// behind the columns of the record.
+pub(super) fn records(spec: &SourceSpec, schema: &SchemaRef) -> (Columns, SchemaRef, Vec<Box<dyn Operator>>) {
+    let deletes = Arc::new(Field::new(DELETES, DataType::Boolean, false));
+    let mut declared = spec.schema.fields().to_vec();
+    declared.push(Arc::clone(&deletes));
+    let mut head: Vec<Box<dyn Operator>> = Vec::new();
+    let is_debezium = spec.options.get("format").is_some_and(|format| format == DEBEZIUM);
+    if is_debezium && spec.primary_key.iter().all(|key| *key < spec.used.len()) {
+        let before = |key: &Field| Field::new(format!("{BEFORE}{}", key.name()), key.data_type().clone(), true);
+        declared.extend(spec.primary_key.iter().map(|key| Arc::new(before(schema.field(*key)))));
+        let keys = spec.primary_key.clone();
+        head.push(Box::new(KeyChanges { keys }));
+    }
+    let added = spec.schema.fields().len()..declared.len();
+    let used: Vec<usize> = spec.used.iter().copied().chain(added).collect();
+    let mut fields = schema.fields().to_vec();
+    fields.insert(spec.used.len(), deletes);
+    let columns = Columns::new(&Arc::new(Schema::new(declared)), &used);
+    (columns, Arc::new(Schema::new(fields)), head)
+}
+
+impl Lowering<'_> {
+    /// Adds a vertex that drops the deletions, for the steps that read every row as it comes.
+    pub(super) fn rows(&mut self, place: usize, node: &Node, schema: &SchemaRef, deletes: usize) {
+        let is_deletion = Expr::column(schema, deletes);
+        let is_row = Expr::compare(Comparison::Equal, is_deletion, Expr::literal(Value::Boolean(false)));
+        let columns = (0..schema.fields().len()).filter(|column| *column != deletes);
+        let columns = columns.map(|column| Expr::column(schema, column)).collect();
+        let vertex = Vertex {
+            name: format!("{}/rows", node.name),
+            inputs: vec![Edge::here(self.places[&place].vertex)],
+            outputs: vec![Arc::clone(&node.schema)],
+            body: Body::Operator {
+                operators: vec![
+                    Box::new(Filter(is_row.expect("both are BOOLEAN"))),
+                    Box::new(Project::new(columns, Arc::clone(&node.schema))),
+                ],
+            },
+        };
+        self.add(place, vertex);
+    }
+
+    /// How many steps read the deletions of a table.
+    pub(super) fn deletion_readers(&self, place: usize) -> usize {
+        let reads = |node: &&Node| match &node.kind {
+            Kind::Changing(changing) => changing.step == Step::Deletions && node.inputs[0] == place,
+            _ => false,
+        };
+        self.plan.nodes.iter().filter(reads).count()
+    }
+
+    pub(super) fn deletions(&mut self, place: usize, node: &Node) {
+        let (table, column) = self.tables[&node.inputs[0]];
+        let operator = Box::new(Deletions::new(column, Arc::clone(&node.schema)));
+        if self.users(node.inputs[0]) == 1 {
+            return self.stateless(place, node, operator);
+        }
+        let number = self.vertices.len();
+        self.vertices.push(Vertex {
+            name: node.name.clone(),
+            inputs: vec![Edge::here(table)],
+            outputs: vec![Arc::clone(&node.schema)],
+            body: Body::Operator {
+                operators: vec![operator],
+            },
+        });
+        let at = Place {
+            vertex: number,
+            port: 0,
+        };
+        self.places.insert(place, at);
+    }
+}
