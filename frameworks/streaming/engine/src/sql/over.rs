@@ -89,10 +89,10 @@ impl Binder<'_> {
             );
             return Err(Refusal::new(span, message));
         };
-        let ranking = self.ranking.take_if(|_| !accepted::is_accepted());
+        let ranking = self.ranking.take();
         let first = ranking.as_deref().and_then(Option::as_ref);
         let made = spec_of(over, &overs.named, span).and_then(|spec| self.over_of(name, call, &spec, first, overs));
-        self.ranking = ranking.or(self.ranking.take());
+        self.ranking = ranking;
         self.overs = Some(overs);
         made
     }

@@ -1,8 +1,10 @@
-//! Every aggregate with every type, over several epochs and restarts, against the same query over the whole input in one run.
+//! Every aggregate with every type, over several epochs, restarts and retractions, against the same query over the remaining rows
+//! in one run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -34,7 +36,7 @@ const COLUMNS: [Column; 12] = [
 ];
 
 /// `#` stands for the column. `n` numbers the rows.
-const AGGREGATES: [&str; 24] = [
+const AGGREGATES: [&str; 29] = [
     "COUNT(#)",
     "COUNT(DISTINCT #)",
     "APPROX_COUNT_DISTINCT(#)",
@@ -46,7 +48,12 @@ const AGGREGATES: [&str; 24] = [
     "MAX(#)",
     "FIRST_VALUE(#)",
     "LAST_VALUE(#)",
+    "LAST_VALUE(#) RESPECT NULLS",
     "ANY_VALUE(#)",
+    "COUNT_IF(#)",
+    "COUNT(DISTINCT #, l)",
+    "VAR_SAMP(DISTINCT #)",
+    "VAR_POP(CAST(# AS DECIMAL(20, 2))) FILTER (WHERE n > 2)",
     "ROUND(STDDEV(#) / 1000000, 5)",
     "ROUND(SQRT(VAR_POP(#)) / 1000000, 5)",
     "MEDIAN(#)",
@@ -63,13 +70,23 @@ const AGGREGATES: [&str; 24] = [
 
 const ROWS_AT_A_TIME: u32 = 5;
 
-fn source(path: &str, is_bounded: bool) -> String {
+/// A row of a table replaces the one that came so many rows before, which is of the other group.
+const KEYS: u32 = 7;
+
+fn source(path: &Path, is_bounded: bool, is_table: bool) -> String {
     let columns: String = COLUMNS
         .iter()
         .map(|(name, kind, _)| format!("{name} {kind}, "))
         .collect();
+    let (kind, key) = if is_table {
+        ("TABLE", "PRIMARY KEY")
+    } else {
+        ("SOURCE", "")
+    };
     format!(
-        "CREATE SOURCE input ({columns}k INT, n INT) WITH (connector = 'files', path = '{path}', bounded = {is_bounded});"
+        "CREATE {kind} input ({columns}k INT, n INT, id INT {key}, at TIMESTAMP, WATERMARK FOR at AS at)
+         WITH (connector = 'files', path = '{}', bounded = {is_bounded});",
+        path.display()
     )
 }
 
@@ -81,7 +98,8 @@ fn sinks() -> String {
     let mut sinks = String::new();
     for (index, aggregate) in AGGREGATES.iter().enumerate() {
         let call = |(name, ..): &Column| format!("{} AS {name}", aggregate.replace('#', name));
-        let is_planned = |call: &String| sql::plan(&(source("/in", true) + &sink(index, call))).is_ok();
+        let is_planned =
+            |call: &String| sql::plan(&(source(Path::new("/in"), true, false) + &sink(index, call))).is_ok();
         let calls: Vec<String> = COLUMNS.iter().map(call).filter(is_planned).collect();
         assert!(!calls.is_empty(), "{aggregate} takes no type");
         sinks += &sink(index, &calls.join(", "));
@@ -90,12 +108,14 @@ fn sinks() -> String {
 }
 
 fn record(n: u32) -> String {
-    let mut record = format!("{{\"k\": {}, \"n\": {n}", n % 2);
+    // Event times differ from each other, and are out of order.
+    let (k, id, second) = (n % 2, n % KEYS, n * 7 % 31);
+    let mut record = format!(r#"{{"k": {k}, "n": {n}, "id": {id}, "at": "2026-03-01T00:00:{second:02}Z""#);
     // The fields that are left out are NULL.
     for (name, _, value) in COLUMNS.iter().filter(|_| n % 5 != 1) {
         write!(record, ", \"{name}\": {}", value(n)).unwrap();
     }
-    record + "}"
+    record + "}\n"
 }
 
 fn wait(what: &str, job: &thread::JoinHandle<Outcome>, is_done: impl Fn() -> bool) {
@@ -108,15 +128,25 @@ fn wait(what: &str, job: &thread::JoinHandle<Outcome>, is_done: impl Fn() -> boo
 
 #[test]
 fn every_aggregate_of_every_type_survives_epochs_and_restarts() {
+    check(false, [1, 2]);
+}
+
+#[test]
+fn every_aggregate_of_every_type_survives_retractions() {
+    check(true, [3, 1]);
+}
+
+/// Runs one job after the other on the same state, each with its number of workers.
+fn check(is_table: bool, workers: [usize; 2]) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("input.json");
     let mut file = fs::File::create(&path).unwrap();
-    let (path, sinks) = (path.to_str().unwrap(), sinks());
-    let plan = sql::plan(&(source(path, false) + &sinks)).unwrap_or_else(|error| panic!("{error}"));
+    let (remaining, sinks) = (directory.path().join("remaining.json"), sinks());
+    let plan = sql::plan(&(source(&path, false, is_table) + &sinks)).unwrap_or_else(|error| panic!("{error}"));
     let names = (0..AGGREGATES.len()).map(|index| format!("out{index}"));
     let memories: BTreeMap<String, Memory> = names.map(|name| (name, Memory::default())).collect();
     let mut written = 0;
-    for workers in [1, 2, 1] {
+    for workers in workers {
         let mut local = Local::new("aggregates", workers);
         local.settings.epoch = Duration::from_millis(20);
         local.store = Some(directory.path().join("store"));
@@ -126,10 +156,12 @@ fn every_aggregate_of_every_type_survives_epochs_and_restarts() {
             thread::spawn(move || local.run(move || graph(&plan, &memories), &handle).unwrap())
         };
         for _ in 0..2 {
-            let records: String = (written..written + ROWS_AT_A_TIME).map(|n| record(n) + "\n").collect();
+            let records: String = (written..written + ROWS_AT_A_TIME).map(record).collect();
             file.write_all(records.as_bytes()).unwrap();
             written += ROWS_AT_A_TIME;
-            let expected = run(&(source(path, true) + &sinks), 1);
+            let first = if is_table { written.saturating_sub(KEYS) } else { 0 };
+            fs::write(&remaining, (first..written).map(record).collect::<String>()).unwrap();
+            let expected = run(&(source(&remaining, true, false) + &sinks), 1);
             for (name, memory) in &memories {
                 let expected = &expected[name];
                 assert_eq!(expected.len(), 2, "{name}");

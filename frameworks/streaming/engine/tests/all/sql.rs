@@ -289,26 +289,42 @@ fn large_scripts_fit_the_budget_and_stored_ones_are_exempt() {
 }
 
 #[test]
+fn qualify_is_planned_like_a_filter_around_the_query() {
+    let steps = |query: String| {
+        let plan = sql::plan(&format!("{TABLES}INSERT INTO output {query}")).unwrap_or_else(|error| panic!("{error}"));
+        let steps = plan.nodes.into_iter().map(|node| (node.name, node.kind));
+        steps.collect::<Vec<_>>()
+    };
+    let windows = "TUMBLE(bid, date_time, INTERVAL '1' MINUTE)";
+    for (from, window, bound) in [
+        ("bid", "PARTITION BY auction ORDER BY date_time DESC", "= 1"),
+        ("bid", "PARTITION BY auction ORDER BY PROCTIME()", "= 1"),
+        (windows, "PARTITION BY window_start, window_end ORDER BY price", "<= 3"),
+    ] {
+        let number = format!("ROW_NUMBER() OVER ({window})");
+        let numbered = format!("SELECT auction, price, {number} AS n FROM {from}");
+        let around = steps(format!("SELECT * FROM ({numbered}) WHERE n {bound}"));
+        assert_eq!(steps(format!("{numbered} QUALIFY n {bound}")), around);
+        assert_eq!(steps(format!("{numbered} QUALIFY {number} {bound}")), around);
+    }
+}
+
+#[test]
 fn a_clause_that_would_be_ignored_is_refused_unless_the_job_is_stored() {
     let over = "OVER (PARTITION BY auction ORDER BY date_time)";
     let unnest = "UNNEST(SPLIT(url, '/')) AS u(part)";
     for (query, refusal) in [
+        (format!("SUM(price) IGNORE NULLS {over} FROM bid"), "IGNORE NULLS"),
+        (format!("MAX(price) RESPECT NULLS {over} FROM bid"), "RESPECT NULLS"),
+        ("MAX_BY(url, price ORDER BY bidder) FROM bid".to_owned(), "ORDER BY"),
         (
-            format!("COUNT(DISTINCT bidder) {over} FROM bid"),
-            "distinct values with OVER",
+            "ARRAY_AGG(DISTINCT url ORDER BY price) FROM bid".to_owned(),
+            "by its value",
         ),
+        ("COUNT(*) FROM bid GROUP BY 2".to_owned(), "names no selected"),
         (
-            format!("SUM(DISTINCT price) {over} FROM bid"),
-            "distinct values with OVER",
-        ),
-        (
-            format!("APPROX_COUNT_DISTINCT(bidder) {over} FROM bid"),
-            "distinct values with OVER",
-        ),
-        (format!("LAG(price) IGNORE NULLS {over} FROM bid"), "IGNORE NULLS"),
-        (
-            format!("LAST_VALUE(price) RESPECT NULLS {over} FROM bid"),
-            "RESPECT NULLS",
+            "SUM(price) OVER (ORDER BY PROCTIME() DESC) FROM bid".to_owned(),
+            "without DESC",
         ),
         (format!("LAG(price) FILTER (WHERE price > 1) {over} FROM bid"), "FILTER"),
         (format!("RANK(price) {over} FROM bid"), "arguments"),

@@ -13,6 +13,8 @@ mod collect;
 mod combine;
 mod decimal;
 mod distinct;
+#[cfg(test)]
+mod fixture_tests;
 pub(crate) mod floors;
 mod multiset;
 pub(super) mod pane;
@@ -263,8 +265,17 @@ impl WindowAggregate {
         if self.lateness_ms == 0 {
             return;
         }
-        let keys: Vec<ArrayRef> = self.shape.keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
-        let furthest = self.floors.as_ref().map_or(BEGINNING, Floors::highest).max(self.watermark);
+        let keys: Vec<ArrayRef> = self
+            .shape
+            .keys
+            .iter()
+            .map(|&key| Arc::clone(batch.column(key)))
+            .collect();
+        let furthest = self
+            .floors
+            .as_ref()
+            .map_or(BEGINNING, Floors::highest)
+            .max(self.watermark);
         let mut slots = Vec::new();
         for window in slices.windows_of(slice) {
             // A slice outlives all but its last window. The others have lost slices once their lateness is over.
@@ -278,7 +289,8 @@ impl WindowAggregate {
                 continue;
             };
             pane.groups.find(&keys, &self.hashes, &mut slots);
-            slots.retain(|&slot| slot != NO_SLOT && takes_rows.contains(&self.reached(pane.groups.hash(slot as usize))));
+            slots
+                .retain(|&slot| slot != NO_SLOT && takes_rows.contains(&self.reached(pane.groups.hash(slot as usize))));
             slots.sort_unstable();
             slots.dedup();
             self.give_as(operation, pane, &slots, Some((slices, window)), output);
