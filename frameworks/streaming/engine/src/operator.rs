@@ -15,7 +15,8 @@ use crate::state::{Part, Writer};
 pub struct Fault(pub String);
 
 /// The reason of the warning about rows that have NULL in place of a value.
-pub(crate) const UNKNOWN_VALUE: &str = "Debezium left out an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+pub(crate) const UNKNOWN_VALUE: &str =
+    "Debezium left out an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
 
 /// Rows that an operator could not process in full.
 #[derive(Debug)]
@@ -125,6 +126,25 @@ pub trait Operator: fmt::Debug {
     /// Whether [`Operator::end_epoch`] has more to give out: it is called again when others have had their turn.
     fn is_ending(&self) -> bool {
         false
+    }
+
+    /// With how many rows each row of a batch would be paired, if that is the same for all; otherwise 0. The driver divides the batch by
+    /// it, so that the output of one call is bounded.
+    fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
+        let _ = (port, batch);
+        0
+    }
+
+    /// The ports of bounded inputs. The operator gets no watermark until they have ended, and so holds back event time. What this
+    /// returns does not change.
+    fn bounded_inputs(&self) -> Vec<usize> {
+        Vec::new()
+    }
+
+    /// Learns that no more rows come at one of the [`Operator::bounded_inputs`].
+    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
+        let _ = (port, output);
+        Ok(())
     }
 
     /// What may take its rows first, where they come from several workers and nobody wants to see those that are late.

@@ -397,7 +397,7 @@ fn add_stage<'scope>(
                 capabilities.clear();
             } else if stage.is_holding() {
                 activator.activate_after(HELD);
-            } else if stage.is_ending() {
+            } else if stage.is_ending() || stage.has_backlog() {
                 activator.activate();
             } else if let Some(later) = stage.clock_in() {
                 activator.activate_after(later);

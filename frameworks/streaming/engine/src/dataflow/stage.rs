@@ -23,12 +23,15 @@ use super::parcel::Parcel;
 use super::source::now_ms;
 use super::time::{Time, least};
 use super::worker::Shared;
-use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
+use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, RecordBatch, row_text};
 use crate::key;
 use crate::operator::{Fault, Operator, Output, Warning};
 use crate::state::LAST;
 
-/// A batch of an epoch that has not begun here.
+/// How many pairs a join may make before the operators behind it get their turn.
+const PAIRS_PER_TURN: usize = 16 * ROWS_MAX;
+
+/// A batch of an epoch that has not begun here, or one that waits for the next turn.
 struct Waiting {
     port: usize,
     watermark: EventTime,
@@ -49,6 +52,10 @@ pub(super) struct Stage {
     /// All batches come from one operator, in order.
     in_order: bool,
     stash: BTreeMap<u64, Vec<Waiting>>,
+    /// What is left of [`PAIRS_PER_TURN`].
+    pairs_left: usize,
+    /// The operator's bounded inputs that have not ended.
+    bounded: Vec<usize>,
     /// It waits for the world outside.
     holding: bool,
     clock_at: Option<i64>,
@@ -77,6 +84,8 @@ impl Stage {
             epoch: shared.epoch.get(),
             name,
             delay_ms: operator.watermark_delay_ms(),
+            pairs_left: PAIRS_PER_TURN,
+            bounded: operator.bounded_inputs(),
             operator,
             rest,
             participant,
@@ -103,6 +112,11 @@ impl Stage {
         self.operator.is_ending()
     }
 
+    /// Whether batches of the present epoch wait for the next turn.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.stash.contains_key(&self.epoch)
+    }
+
     /// Whether it waits itself.
     pub(super) fn is_holding(&self) -> bool {
         self.holding
@@ -121,24 +135,21 @@ impl Stage {
 
     /// Takes a batch that has arrived.
     pub(super) fn arrive(&mut self, port: usize, time: Time, mut parcel: Parcel, send: &mut Send<'_>) {
-        if time.epoch > self.epoch {
-            // It stays under way while it waits, wherever it came from: else sources would read on, and the stash would grow.
-            if parcel.weight == 0 {
-                parcel.weigh(self.shared.index as u32);
-                self.shared.credit.sent(parcel.weight);
-            }
-            let watermark = time.watermark;
-            let waiting = Waiting {
-                port,
-                watermark,
-                parcel,
-            };
-            return self.stash.entry(time.epoch).or_default().push(waiting);
+        if time.epoch > self.epoch || self.pairs_left == 0 || self.has_backlog() {
+            return self.postpone(port, time, parcel);
         }
         if parcel.weight > 0 {
             (self.shared.acknowledge)(parcel.origin, parcel.weight);
         }
-        let Some(batch) = parcel.take() else { return };
+        let Some(mut batch) = parcel.take() else { return };
+        let fan_out = self.operator.fan_out(port, &batch);
+        let rows = self.pairs_left.checked_div(fan_out).unwrap_or(usize::MAX).max(1);
+        if rows < batch.num_rows() {
+            let rest = batch.slice(rows, batch.num_rows() - rows);
+            self.postpone(port, time, Parcel::new(rest));
+            batch = batch.slice(0, rows);
+        }
+        self.pairs_left = self.pairs_left.saturating_sub(batch.num_rows() * fan_out);
         if self.in_order && time.watermark > self.watermark {
             self.reach(time.watermark, send);
             send.downgrade(self.promise());
@@ -154,10 +165,13 @@ impl Stage {
     /// Follows the frontiers as far as they allow. Returns whether there is more to come.
     pub(super) fn advance(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Send<'_>) -> bool {
         let frontier = least(frontiers);
+        self.pairs_left = PAIRS_PER_TURN;
+        self.resume(send);
         loop {
+            self.end_inputs(frontiers, send);
             self.follow(frontier.watermark, send);
             send.downgrade(self.promise());
-            if frontier.epoch <= self.epoch {
+            if frontier.epoch <= self.epoch || self.has_backlog() {
                 return true;
             }
             let next = self.stash.keys().next().copied().unwrap_or(LAST).min(frontier.epoch);
@@ -176,12 +190,42 @@ impl Stage {
             }
             self.epoch = next;
             send.downgrade(self.promise());
-            for waiting in self.stash.remove(&next).unwrap_or_default() {
-                let time = Time {
-                    epoch: next,
-                    watermark: waiting.watermark,
-                };
-                self.arrive(waiting.port, time, waiting.parcel, send);
+            self.resume(send);
+        }
+    }
+
+    /// Keeps a batch for its epoch, or for the next turn.
+    fn postpone(&mut self, port: usize, time: Time, mut parcel: Parcel) {
+        // It stays under way while it waits, wherever it came from: else sources would read on, and the stash would grow.
+        if parcel.weight == 0 {
+            parcel.weigh(self.shared.index as u32);
+            self.shared.credit.sent(parcel.weight);
+        }
+        let waiting = Waiting {
+            port,
+            watermark: time.watermark,
+            parcel,
+        };
+        self.stash.entry(time.epoch.max(self.epoch)).or_default().push(waiting);
+    }
+
+    /// Takes the batches that wait for the present epoch.
+    fn resume(&mut self, send: &mut Send<'_>) {
+        for waiting in self.stash.remove(&self.epoch).unwrap_or_default() {
+            let time = Time {
+                epoch: self.epoch,
+                watermark: waiting.watermark,
+            };
+            self.arrive(waiting.port, time, waiting.parcel, send);
+        }
+    }
+
+    /// Tells the operator of each bounded input whose rows it has all seen, once.
+    fn end_inputs(&mut self, frontiers: &[MutableAntichain<Time>], send: &mut Send<'_>) {
+        for port in std::mem::take(&mut self.bounded) {
+            match frontiers[port].is_empty() && self.stash.values().flatten().all(|waiting| waiting.port != port) {
+                true => self.work(send, |stage, output| stage.operator.end_input(port, output)),
+                false => self.bounded.push(port),
             }
         }
     }
@@ -200,7 +244,7 @@ impl Stage {
     fn follow(&mut self, frontier: EventTime, send: &mut Send<'_>) {
         let stashed = self.stash.values().flatten().map(|waiting| waiting.watermark).min();
         let watermark = frontier.min(stashed.unwrap_or(END));
-        if watermark > self.watermark {
+        if watermark > self.watermark && self.bounded.is_empty() {
             self.reach(watermark, send);
         }
     }

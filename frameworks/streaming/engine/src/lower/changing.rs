@@ -5,24 +5,43 @@ use std::sync::Arc;
 use super::Lowering;
 use crate::batch::{Schema, SchemaRef};
 use crate::changes;
+use crate::connect::{self, Accepts};
 use crate::dataflow::Route;
+use crate::expr::Expr;
 use crate::key;
 use crate::operator::Operator;
 use crate::operators::aggregate::updating::UpdatingAggregate;
 use crate::operators::deliver::{Gathered, InOrder};
 use crate::operators::first::FirstRows;
 use crate::operators::join::Shape;
+use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
 use crate::operators::latest::Latest;
 use crate::operators::settle::Settle;
 use crate::operators::top::updating::{UpdatingTop, Which};
-use crate::plan::{Changing, Node, Step};
+use crate::plan::{Changing, JoinKind, Kind, Node, Step};
 
 /// The columns by which equal rows of a schema come to the same worker.
 fn whole_row(schema: &Schema) -> Vec<usize> {
     let fields = schema.fields().iter().enumerate();
     let fields = fields.filter(|(_, field)| field.name() != changes::OPERATION && key::can_be_key(field.data_type()));
     fields.map(|(column, _)| column).collect()
+}
+
+fn shape(
+    inputs: &[SchemaRef],
+    schema: SchemaRef,
+    keys: [Vec<usize>; 2],
+    outer: JoinKind,
+    condition: Option<&Expr>,
+) -> Shape {
+    Shape {
+        inputs: [Arc::clone(&inputs[0]), Arc::clone(&inputs[1])],
+        schema,
+        keys,
+        outer,
+        condition: condition.cloned(),
+    }
 }
 
 impl Lowering<'_> {
@@ -59,16 +78,26 @@ impl Lowering<'_> {
                 outer,
                 condition,
             } => {
-                let shape = Shape {
-                    inputs: [Arc::clone(&input[0]), Arc::clone(&input[1])],
+                let shape = shape(
+                    &input,
                     schema,
-                    keys: [left_keys.clone(), right_keys.clone()],
-                    outer: *outer,
-                    condition: condition.clone(),
-                };
+                    [left_keys.clone(), right_keys.clone()],
+                    *outer,
+                    condition.as_ref(),
+                );
                 // What is taken back goes when its own step says so.
                 let ttl_ms = [0, 1].map(|side| ttl_ms.filter(|_| !changes::are_in(&input[side])));
                 let join = Box::new(UpdatingJoin::new(&shape, ttl_ms));
+                return self.vertex(place, node, shape.keys.map(Route::ByKey).into(), join, &[]);
+            }
+            Step::BoundedJoin {
+                keys,
+                bounded,
+                outer,
+                condition,
+            } => {
+                let shape = shape(&input, schema, keys.clone(), *outer, condition.as_ref());
+                let join = Box::new(StreamJoin::with_bounded(&shape, *bounded));
                 return self.vertex(place, node, shape.keys.map(Route::ByKey).into(), join, &[]);
             }
             Step::Deliver {
@@ -77,7 +106,16 @@ impl Lowering<'_> {
             } => return self.stateless(place, node, Box::new(InOrder::new(&schema, keys))),
             Step::Deliver { keys, .. } => {
                 let route = keys.clone().unwrap_or_else(|| whole_row(&schema));
-                (Box::new(Gathered::new(&schema, keys.as_deref())), route)
+                let needs_no_key = self.plan.nodes.iter().any(|user| match &user.kind {
+                    Kind::Sink(spec) if user.inputs.contains(&place) => {
+                        matches!(connect::accepts(&spec.schema, &spec.options), Accepts::Changes)
+                    }
+                    _ => false,
+                });
+                (
+                    Box::new(Gathered::new(&schema, keys.as_deref()).allowing_duplicates(needs_no_key)),
+                    route,
+                )
             }
             Step::Settle => {
                 let route = whole_row(&schema);

@@ -143,6 +143,8 @@ pub struct Gathered {
     rows: Keyed,
     /// Whether a key has one row at most.
     is_unique: bool,
+    /// Whether rows that share a key are deletions and insertions, instead of a fault.
+    allows_duplicates: bool,
     bytes: Vec<u8>,
     gathered: Vec<Change>,
     /// What is to be given out, from the last on.
@@ -156,9 +158,18 @@ impl Gathered {
             rows: Keyed::new(schema, keys),
             schema: Arc::clone(schema),
             is_unique: keys.is_some(),
+            allows_duplicates: false,
             bytes: Vec::new(),
             gathered: Vec::new(),
             told: Vec::new(),
+        }
+    }
+
+    /// For a sink that needs no key. The unmatched rows of both sides of a FULL JOIN have the same key if theirs are NULL.
+    pub(crate) fn allowing_duplicates(self, allows_duplicates: bool) -> Gathered {
+        Gathered {
+            allows_duplicates,
+            ..self
         }
     }
 
@@ -186,12 +197,16 @@ impl Gathered {
         for of_key in left.chunk_by(|(one, _), (other, _)| self.key(one) == self.key(other)) {
             let gone = of_key.iter().filter(|(_, count)| *count < 0);
             let come = of_key.iter().filter(|(_, count)| *count > 0);
-            if self.is_unique && (come.clone().map(|(_, count)| count).sum::<i64>() > 1) {
+            let counts = [
+                gone.clone().map(|(_, count)| -count).sum::<i64>(),
+                come.clone().map(|(_, count)| count).sum(),
+            ];
+            if self.is_unique && counts[1] > 1 && !self.allows_duplicates {
                 return Err(Fault(
                     "two rows have the same key, of which a sink takes one".to_owned(),
                 ));
             }
-            let is_update = self.is_unique && gone.clone().next().is_some() && come.clone().next().is_some();
+            let is_update = self.is_unique && counts == [1, 1];
             let (before, after) = match is_update {
                 true => (UPDATE_BEFORE, UPDATE_AFTER),
                 false => (DELETE, INSERT),

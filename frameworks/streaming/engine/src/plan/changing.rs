@@ -65,6 +65,18 @@ pub enum Step {
         /// What must also be TRUE, over the output's columns.
         condition: Option<Expr>,
     },
+    /// Like [`Step::Join`], for inputs without retractions of which at least one is bounded. The rows of the other input are kept only
+    /// until a bounded one has ended, and keep their event time. The input opposite an outer side is bounded, so nothing is retracted.
+    BoundedJoin {
+        /// The columns of the left and of the right key.
+        keys: [Vec<usize>; 2],
+        /// Whether the step waits for the end of the left and of the right input.
+        bounded: [bool; 2],
+        /// What happens to rows without a partner.
+        outer: JoinKind,
+        /// What must also be TRUE, over the output's columns.
+        condition: Option<Expr>,
+    },
     /// Tells a sink what has changed in each epoch, each row once.
     Deliver {
         /// The columns that tell rows apart; none where several may be the same.
@@ -85,6 +97,18 @@ impl Node {
     }
 }
 
+impl JoinKind {
+    /// Whether the rows of an input, 0 or 1, are emitted if they have no partner.
+    pub(crate) fn is_outer(self, side: usize) -> bool {
+        match self {
+            JoinKind::Inner => false,
+            JoinKind::Left => side == 0,
+            JoinKind::Right => side == 1,
+            JoinKind::Full => true,
+        }
+    }
+}
+
 impl Changing {
     /// Whether its state grows as long as other keys or rows come.
     pub fn grows(&self) -> bool {
@@ -92,7 +116,7 @@ impl Changing {
             Step::Group { all, .. } => !all,
             Step::Top { partition, .. } => !partition.is_empty(),
             Step::First { .. } | Step::Join { .. } => true,
-            Step::Latest { .. } | Step::Deliver { .. } | Step::Settle | Step::Deletions => false,
+            Step::Latest { .. } | Step::BoundedJoin { .. } | Step::Deliver { .. } | Step::Settle | Step::Deletions => false,
         };
         keeps && self.ttl_ms.is_none()
     }
@@ -133,6 +157,20 @@ impl Line<'_> {
             } => {
                 write!(f, "{}join", outer.prefix())?;
                 on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
+            }
+            Step::BoundedJoin {
+                keys: [left_keys, right_keys],
+                bounded,
+                outer,
+                condition,
+            } => {
+                write!(f, "{}join", outer.prefix())?;
+                on(f, &self.equal(left_keys, right_keys), condition.as_ref())?;
+                f.write_str(match bounded {
+                    [true, true] => " (each side is kept until the other ends)",
+                    [true, false] => " (the right side is kept until the left one ends)",
+                    [false, _] => " (the left side is kept until the right one ends)",
+                })?;
             }
             Step::Deliver { keys: Some(keys), .. } if !keys.is_empty() => {
                 write!(f, "changes of each epoch by {}", self.columns(0, keys))?;

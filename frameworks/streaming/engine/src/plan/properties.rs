@@ -78,6 +78,7 @@ impl Kind {
                 | Step::Top { .. }
                 | Step::First { .. }
                 | Step::Join { .. }
+                | Step::BoundedJoin { .. }
                 | Step::Deliver { .. }
                 | Step::Settle => Upserts::Miscounts,
             },
@@ -260,6 +261,7 @@ fn keys(node: &Node, nodes: &[Node], inputs: &[&Properties]) -> Vec<Key> {
                 outer,
                 ..
             } => joined(left_keys, right_keys, *outer),
+            Step::BoundedJoin { keys, outer, .. } => joined(&keys[0], &keys[1], *outer),
             Step::Deliver { .. } | Step::Settle | Step::Deletions => inputs[0].keys.clone(),
         },
         Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union | Kind::Late | Kind::Rejected | Kind::Sink(_) => Vec::new(),

@@ -517,7 +517,8 @@ impl Planner {
             });
         }
         let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, near, &condition.rest));
-        if condition.keys.is_empty() && !is_interval {
+        let is_keyless = condition.keys.is_empty();
+        if is_keyless && !is_interval {
             if outer == JoinKind::Inner
                 && let Some(branches) = keyed_branches(left, right, &condition.rest)
             {
@@ -573,7 +574,32 @@ impl Planner {
             outer,
             condition: all(rest),
         };
-        Ok((self.push(&name, inputs, schema, None, kind)?, Windows::None))
+        let (event_time, windows) = match self.timed_side([left.node, right.node], outer, is_keyless) {
+            None => (None, Windows::None),
+            Some(0) => (self.nodes[left.node].event_time, left.windows.clone()),
+            Some(_) => {
+                let bounds = right.bounds().map(|bounds| Bounds {
+                    start: bounds.start.map(|start| start + first),
+                    end: bounds.end + first,
+                    ..bounds
+                });
+                let event_time = self.nodes[right.node].event_time.map(|time| time + first);
+                (event_time, bounds.map_or(Windows::None, Windows::Columns))
+            }
+        };
+        Ok((self.push(&name, inputs, schema, event_time, kind)?, windows))
+    }
+
+    /// The side that keeps its event time, because the other is bounded: see [`crate::plan::Step::BoundedJoin`]. Two bounded sides
+    /// with a key are peers, of which neither is the stream.
+    fn timed_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
+        let is_bounded = nodes.map(|node| self.is_bounded(node));
+        (0..2).filter(|_| !accepted::is_version_1()).find(|&side| {
+            self.nodes[nodes[side]].event_time.is_some()
+                && is_bounded[1 - side]
+                && (is_keyless || !is_bounded[side])
+                && !outer.is_outer(1 - side)
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use super::planner::Planner;
 use crate::batch::{DataType, EVENT_TIME};
 use crate::connect;
 use crate::expr::{Comparison, Expr, Function, Value};
-use crate::plan::{Kind, Window};
+use crate::plan::{Kind, SourceSpec, Window};
 
 /// The two sides of `=` or IS NOT DISTINCT FROM.
 pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
@@ -50,26 +50,37 @@ pub(super) fn never_holds(condition: &Expr) -> bool {
 }
 
 impl Planner {
+    /// Whether all sources of a node have an end.
+    pub(super) fn is_bounded(&self, node: usize) -> bool {
+        let is_unbounded = |spec: &SourceSpec| !connect::has_end(&spec.options);
+        self.find_source(node, |_| true, is_unbounded).is_none()
+    }
+
     /// The name of an unbounded source with which the rows of a node grow. Tables, groups and top rows without windows count as small.
     pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
+        let grows = |kind: &Kind| {
+            !matches!(kind, Kind::Aggregate { window: Window::Global | Window::All, .. } | Kind::TopN { window: None, .. } | Kind::Latest { .. })
+        };
+        let is_stream = |spec: &SourceSpec| spec.primary_key.is_empty() && !connect::has_end(&spec.options);
+        self.find_source(node, grows, is_stream).map(|spec| &*spec.name)
+    }
+
+    /// The first wanted source of a node, through the steps that `passes` accepts.
+    fn find_source(
+        &self,
+        node: usize,
+        passes: impl Fn(&Kind) -> bool,
+        is_wanted: impl Fn(&SourceSpec) -> bool,
+    ) -> Option<&SourceSpec> {
         let mut seen = vec![false; self.nodes.len()];
         let mut open = vec![node];
         while let Some(place) = open.pop() {
-            if std::mem::replace(&mut seen[place], true) {
-                continue;
-            }
             let node = &self.nodes[place];
             match &node.kind {
-                Kind::Source(spec) if spec.primary_key.is_empty() && !connect::has_end(&spec.options) => {
-                    return Some(&spec.name);
-                }
-                Kind::Aggregate {
-                    window: Window::Global | Window::All,
-                    ..
-                }
-                | Kind::TopN { window: None, .. }
-                | Kind::Latest { .. } => {}
-                _ => open.extend(node.inputs.iter().rev()),
+                _ if std::mem::replace(&mut seen[place], true) => {}
+                Kind::Source(spec) if is_wanted(spec) => return Some(spec),
+                kind if passes(kind) => open.extend(node.inputs.iter().rev()),
+                _ => {}
             }
         }
         None

@@ -16,7 +16,7 @@ use super::volatile::is_volatile;
 use crate::batch::Schema;
 use crate::changes;
 use crate::connect::{self, Accepts};
-use crate::expr::{Expr, Function};
+use crate::expr::{Expr, Function, accepted};
 use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
 
 /// What the script says of its changes.
@@ -176,6 +176,11 @@ impl<'a> Planning<'a> {
             }
             Kind::TopN { window: None, .. } if answers => Ok(self.top(&node, inputs, ttl_ms)),
             Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), answers)),
+            Kind::Join { .. } if let Some(step) = self.bounded_join(&node, answers) => {
+                let kind = Kind::Changing(Changing { step, ttl_ms: None });
+                let node = self.append_only(Node { kind, ..node })?;
+                Ok(self.add(node))
+            }
             Kind::Join { outer, .. } if *outer != JoinKind::Inner || (answers && (changes || ttl_ms.is_some())) => {
                 self.join(place, &node, inputs, ttl_ms)
             }
@@ -417,6 +422,35 @@ impl<'a> Planning<'a> {
         }
     }
 
+    /// The step for a join that needs no retractions, because the end of an input decides which rows have a partner.
+    fn bounded_join(&self, node: &Node, answers: bool) -> Option<Step> {
+        let Kind::Join {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        } = &node.kind
+        else {
+            return None;
+        };
+        let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
+        let bounded = match [0, 1].map(|side| self.unbounded(node.inputs[side]).is_some()) {
+            [true, false] if !self.is_changing(node.inputs[0]) => [false, true],
+            [false, true] if !self.is_changing(node.inputs[1]) => [true, false],
+            // The side that keeps its event time must not hold back the watermark.
+            [false, false] if let Some(time) = node.event_time => [time >= width, time < width],
+            [false, false] if !answers => [true, true],
+            _ => return None,
+        };
+        let is_decided = (0..2).all(|side| !outer.is_outer(side) || bounded[1 - side]);
+        (is_decided && !accepted::is_version_1()).then(|| Step::BoundedJoin {
+            keys: [left_keys.clone(), right_keys.clone()],
+            bounded,
+            outer: *outer,
+            condition: condition.clone(),
+        })
+    }
+
     fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
         let Kind::Join {
             left_keys,
@@ -570,7 +604,8 @@ impl<'a> Planning<'a> {
             ),
             Some(Step::Join { .. }) => (
                 "a join".to_owned(),
-                "Compare the event times of both sides, like b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, or their windows",
+                "Compare the event times of both sides, like b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, or their windows. A \
+                 table that does not change can be read with bounded = TRUE",
             ),
             Some(Step::Top { .. }) => (
                 "the choice of the first rows".to_owned(),

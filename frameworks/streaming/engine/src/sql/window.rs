@@ -151,10 +151,15 @@ impl Planner {
         span: Span,
         scope: &str,
     ) -> Result<bool, Refusal> {
-        let is_late = self.nodes[relation.node].event_time.is_none() && self.may_change(relation.node);
         let is_table = self.changing_table(relation.node, false).is_some() && !accepted::is_accepted();
         let time = Given::new(name, arguments, span)?.next("time");
         let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
+        // A join may have the event time of one side, and windows of another time.
+        let is_event_time = |column: usize| {
+            let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_moment(time, column);
+            accepted::is_version_1() || time.as_ref().is_some_and(is_time)
+        };
+        let is_late = !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
         let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (is_late || is_table)) else {
             return Ok(false);
         };

@@ -1,5 +1,7 @@
 //! Jobs that join two streams and keep the first rows, on any number of workers and stopped at random.
 
+mod bounded;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -80,6 +80,19 @@ impl Kept {
         }
     }
 
+    /// Forgets all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
+    pub(super) fn close(&mut self) {
+        *self = Kept::new(EventTime::MIN, self.outer);
+        self.renumbered = true;
+    }
+
+    /// The hash of the key that all rows seem to have, judged by three of them.
+    pub(super) fn only_hash(&self) -> Option<u64> {
+        let last = self.len().checked_sub(1)?;
+        let hash = |place: usize| self.link(self.begin + place as u32).hash;
+        (hash(0) == hash(last) && hash(0) == hash(last / 2)).then(|| hash(0))
+    }
+
     /// Whether a row of this time can find no partner any more that is not late.
     pub(super) fn is_over(&self, time: EventTime, watermark: EventTime) -> bool {
         self.end_of(time) <= watermark

@@ -42,11 +42,6 @@ impl Shape {
 
     /// Whether rows of a side are given out that have no partner.
     fn is_outer(&self, side: usize) -> bool {
-        match self.outer {
-            JoinKind::Inner => false,
-            JoinKind::Left => side == pairs::LEFT,
-            JoinKind::Right => side != pairs::LEFT,
-            JoinKind::Full => true,
-        }
+        self.outer.is_outer(side)
     }
 }

@@ -14,6 +14,7 @@ use super::kept::Kept;
 use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef};
 use crate::compare;
 use crate::expr::Expr;
+use crate::key;
 use crate::operator::{Fault, Output};
 
 /// The left side of a join.
@@ -199,6 +200,13 @@ impl Pairs {
         output.give(self.batch(columns, rows)?);
         Ok(())
     }
+}
+
+/// Whether the keys of all rows have one hash.
+pub(super) fn has_only_hash(batch: &RecordBatch, keys: &[usize], hash: u64) -> bool {
+    let mut hashes = Vec::new();
+    key::hashes(batch, keys, &mut hashes);
+    hashes.iter().all(|other| *other == hash)
 }
 
 /// Whether different values of a type have different hashes.

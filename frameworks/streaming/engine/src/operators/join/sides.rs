@@ -47,6 +47,11 @@ impl Rows {
         self.index.is_some()
     }
 
+    /// How many different rows there are.
+    pub(super) fn len(&self) -> usize {
+        self.rows.len() - self.free.len()
+    }
+
     pub(super) fn resize(&mut self, slots: usize) {
         self.heads.resize(slots, NONE);
     }

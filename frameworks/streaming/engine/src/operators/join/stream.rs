@@ -1,7 +1,7 @@
 //! Pairs the rows of two streams that have equal keys, and whose times are near where that is asked for.
 //!
 //! A pair is given out as soon as its second row comes. A row is kept for as long as a partner may come that is not late; that
-//! is for ever where times do not matter.
+//! is for ever where times do not matter, unless the other input is bounded: then it is until that has ended.
 //!
 //! Rows that are late find those partners that are still kept. An outer join gives every row of its outer side, late or not: a
 //! row without a partner when it is over, at once if it was over when it came.
@@ -16,8 +16,8 @@ use arrow_array::types::TimestampMillisecondType;
 
 use super::Shape;
 use super::kept::Kept;
-use super::pairs::{LEFT, Pairs, Seekers, split, split_nulls};
-use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
+use super::pairs::{LEFT, Pairs, Seekers, has_only_hash, split, split_nulls};
+use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::floors::Floors;
@@ -42,6 +42,8 @@ pub struct Near {
 pub struct StreamJoin {
     pairs: Pairs,
     sides: [Side; 2],
+    /// The inputs whose end makes it needless to keep the rows of the other.
+    bounded: [bool; 2],
     delay_ms: i64,
     watermark: EventTime,
     floors: Option<Floors>,
@@ -141,12 +143,31 @@ impl StreamJoin {
         StreamJoin {
             pairs: shape.pairs(),
             sides: [Side::new(shape, 0, near), Side::new(shape, 1, near)],
+            bounded: [false; 2],
             delay_ms,
             watermark: BEGINNING,
             floors: None,
             restored: false,
             hashes: Vec::new(),
         }
+    }
+
+    /// An operator for inputs of which some are bounded. The input opposite an outer side must be.
+    pub(crate) fn with_bounded(shape: &Shape, bounded: [bool; 2]) -> StreamJoin {
+        StreamJoin {
+            bounded,
+            ..StreamJoin::new(shape, None, 0)
+        }
+    }
+
+    /// Emits the rows of an outer side that expire at a watermark without a partner.
+    fn give_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+        let kept = &mut self.sides[port].kept;
+        for rows in kept.take_alone(watermark).chunks(ROWS_MAX) {
+            let columns = kept.columns(rows.iter().copied());
+            self.pairs.give_alone(port, columns, rows.len(), output)?;
+        }
+        Ok(())
     }
 
     /// Forgets rows that were over already for the worker whose state was taken over.
@@ -252,16 +273,33 @@ impl Operator for StreamJoin {
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
         self.settle()?;
         self.watermark = watermark;
-        for (number, side) in self.sides.iter_mut().enumerate() {
-            for rows in side.kept.take_alone(watermark).chunks(ROWS_MAX) {
-                let columns = side.kept.columns(rows.iter().copied());
-                self.pairs.give_alone(number, columns, rows.len(), output)?;
-            }
-            side.kept.forget(watermark)?;
+        for port in [0, 1] {
+            self.give_expired(port, watermark, output)?;
+            self.sides[port].kept.forget(watermark)?;
         }
         if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
             self.floors = None;
         }
+        Ok(())
+    }
+
+    fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
+        let (own, others) = (&self.sides[port], &self.sides[1 - port].kept);
+        // The times of an interval join rule out most of the kept rows.
+        match others.only_hash() {
+            Some(hash) if own.near.is_none() && has_only_hash(batch, &own.keys, hash) => others.len(),
+            _ => 0,
+        }
+    }
+
+    fn bounded_inputs(&self) -> Vec<usize> {
+        (0..2).filter(|port| self.bounded[*port]).collect()
+    }
+
+    fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
+        self.settle()?;
+        self.give_expired(1 - port, END, output)?;
+        self.sides[1 - port].kept.close();
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use arrow_array::{ArrayRef, Int8Array, RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 
 use super::Shape;
-use super::pairs::{LEFT, Pairs, defect, split_nulls};
+use super::pairs::{LEFT, Pairs, defect, has_only_hash, split_nulls};
 use super::sides::Rows;
 use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes;
@@ -510,6 +510,13 @@ impl Operator for UpdatingJoin {
         self.change(&incoming, None, output)?;
         self.slots = slots;
         Ok(())
+    }
+
+    fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
+        match self.groups.len() {
+            1 if has_only_hash(batch, &self.sides[port].keys, self.groups.hash(0)) => self.sides[1 - port].rows.len(),
+            _ => 0,
+        }
     }
 
     fn clock(&mut self, now_ms: i64, _: &mut Output) -> Result<Option<i64>, Fault> {
