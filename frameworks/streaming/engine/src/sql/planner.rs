@@ -15,7 +15,7 @@ use super::select::{limit, offset};
 use super::trim::trim;
 use super::updates::{self, Wishes, time_to_live};
 use super::{version, volatile};
-use crate::batch::{DataType, EVENT_TIME, Field, Schema, SchemaRef};
+use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
 use crate::connect::{self, OptionError};
 use crate::dataflow::rejected_schema;
 use crate::expr::{Expr, Function, Value, type_name};
