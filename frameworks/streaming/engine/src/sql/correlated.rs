@@ -8,7 +8,8 @@
 
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr as Ast, GroupByExpr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy,
-    OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, Spanned, Value as SqlValue, WindowSpec,
+    OrderByExpr, OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, Spanned, Value as SqlValue,
+    WindowSpec,
 };
 
 use super::domain::{Dependent, outer_column};
@@ -274,6 +275,7 @@ impl Planner {
         near: &Near,
         scope: &str,
     ) -> Result<bool, Refusal> {
+        let is_plain = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
         let names = (0..keys.len()).map(|key| Ident::with_quote('"', key_name(key)));
         let items = keys.iter().cloned().zip(names.clone());
         select
@@ -293,6 +295,8 @@ impl Planner {
             select.named_window.push(NamedWindowDefinition(name, window));
         }
         let is_global = match &select.group_by {
+            // Planning on trial doubles the work at each level of nesting.
+            GroupByExpr::Expressions(by, _) if by.is_empty() && is_plain => return Ok(false),
             GroupByExpr::Expressions(by, _) if by.is_empty() => {
                 // The keys are plain columns, so they are refused exactly if the SELECT aggregates.
                 match self.tried(|planner| planner.select(select, order, near, scope)) {
@@ -361,6 +365,16 @@ pub(super) fn group_keys(keys: &[Ast]) -> impl Iterator<Item = Ast> {
     keys.iter().map(|key| Ast::Nested(Box::new(key.clone())))
 }
 
+/// Whether a select item is a column, a literal or `*`.
+fn is_plain_item(item: &SelectItem) -> bool {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+            matches!(expr, Ast::Identifier(_) | Ast::CompoundIdentifier(_) | Ast::Value(_))
+        }
+        other => matches!(other, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)),
+    }
+}
+
 fn is_grouping_sets(ast: &Ast) -> bool {
     matches!(ast, Ast::Rollup(_) | Ast::Cube(_) | Ast::GroupingSets(_))
 }
@@ -391,7 +405,7 @@ fn normalized(query: &Query, usage: Usage) -> Query {
     if is_cut(&query) && query.order_by.is_none() {
         let constant = OrderByExpr {
             expr: Ast::Value(SqlValue::Boolean(true).with_empty_span()),
-            options: Default::default(),
+            options: OrderByOptions::default(),
             with_fill: None,
         };
         query.order_by = Some(OrderBy {
@@ -420,7 +434,10 @@ fn take_equalities(select: &mut Select, inner: &[Column], outer: &[Column]) -> V
     let as_outer = |ast: &Ast| {
         let bound = Binder::new(&both).bind(ast);
         let is_mixed = bound.is_ok_and(|expr| uses(&expr, |column| column >= outer.len()));
-        Binder::new(outer).bind(ast).ok().filter(|_| !is_mixed && !is_inner(ast))
+        Binder::new(outer)
+            .bind(ast)
+            .ok()
+            .filter(|_| !is_mixed && !is_inner(ast))
     };
     let (mut parts, mut rest, mut equalities) = (Vec::new(), Vec::new(), Vec::new());
     conjuncts(&condition, &mut parts);

@@ -95,3 +95,19 @@ fn a_scalar_subquery_with_two_rows_fails_the_job() {
     let error = ended.unwrap_err().to_string();
     assert!(error.contains("line 2 returned more than one row"), "{error}");
 }
+
+#[test]
+fn nested_exists_is_planned_once_at_each_level() {
+    let nested = |inner: String, level: usize| {
+        format!(
+            "EXISTS (SELECT 1 FROM b AS x{} WHERE x{}.k = x{level}.k AND {inner})",
+            level + 1,
+            level + 1
+        )
+    };
+    let condition = (0..14).rev().fold("TRUE".to_owned(), nested);
+    sql::plan(&format!(
+        "{TABLES} INSERT INTO o SELECT id FROM a AS x0 WHERE {condition}"
+    ))
+    .unwrap();
+}

@@ -72,6 +72,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn decoding_reverses_encoding(text in ".*") {
             let (mut encoded, mut decoded) = (String::new(), String::new());

@@ -198,7 +198,25 @@ impl<'a, 'b> Search<'a, 'b> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn members_are_those_that_serde_finds(text in r#"\{ ?("[aé]"(: ?|:|)(1|null|"x"|\[\]|\{\}|")(,|,|)){0,3}\}?"#) {
+            let object: Option<serde_json::Map<String, serde_json::Value>> = serde_json::from_str(&text).ok();
+            prop_assert_eq!(json_exists(&text, &[]), object.is_some());
+            let shown = |(key, value): (String, serde_json::Value)| {
+                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                (key, (!value.is_null()).then_some(text))
+            };
+            let expected = object.map(|object| object.into_iter().map(shown).collect::<std::collections::BTreeMap<_, _>>());
+            prop_assert_eq!(json_members(&text).map(|members| members.into_iter().collect()), expected);
+        }
+    }
 
     #[test]
     fn a_value_is_found_as_it_was_written() {
