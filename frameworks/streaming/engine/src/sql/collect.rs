@@ -157,7 +157,8 @@ impl Composer<'_> {
                 self.plain(name, vec![row])
             }
             "FIRST_VALUE" | "LAST_VALUE" | "NTH_VALUE"
-                if self.given.nulls == Some(NullTreatment::RespectNulls) && !accepted::is_version_1() =>
+                if self.given.nulls == Some(NullTreatment::RespectNulls)
+                    && (name == "NTH_VALUE" || !accepted::is_version_1()) =>
             {
                 // Aggregates skip NULLs, and a ROW around a value is never NULL.
                 let mut values = values;

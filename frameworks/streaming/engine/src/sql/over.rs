@@ -150,8 +150,8 @@ impl Binder<'_> {
         let Some(frame) = frame else {
             return positional(name, given, &mut column).map_err(refuse);
         };
-        // Version 1 has no distinct values with OVER.
-        let has_distinct = !accepted::is_version_1();
+        // The frames that version 1 knew have no distinct values in their state.
+        let has_distinct = !accepted::is_version_1() || matches!(frame, Frame::Between { .. });
         given.distinct &= has_distinct;
         given.nulls.get_or_insert(NullTreatment::RespectNulls);
         let made = compose(name, given, &mut |wanted: Wanted| {

@@ -172,6 +172,10 @@ impl Planner {
         let mut parts = Vec::with_capacity(sets.len());
         if accepted::is_version_1() {
             // Version 1 has the steps of OVER and DISTINCT once for each grouping set.
+            if let Some(qualify) = &select.qualify {
+                let message = "QUALIFY over grouping sets needs planner version 2: run the job again without state";
+                return Err(Refusal::new(qualify.span(), message));
+            }
             for set in &sets {
                 let selected = self.selected(select, &[], set, near, scope)?;
                 let relation = self.finish(selected, select, &[], scope)?;
