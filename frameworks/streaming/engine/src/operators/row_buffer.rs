@@ -11,6 +11,9 @@ use arrow_select::take::take;
 /// A batch of fewer rows is put together with the one before it, if that one is small, too.
 const SMALL: usize = 1_024;
 
+/// [`Pile::merge`] copies at most this much, far less than the offsets of one text column can address.
+const MERGED_BYTES_MAX: usize = 256 << 20;
+
 /// The rows, with numbers that go up by one.
 #[derive(Debug)]
 pub(crate) struct Pile {
@@ -83,6 +86,17 @@ impl Pile {
             last -= 1;
         }
         (self.dropped + last as u32, self.pieces[last].start)
+    }
+
+    /// Copies all rows into one piece, from which they are gathered faster. Returns that piece, unless there are too many or none.
+    pub(crate) fn merge(&mut self) -> Option<u32> {
+        let first = self.pieces.front().filter(|_| self.bytes <= MERGED_BYTES_MAX)?;
+        let batches = self.pieces.iter().map(|piece| &piece.batch);
+        let merged = Piece::new(first.start, concat_batches(&first.batch.schema(), batches).ok()?);
+        self.pieces.clear();
+        self.bytes = 0;
+        self.add(merged);
+        Some(self.dropped)
     }
 
     fn add(&mut self, piece: Piece) {

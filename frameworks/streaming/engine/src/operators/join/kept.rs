@@ -86,6 +86,13 @@ impl Kept {
         self.renumbered = true;
     }
 
+    /// Prepares for many lookups after the last row has come.
+    pub(super) fn seal(&mut self) {
+        if let Some(piece) = self.pile.merge() {
+            self.links.iter_mut().for_each(|link| link.piece = piece);
+        }
+    }
+
     /// The hash of the key that all rows seem to have, judged by three of them.
     pub(super) fn only_hash(&self) -> Option<u64> {
         let last = self.len().checked_sub(1)?;

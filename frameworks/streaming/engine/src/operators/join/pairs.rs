@@ -88,6 +88,9 @@ impl Pairs {
         candidates.extend((0..).zip(newest).filter(|(_, row)| others.has(*row)));
         // One step of all chains after the other: the rows' places in memory are far apart, and waited for together.
         while !candidates.is_empty() {
+            // No branch depends on these loads, so their cache misses overlap.
+            let links = candidates.iter().map(|(_, row)| others.link(*row));
+            std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
             candidates.retain_mut(|(seeker, row)| {
                 let link = others.link(*row);
                 let place = *seeker as usize;

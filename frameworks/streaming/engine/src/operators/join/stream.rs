@@ -300,6 +300,7 @@ impl Operator for StreamJoin {
         self.settle()?;
         self.give_expired(1 - port, END, output)?;
         self.sides[1 - port].kept.close();
+        self.sides[port].kept.seal();
         Ok(())
     }
 
