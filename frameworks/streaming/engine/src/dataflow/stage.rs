@@ -317,7 +317,10 @@ impl Stage {
             }
         }
         for Warning { reason, rows, first } in output.warnings.drain(..) {
-            self.shared.losses.borrow_mut().add(&self.name, reason, rows, || first);
+            self.shared.losses.borrow_mut().add(&self.name, reason, rows, || {
+                tracing::warn!(step = self.name, reason, first, "rows are incomplete");
+                first
+            });
         }
         self.output = output;
         for (port, batch) in passed.drain() {

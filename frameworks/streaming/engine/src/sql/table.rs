@@ -183,7 +183,11 @@ impl Planner {
             if !std::mem::replace(&mut reached[place], true) {
                 let node = &self.nodes[place];
                 let inputs = node.inputs.iter().enumerate();
-                open.extend(inputs.filter(|(port, _)| follows(&node.kind, *port)).map(|(_, input)| input));
+                open.extend(
+                    inputs
+                        .filter(|(port, _)| follows(&node.kind, *port))
+                        .map(|(_, input)| input),
+                );
             }
         }
         reached
@@ -204,7 +208,7 @@ impl Planner {
             };
             let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != Upserts::Applies;
             let streamed = self.reached(vec![node.inputs[0]], is_streamed);
-            if node.event_time.is_none() && self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
+            if self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
                 self.nodes[place].kind = Kind::Join {
                     left_keys: left_keys.clone(),
                     right_keys: right_keys.clone(),
