@@ -31,17 +31,21 @@ impl PlannerVersion {
 }
 
 thread_local! {
+    static STORED: Cell<bool> = const { Cell::new(false) };
     static VERSION: Cell<PlannerVersion> = const { Cell::new(PlannerVersion::CURRENT) };
 }
 
 /// Marks the script as that of a stored job. Unless it names a planner version, it is older than version 2.
 pub(crate) fn begin() {
+    STORED.set(true);
     VERSION.set(PlannerVersion::V1);
 }
 
-/// Whether the script has planner version 1. Checks that were added later do not refuse it.
+/// Whether a cluster's worker plans a job of version 1. Checks that were added later do not refuse it.
+///
+/// The workers of that version also read `ORDER BY 1` as a constant, and `FOR SYSTEM_TIME AS OF` as a plain lookup. Local runs did not.
 pub(crate) fn is_accepted() -> bool {
-    is_version_1()
+    STORED.get() && is_version_1()
 }
 
 pub(crate) fn set_planner_version(version: PlannerVersion) {

@@ -530,7 +530,7 @@ fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Exp
     let meant = time.as_column().and_then(|place| before.get(place));
     match meant.map_or(&time, |column| &column.expr).as_call() {
         Some((Function::Now, _)) => Ok(None),
-        _ if accepted::is_accepted() && accepted::is_version_1() => Ok(None),
+        _ if accepted::is_accepted() => Ok(None),
         _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
         _ => Err(Refusal::new(
             moment.span(),

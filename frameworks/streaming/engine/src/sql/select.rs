@@ -461,7 +461,7 @@ fn added(ast: &Ast) -> String {
 /// What is ordered by: a column by its number, or what it says of the result, or of the rows that this is made of.
 fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
     // Stored jobs of version 1 order by the number as a constant.
-    if let Some(place) = whole_number(ast).filter(|_| !(accepted::is_accepted() && accepted::is_version_1())) {
+    if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
         let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
         let message = || format!("there is no column {place}: there are {}", relation.shown().count());
         return column
