@@ -1,5 +1,7 @@
 //! Against Apache Kafka and its Java clients (`tests/kafka`). A broker takes seconds to start, so each test has many checks.
 
+mod debezium;
+mod postgres;
 mod records;
 mod security;
 mod transactions;
