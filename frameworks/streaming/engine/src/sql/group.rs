@@ -111,6 +111,10 @@ impl Planner {
         }
         let mut node = relation.node;
         let windowed = self.windowed(relation, &mut keys, &mut node, scope)?;
+        if keys.is_empty() && wanted.is_empty() && windowed.is_none() {
+            // A snapshot cannot hold a group without any column, which would be emitted again after a restart.
+            keys.push(Expr::literal(Value::Boolean(true)));
+        }
         if keys.iter().any(|key| uses(key, |column| column >= WINDOW_START)) {
             let message = "rows are grouped by window_start and window_end themselves, not by what is computed of them";
             return Err(Refusal::new(Span::empty(), message));

@@ -111,3 +111,12 @@ fn nested_exists_is_planned_once_at_each_level() {
     ))
     .unwrap();
 }
+
+#[test]
+fn an_uncorrelated_exists_has_a_key_that_snapshots_keep() {
+    let plan = sql::explain(&format!(
+        "{TABLES} INSERT INTO o SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b)"
+    ))
+    .unwrap();
+    assert!(plan.contains("o.in.distinct: group by TRUE"), "{plan}");
+}
