@@ -244,6 +244,7 @@ async fn start(
     let mesh = shell.during(connecting).await?.map_err(no_mesh)?;
     tracing::info!(job = assignment.job, attempt = assignment.attempt, index = assignment.index, peers = assignment.peers.len(), took = ?begun.elapsed(), "connected to all peers");
     shell.connect(mesh.control);
+    let begin = compute(assignment, mesh.data, tell, orders)?;
     let restored = shell.during(restored).await?;
     let restored = restored.map_err(|_| Over::because(Exit::Defect, "the thread that reads the snapshot has ended"))?;
     let (restore, state_version) = match restored? {
@@ -256,9 +257,10 @@ async fn start(
     };
     let (graph, planner) = build().map_err(|error: String| Over::because(Exit::Program, error))?;
     shell.computes(&graph, planner);
-    let build = Arc::new(move || build().map(|(graph, _)| graph));
+    let build: Arc<Build> = Arc::new(move || build().map(|(graph, _)| graph));
     tracing::info!(epoch = restore.epoch(), took = ?begun.elapsed(), "begins");
-    compute(assignment, mesh.data, restore, build, tell, orders)
+    let _ = begin.send((restore, build));
+    Ok(())
 }
 
 /// Reads the snapshot on a thread of its own.
@@ -293,15 +295,15 @@ fn no_mesh(error: MeshError) -> Over {
     }
 }
 
-/// Runs the dataflow on a thread of its own.
+/// Starts the thread of the dataflow, which waits for its state and graph on the returned channel.
+///
+/// The connections are read meanwhile: peers that have restored sooner send rows, and TCP ends a connection that takes none.
 fn compute(
     assignment: &Assignment,
     sockets: Vec<Option<DataStream>>,
-    restore: Restore,
-    build: Arc<Build>,
     tell: mpsc::UnboundedSender<Input>,
     orders: blocking::Receiver<Order>,
-) -> Result<(), Over> {
+) -> Result<blocking::Sender<(Restore, Arc<Build>)>, Over> {
     let defect = |error: String| Over::because(Exit::Defect, format!("cannot start the dataflow: {error}"));
     let (builders, guard): (_, Box<dyn std::any::Any + Send>) = if sockets.len() == 1 {
         CommunicationConfig::Thread.try_build().map_err(defect)?
@@ -320,11 +322,13 @@ fn compute(
         ..Settings::new(&*assignment.job, assignment.attempt)
     };
     let written = writer(assignment, &tell);
-    let once = Mutex::new(Some((restore, orders)));
+    let (begin, restored) = blocking::channel::<(Restore, Arc<Build>)>();
+    let once = Mutex::new(Some((restored, orders)));
     let config = timely::WorkerConfig::default();
     let guards = timely::execute::execute_from(builders, guard, config, move |worker| {
         let taken = once.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some((restore, orders)) = taken else { return };
+        let Some((restored, orders)) = taken else { return };
+        let Ok((restore, build)) = restored.recv() else { park() };
         let _ = tell.send(Input::Began(thread::current()));
         let (told, written) = (tell.clone(), written.clone());
         let hear = move |event| match event {
@@ -334,7 +338,7 @@ fn compute(
             }
             event => drop(told.send(Input::Dataflow(event))),
         };
-        let (build, troubled) = (Arc::clone(&build), tell.clone());
+        let troubled = tell.clone();
         let report = move |place: &str, text| {
             let place = place.to_owned();
             let _ = troubled.send(Input::Trouble { place, text });
@@ -344,14 +348,18 @@ fn compute(
             Err(fault) => End::Fault(fault),
         };
         let _ = tell.send(Input::DataflowEnded(end));
-        // The connections to the peers end with this thread; the process ends when all are done.
-        loop {
-            thread::park();
-        }
+        park();
     });
     // To drop them would be to wait for the threads.
     std::mem::forget(guards.map_err(defect)?);
-    Ok(())
+    Ok(begin)
+}
+
+/// Keeps the dataflow's thread until the process ends: the connections to the peers would end with it.
+fn park() -> ! {
+    loop {
+        thread::park();
+    }
 }
 
 fn writer(assignment: &Assignment, tell: &mpsc::UnboundedSender<Input>) -> blocking::Sender<WrittenEpoch> {

@@ -45,11 +45,12 @@ fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
     let mut job = Job::new(Some(rows), Some(rate));
     // Who was killed before it had connected is waited for.
     job.tuning.connect_ms = 3_000;
-    let mut kills = 0;
+    let (mut kills, mut grace_ms) = (0, 0);
+    let mut committed = 0;
     loop {
         let workers = 1 + dice.roll(3) as usize;
         job.begin(workers);
-        let at = Instant::now() + Duration::from_millis(20 + dice.roll(500));
+        let at = Instant::now() + Duration::from_millis(20 + grace_ms + dice.roll(500));
         let victim = dice.roll(workers as u64) as usize;
         while Instant::now() < at && !job.has_ended(victim) {
             std::thread::sleep(Duration::from_millis(1));
@@ -63,6 +64,9 @@ fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
             assert_eq!(job.rows(), expected(rows), "seed {seed} after {kills} kills");
             return kills;
         }
+        // A busy machine needs longer to get anywhere.
+        let before = std::mem::replace(&mut committed, job.current().epoch);
+        grace_ms = if committed > before { grace_ms / 2 } else { grace_ms + 100 };
         for (worker, exit) in exits.into_iter().enumerate() {
             let is_expected = match exit {
                 None => worker == victim,

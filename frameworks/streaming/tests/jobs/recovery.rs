@@ -189,3 +189,32 @@ fn a_store_that_never_answers_is_a_trouble() {
             .any(|trouble| trouble.text.contains("no byte was sent or received for 200ms"))
     });
 }
+
+#[test]
+fn a_worker_that_restores_for_long_takes_the_rows_of_its_peers() {
+    let mut job = Job::new(None, None);
+    let script = |rate: u64| {
+        format!(
+            "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', splits = 2, rate = {rate});
+             CREATE SINK o WITH (connector = 'blackhole') AS SELECT DISTINCT REPEAT('x', 1000) || CAST(n AS VARCHAR) AS x FROM s;"
+        )
+    };
+    job.sql = Some(script(10));
+    job.begin(2);
+    job.wait("a snapshot", |job| job.current().epoch > 0);
+    kill(&mut job);
+    let restored = job.current().epoch;
+
+    job.sql = Some(script(4_000));
+    job.stores_apart = true;
+    job.show_store(0);
+    job.begin(2);
+    job.wait("worker 1 to be slow", |job| {
+        let troubles = job.status(0).map(|status| status.troubles).unwrap_or_default();
+        troubles
+            .iter()
+            .any(|trouble| (trouble.worker, &*trouble.place) == (1, "restore"))
+    });
+    job.show_store(1);
+    job.wait("a commit", |job| job.current().epoch > restored);
+}
