@@ -12,6 +12,9 @@ use proffer_proto::permissions::refusal;
 use proffer_proto::v1::scheduler::event::Ask;
 use serde_json::json;
 
+/// What a caller sees in place of contents that it may not [read](Asker::reads_in).
+pub const HIDDEN: &str = "hidden";
+
 /// The caller of a request to a scheduler. Handlers take it as an argument, or find it among the request's extensions.
 ///
 /// For most schedulers the masters and the control port have checked the request against the framework's roles. A

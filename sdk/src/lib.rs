@@ -117,6 +117,7 @@ pub mod program;
 mod publisher;
 mod reconcile;
 mod requests;
+mod roles;
 mod scheduler;
 pub mod state;
 pub mod task;
@@ -126,7 +127,7 @@ pub mod wishes;
 #[cfg(feature = "yaml")]
 pub mod yaml;
 
-pub use asker::{Asker, Forbidden, RunAs};
+pub use asker::{Asker, Forbidden, HIDDEN, RunAs};
 pub use calls::{CallError, Calls, STREAM_ID_METADATA};
 pub use cluster_channel::Line;
 pub use connection::{Disconnected, Events, SubscribeRejected, connect, connect_with};
@@ -138,7 +139,9 @@ pub use masters::{DEFAULT_PORT, InvalidMasters, LEADER_METADATA, Masters, Unreac
 pub use pod::Pod;
 pub use proffer_proto as proto;
 pub use publisher::Publisher;
+#[allow(deprecated)]
 pub use requests::hide_contents;
+pub use roles::Roles;
 pub use scheduler::{Context, Offers, Options, Scheduler, Sender, Stopper};
 pub use state::State;
 pub use task::Task;

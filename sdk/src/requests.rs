@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 
-use crate::asker::Asker;
+use crate::asker::{Asker, HIDDEN};
 use crate::calls::build;
 use crate::packed::{GZIP, WHOLE_BYTES_MAX, pack};
 use crate::scheduler::Outbox;
@@ -20,11 +20,9 @@ const ANSWER_BYTES_MAX: usize = 15 << 20;
 /// Shorter answers are not packed.
 const PACKED_MIN: usize = 64 << 10;
 
-/// What callers see of contents that they may not read.
-const HIDDEN: &str = "hidden";
-
 /// Hides contents in JSON answers to callers who may only see how things are: all text in fields of these names, wherever they are. For
 /// [`from_fn`](axum::middleware::from_fn).
+#[deprecated = "ignores the role of a workload; check `Asker::reads_in` in the handler, and replace contents with `HIDDEN`"]
 pub async fn hide_contents(fields: &[&str], request: Request<Body>, next: Next) -> Response {
     let hides = request.extensions().get::<Asker>().is_some_and(|asker| !asker.reads);
     let answer = next.run(request).await;

@@ -1,4 +1,4 @@
-//! Limits on what a YAML text expands to. Needs the feature `yaml`.
+//! A reader of YAML with limits on what a text expands to. Needs the feature `yaml`.
 //!
 //! `serde_yaml_ng` expands aliases without a bound, and takes quadratic time for nested brackets. [`check_limits`] reads the text
 //! first, as a stream of events. It uses the same parser, libyaml, so both see the same structure.
@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use libyaml::{Encoding, Event, ParserBuilder};
 use proffer_proto::Rejection;
+use serde::de::DeserializeOwned;
 
 /// The most keys, values, lists and maps, with aliases expanded.
 pub const NODES_MAX: usize = 100_000;
@@ -30,6 +31,41 @@ const NUL_ESCAPES: [(&str, &str); 5] = [
 struct Size {
     nodes: usize,
     bytes: usize,
+}
+
+/// Why a text was not read.
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    /// It exceeds a limit.
+    #[error(transparent)]
+    Limit(#[from] Rejection),
+    /// It is not YAML, or not of the wanted type.
+    #[error("{message}")]
+    Invalid {
+        /// What is wrong, and where.
+        message: String,
+        /// The line, from 1, where it is known.
+        line: Option<usize>,
+    },
+}
+
+/// Deserializes a text that passes [`check_limits`].
+///
+/// ```
+/// use proffer_sdk::yaml::{YamlError, from_str};
+///
+/// assert_eq!(from_str::<Vec<u8>>("[&a 1, *a]").unwrap(), [1, 1]);
+/// assert!(matches!(from_str::<Vec<u8>>("- 1\n- x"), Err(YamlError::Invalid { line: Some(2), .. })));
+/// ```
+///
+/// # Errors
+/// It exceeds a limit, or is invalid.
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
+    check_limits(text)?;
+    serde_yaml_ng::from_str(text).map_err(|error| YamlError::Invalid {
+        message: error.to_string(),
+        line: error.location().map(|location| location.line()),
+    })
 }
 
 /// Checks a text before it is deserialized. A syntax error ends the check, and is left for the deserializer to report.

@@ -1,11 +1,11 @@
 //! The shell around the plan: events of the cluster and requests of users go in, and its effects are carried out.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use proffer_proto::v1::scheduler::{Call, OfferConstraints};
 use proffer_proto::v1::{FrameworkId, InverseOffer, OperationStatus, TaskId, TaskStatus};
-use proffer_sdk::{Context, KnownTask, Offers, Scheduler};
+use proffer_sdk::{Context, KnownTask, Offers, Roles, Scheduler};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -39,7 +39,6 @@ use check_output::CheckOutputs;
 use clock::Clock;
 use leaving::Asked;
 pub(crate) use listening::{listen, poll_interval};
-pub(crate) use roles::Roles;
 use stalls::Stalls;
 pub(crate) use stalls::heartbeats;
 
@@ -77,6 +76,10 @@ pub struct Services {
     /// Inverse offers that were not answered yet.
     asked: Asked,
     roles: Roles,
+    /// The subscribed roles that are not suppressed.
+    active_roles: BTreeSet<String>,
+    /// Whether offer constraints are sent. They are only hints, so they are left out after a refused update.
+    sends_constraints: bool,
     check_outputs: CheckOutputs,
     /// What the master was told of the agents that are of use.
     constraints: Option<OfferConstraints>,
@@ -136,7 +139,7 @@ impl Services {
         catalogue.send_replace(Catalogue::of(
             &plan,
             &versions,
-            &roles.default,
+            roles.own(),
             recovered.framework_id,
             false,
             &counts,
@@ -158,6 +161,8 @@ impl Services {
             deferred: VecDeque::new(),
             asked: Asked::new(),
             roles,
+            active_roles: BTreeSet::new(),
+            sends_constraints: true,
             check_outputs: CheckOutputs::default(),
             constraints: None,
             alarm: None,
@@ -322,13 +327,13 @@ impl Scheduler for Services {
             .enumerate()
             .filter(|(index, effect)| !matches!(effect, Effect::Revive | Effect::Suppress) || Some(*index) == demand);
         let effects = effects.map(|(_, effect)| effect).collect();
-        self.restore_roles(context).await;
+        self.update_roles(context).await;
         self.carry_out(context, effects);
         self.finish(context).await;
     }
 
     async fn reregistered(&mut self, context: &mut Context<Message>) {
-        self.restore_roles(context).await;
+        self.update_roles(context).await;
         // A new subscription begins without demand.
         if self.missing().next().is_some() {
             self.ask(context);
@@ -439,7 +444,7 @@ impl Scheduler for Services {
             Message::Agents(agents) => self.refresh(context, &agents),
             Message::Heartbeat => {
                 self.heartbeat(context);
-                self.check_roles(context).await;
+                self.update_roles(context).await;
             }
             Message::Wake => self.step(context, Input::Tick),
         }
@@ -448,7 +453,8 @@ impl Scheduler for Services {
 
     async fn rejected(&mut self, _context: &mut Context<Message>, call: &Call, _reason: &str) {
         if call.update_framework.is_some() {
-            self.update_refused();
+            self.roles.update_refused();
+            self.sends_constraints = false;
         }
     }
 

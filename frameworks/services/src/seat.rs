@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use axum::serve::ListenerExt as _;
 use proffer_sdk::program::{self, Program, Turn, insist};
 use proffer_sdk::state::State;
-use proffer_sdk::{Driver, Options};
+use proffer_sdk::{Driver, Options, Roles};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::discovery::Known;
-use crate::scheduler::{self, Roles, Services};
+use crate::scheduler::{self, Services};
 use crate::store::{Recovered, Store};
 use crate::{
     Catalogue, ChangeError, Config, Error, Place, Remote, RequestError, ServiceSpec, control, discovery, dns, subjects,

@@ -3,14 +3,12 @@
 //! A worker's error can quote a URL with its password, a statement or a row, so its free text is replaced whole. Subjects, events
 //! and the scheduler's log get only what passes through here.
 
+use proffer_sdk::HIDDEN;
+
 use crate::assignment::Savepoint;
 use crate::report::Status;
+use crate::scheduler::record::Record;
 use crate::scheduler::{JobSpec, JobStatus, Outcome};
-
-/// The replacement of a value.
-const HIDDEN: &str = "hidden";
-/// The start of the failure of a launch that the master refused. The master's reason can quote the task.
-pub(crate) const LAUNCH_REFUSED: &str = "the master refuses to launch it: ";
 
 /// Returns a job without SQL, environment, arguments, URIs, snapshot paths and the error texts of its workers.
 pub(crate) fn job(job: &JobStatus) -> JobStatus {
@@ -18,11 +16,13 @@ pub(crate) fn job(job: &JobStatus) -> JobStatus {
     let mut job = job.clone();
     let history = job.versions.history.iter_mut().map(|version| &mut version.spec);
     history.chain([&mut job.versions.spec]).for_each(spec);
-    if let Some(text) = &mut job.last_failure {
-        *text = failure(name, text);
-    }
-    if let Some(Outcome::Failed(text)) = &mut job.outcome {
-        *text = failure(name, text);
+    let (last, summary) = (job.last_failure.clone(), job.failure_summary.clone());
+    let reason = match &mut job.outcome {
+        Some(Outcome::Failed(reason)) => Some(reason),
+        _ => None,
+    };
+    for text in job.last_failure.iter_mut().chain(reason) {
+        *text = failure(name, text, last.as_deref().zip(summary.as_deref()));
     }
     savepoints(&mut job.savepoints);
     job.report.iter_mut().for_each(report);
@@ -37,18 +37,22 @@ pub(crate) fn report(report: &mut Status) {
     }
 }
 
-/// Returns a failure without the part that a worker wrote. The scheduler's own words and a task's status message remain.
-///
-/// Failures are stored as text, also by earlier releases, so this goes by their form: a worker's part follows `worker N: `.
-pub(crate) fn failure(name: &str, text: &str) -> String {
-    let of_worker = text.match_indices("worker ").find_map(|(at, word)| {
-        let rest = text[at + word.len()..].trim_start_matches(|c: char| c.is_ascii_digit());
-        rest.strip_prefix(": ")
-    });
-    let of_worker = of_worker.filter(|rest| !rest.starts_with("TASK_"));
-    match text.strip_prefix(LAUNCH_REFUSED).or(of_worker) {
-        Some(rest) => format!("{}{}", &text[..text.len() - rest.len()], hint(name)),
-        None => text.to_owned(),
+/// Returns a text of a job's record without the error that it may quote.
+pub(crate) fn failure_of(record: &Record, text: &str) -> String {
+    failure(
+        record.name(),
+        text,
+        record.last_failure.as_deref().zip(record.failure_summary.as_deref()),
+    )
+}
+
+/// Replaces the last failure, at the end of a text, with its summary. Any other text is replaced whole.
+fn failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
+    match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
+        _ if text.is_empty() => String::new(),
+        Some((_, last, summary)) if last == summary => text.to_owned(),
+        Some((start, _, summary)) => format!("{start}{summary}: {}", hint(name)),
+        None => hint(name),
     }
 }
 
@@ -77,36 +81,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::report::LastWords;
-    use crate::scheduler::failures::Failure;
-
-    fn said(text: &str) -> String {
-        let words = LastWords {
-            attempt: 1,
-            worker: 12,
-            code: 71,
-            text: text.to_owned(),
-            at_ms: 0,
-        };
-        Failure::said(&words).text
-    }
 
     #[test]
-    fn a_failure_keeps_only_the_words_of_the_scheduler_and_the_agent() {
+    fn only_the_summary_of_a_failure_remains() {
         let hint = hint("clicks");
-        let error = said("cannot post to http://anna:MARKER@host: worker 1: TASK_FAILED");
-        assert_eq!(failure("clicks", &error), format!("worker 12: {hint}"));
-        let last = "5 attempts in a row failed; the last: ";
-        let repeated = failure("clicks", &format!("{last}{error}"));
-        assert_eq!(repeated, format!("{last}worker 12: {hint}"));
-        let refused = failure("clicks", &format!("{LAUNCH_REFUSED}`value` is MARKER"));
-        assert_eq!(refused, format!("{LAUNCH_REFUSED}{hint}"));
-        for public in [
-            "worker 0: TASK_FAILED: out of memory",
-            "worker 0 was launched on a1, and nothing was heard of it for 3000 ms",
-        ] {
-            assert_eq!(failure("clicks", public), public);
-        }
+        let error = "worker 12: TASK_FAILED: cannot post to http://anna:MARKER@host";
+        let last = Some((error, "worker 12"));
+        assert_eq!(failure("clicks", error, last), format!("worker 12: {hint}"));
+        let repeated = failure("clicks", &format!("5 attempts failed; the last: {error}"), last);
+        assert_eq!(repeated, format!("5 attempts failed; the last: worker 12: {hint}"));
+        let public = "worker 0: TASK_FAILED: out of memory";
+        assert_eq!(failure("clicks", public, Some((public, public))), public);
+        // An earlier failure, and one that an earlier release stored.
+        assert_eq!(failure("clicks", error, Some((public, public))), hint);
+        assert_eq!(failure("clicks", error, None), hint);
     }
 
     #[test]
@@ -125,7 +113,7 @@ mod tests {
             "version": 2, "at_ms": 0, "program_version": 2, "spec": spec,
             "history": [{"version": 1, "at_ms": 0, "spec": spec}],
             "phase": "ended", "workers_wanted": 1, "ends": false, "restarts": 1, "committed": 1,
-            "last_failure": said("MARKER"), "outcome": {"failed": said("MARKER")},
+            "last_failure": "worker 1: MARKER", "failure_summary": "worker 1", "outcome": {"failed": "worker 1: MARKER"},
             "savepoints": savepoints, "report": report,
         });
         let redacted = job(&serde_json::from_value(status).unwrap());

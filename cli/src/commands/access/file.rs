@@ -80,16 +80,14 @@ fn read(file: &Path) -> Result<String, Failure> {
 }
 
 fn parse(file: &Path, text: &str) -> Result<Entries, Failure> {
-    yaml::check_limits(text)
-        .map_err(|error| Failure::new(FailureKind::Usage, format!("{}: {error}", file.display())))?;
-    serde_yaml_ng::from_str::<Option<Entries>>(text)
-        .map(Option::unwrap_or_default)
-        .map_err(|error| {
-            let line = error
-                .location()
-                .map_or(String::new(), |place| format!(":{}", place.line()));
-            Failure::new(FailureKind::Usage, format!("{}{line}: {error}", file.display()))
-        })
+    let entries = yaml::from_str::<Option<Entries>>(text).map_err(|error| {
+        let line = match &error {
+            yaml::YamlError::Invalid { line: Some(line), .. } => format!(":{line}"),
+            _ => String::new(),
+        };
+        Failure::new(FailureKind::Usage, format!("{}{line}: {error}", file.display()))
+    });
+    entries.map(Option::unwrap_or_default)
 }
 
 /// The line of the entry that a rejection names by its index.

@@ -59,7 +59,7 @@ fn top_level(role: &str) -> &str {
 impl Services {
     /// The role that owns a name: that of the service, also while it stops, or that of the volumes which it has left.
     pub(super) fn owner(&self, id: &str) -> Option<&str> {
-        let default = self.roles.default.as_str();
+        let default = self.roles.own();
         let service = self
             .plan
             .services()
@@ -101,7 +101,7 @@ impl Services {
             if let Some(known) = &mut known {
                 marathon::same_application(&known.current.spec, spec)?;
                 if spec.role.is_some() {
-                    known.pin_role(&self.roles.default);
+                    known.pin_role(self.roles.own());
                 }
             }
             self.check_totals(spec)?;
@@ -116,7 +116,7 @@ impl Services {
             let spec = &after.current.spec;
             self.check_role(asker, spec)?;
             if let Some(user) = self.host_user(context, asker, spec).await? {
-                asker.run_as(spec.role_or(&self.roles.default), Some(&user), Some(&user))?;
+                asker.run_as(spec.role_or(self.roles.own()), Some(&user), Some(&user))?;
             }
             self.check_totals(spec)?;
             if spec.instances > current.current.spec.instances {
@@ -132,7 +132,7 @@ impl Services {
 
     /// The scheduler's own role is stored only if it was named, so that older schedulers can read the service.
     fn fill_in_role(&self, asker: &Asker, spec: &mut ServiceSpec) -> Result<(), ChangeError> {
-        let default = self.roles.default.as_str();
+        let default = self.roles.own();
         let owner = self.owner(&spec.id);
         let visible = owner.filter(|role| asker.lists_in(role));
         let role = spec
@@ -153,7 +153,7 @@ impl Services {
 
     /// A move needs `run` for both roles, and cannot take volumes along.
     fn check_role(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), ChangeError> {
-        let default = self.roles.default.as_str();
+        let default = self.roles.own();
         let role = spec.role_or(default);
         asker.require(Right::Run, role)?;
         if let Some(owner) = self.owner(&spec.id).filter(|owner| *owner != role) {
@@ -190,7 +190,7 @@ impl Services {
             return Ok(());
         };
         let named = spec.user_of(None);
-        let granted = asker.run_as(spec.role_or(&self.roles.default), named, Some(&user))?;
+        let granted = asker.run_as(spec.role_or(self.roles.own()), named, Some(&user))?;
         if named.is_none() {
             let has_image = spec.images().any(|image| image.is_some());
             let field = if has_image { &mut spec.host_user } else { &mut spec.user };
@@ -213,13 +213,18 @@ impl Services {
             Some(user) => Ok(Some(user.to_owned())),
             // The administrator and the callers of an open cluster may use every user, so the masters need not be asked.
             None if asker.name().is_none() => Ok(Some(ROOT.to_owned())),
-            None => self.roles.user(context).await.map(Some).ok_or(ChangeError::NoMaster),
+            None => self
+                .roles
+                .user(context)
+                .await
+                .map(Some)
+                .map_err(|_| ChangeError::NoMaster),
         }
     }
 
     /// An affinity counts only instances of the same role, because it would reveal where others run.
     fn check_affinities(&self, asker: &Asker, spec: &ServiceSpec) -> Result<(), Rejection> {
-        let role = spec.role_or(&self.roles.default);
+        let role = spec.role_or(self.roles.own());
         for (index, affinity) in spec.affinity.iter().enumerate() {
             if let AffinityTo::Service { service } = &affinity.to
                 && *service != spec.id
@@ -237,7 +242,7 @@ impl Services {
 
     /// Checks the limits of the whole scheduler, if the change adds to what they count.
     fn check_totals(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
-        let default = self.roles.default.as_str();
+        let default = self.roles.own();
         let role = spec.role_or(default);
         let mut roles = self.roles_in_use();
         if roles.insert(role) {
@@ -258,18 +263,11 @@ impl Services {
 
     /// Refuses a role or a user that the scheduler's own credential lacks.
     async fn check_credential(&mut self, spec: &ServiceSpec) -> Result<(), ChangeError> {
-        let role = spec.role_or(&self.roles.default).to_owned();
+        let role = spec.role_or(self.roles.own()).to_owned();
         let has_command = spec.images().any(|image| image.is_none());
         let user = spec.user_of(None).filter(|_| has_command);
-        if user.is_none() && self.roles.subscribed.contains(&role) {
-            return Ok(());
-        }
-        self.roles.refresh().await;
-        let refusal = self
-            .roles
-            .role_refusal(&role)
-            .or_else(|| self.roles.user_refusal(user?));
-        refusal.map_or(Ok(()), |refusal| Err(ChangeError::Forbidden(refusal)))
+        let authorized = self.roles.authorize(&role, user).await;
+        authorized.map_err(|forbidden| ChangeError::Forbidden(super::roles::refusal(forbidden)))
     }
 }
 

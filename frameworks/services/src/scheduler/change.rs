@@ -189,8 +189,7 @@ impl Services {
             return false;
         };
         // Only a failed move is undone. A later update must not put the service into a role that its author may lack.
-        let role =
-            |version: Option<&Version>| version.map(|version| version.spec.role_or(&self.roles.default).to_owned());
+        let role = |version: Option<&Version>| version.map(|version| version.spec.role_or(self.roles.own()).to_owned());
         let role_of_target = role(versions.revert_target());
         if role_of_target != role(Some(&versions.current)) && role_of_target != role(versions.history.last()) {
             return false;
@@ -269,20 +268,20 @@ impl Services {
         };
         tracing::info!(
             service = id,
-            role = versions.current.spec.role_or(&self.roles.default),
+            role = versions.current.spec.role_or(self.roles.own()),
             instances = versions.current.spec.instances,
             version,
             instance_version = accepted.instance_version,
             "service wanted"
         );
         let put = put_of(&versions);
-        let role = versions.current.spec.role_or(&self.roles.default);
+        let role = versions.current.spec.role_or(self.roles.own());
         let has_moved = self.owner(&id).is_some_and(|owner| owner != role);
         if has_moved {
             self.check_outputs.remove(&id);
         }
         self.versions.insert(id, versions);
-        self.roles.constrains = true;
+        self.sends_constraints = true;
         self.step(context, Input::Put(Box::new(put)));
         self.update_roles(context).await;
         if has_moved {

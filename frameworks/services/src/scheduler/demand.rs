@@ -18,7 +18,7 @@ impl Services {
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         // Volumes are on agents of their own, which need not be what new instances want.
         let doomed = self.plan.homes().doomed();
-        let mut with_volumes: BTreeSet<&str> = doomed.map(|home| home.role_or(&self.roles.default)).collect();
+        let mut with_volumes: BTreeSet<&str> = doomed.map(|home| home.role_or(self.roles.own())).collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
             missing.entry(role).or_default().push((&service.spec, count));
@@ -26,7 +26,7 @@ impl Services {
         }
         missing.retain(|role, _| active.contains(*role) && !with_volumes.contains(role));
         let mut constraints: Option<OfferConstraints> = None;
-        for (role, specs) in missing.iter().filter(|_| self.roles.constrains) {
+        for (role, specs) in missing.iter().filter(|_| self.sends_constraints) {
             if let Some(own) = placement::constraints(role, specs.iter().map(|(spec, _)| *spec)) {
                 let all = constraints.get_or_insert_default();
                 all.role_constraints.extend(own.role_constraints);
@@ -43,27 +43,27 @@ impl Services {
         }
         context.request(demand);
         context.revive_roles(active.iter().cloned().collect());
-        let idle: Vec<String> = self.roles.subscribed.difference(&active).cloned().collect();
+        let idle: Vec<String> = self.roles.subscribed().difference(&active).cloned().collect();
         if !idle.is_empty() {
             context.suppress_roles(idle);
         }
-        self.roles.active = active;
+        self.active_roles = active;
     }
 
     pub(super) fn suppress(&mut self, context: &mut Context<Message>) {
-        self.roles.active.clear();
+        self.active_roles.clear();
         context.suppress();
     }
 
     /// Suppresses the roles that have what they need, while others still wait.
     pub(super) fn suppress_idle_roles(&mut self, context: &mut Context<Message>) {
-        if self.roles.active.is_empty() || self.roles_in_use().len() == 1 {
+        if self.active_roles.is_empty() || self.roles_in_use().len() == 1 {
             return;
         }
         let in_need = self.roles_in_need();
-        let idle: Vec<String> = self.roles.active.difference(&in_need).cloned().collect();
+        let idle: Vec<String> = self.active_roles.difference(&in_need).cloned().collect();
         if !idle.is_empty() {
-            self.roles.active.retain(|role| in_need.contains(role));
+            self.active_roles.retain(|role| in_need.contains(role));
             context.suppress_roles(idle);
         }
     }
@@ -72,9 +72,9 @@ impl Services {
     fn roles_in_need(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
-        let doomed = self.plan.homes().doomed().map(|home| home.role_or(&self.roles.default));
+        let doomed = self.plan.homes().doomed().map(|home| home.role_or(self.roles.own()));
         let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(doomed).collect();
-        let subscribed = roles.into_iter().filter(|role| self.roles.subscribed.contains(*role));
+        let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()
     }
 }

@@ -64,10 +64,7 @@ impl Services {
         let mut by_role: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
         for offer in offers.iter() {
             let role = offer.allocation_info.as_ref().and_then(|info| info.role.as_deref());
-            by_role
-                .entry(role.unwrap_or(&self.roles.default))
-                .or_default()
-                .push(offer);
+            by_role.entry(role.unwrap_or(self.roles.own())).or_default().push(offer);
         }
         let mut answer = Answer::default();
         let is_one_role = by_role.len() == 1;
@@ -162,7 +159,7 @@ impl Services {
 
     fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
         let doomed = self.plan.homes().doomed();
-        for home in doomed.filter(|home| home.role_or(&self.roles.default) == role) {
+        for home in doomed.filter(|home| home.role_or(self.roles.own()) == role) {
             let Some(offers) = agents.get(home.machine.agent_id.as_str()) else {
                 continue;
             };
@@ -310,7 +307,7 @@ impl Services {
     }
 
     pub(super) fn role_of<'a>(&'a self, service: &'a Service) -> &'a str {
-        service.spec.role_or(&self.roles.default)
+        service.spec.role_or(self.roles.own())
     }
 }
 

@@ -45,13 +45,13 @@ impl Services {
         let mut catalogue = Catalogue::of(
             &self.plan,
             &self.versions,
-            &self.roles.default,
+            self.roles.own(),
             framework_id,
             context.is_connected(),
             &self.counts,
         );
         for service in catalogue.services.values_mut() {
-            service.blocked = self.roles.role_refusal(&service.role);
+            service.blocked = self.roles.check(&service.role).err().map(super::roles::refusal);
             self.check_outputs.show(service);
         }
         self.catalogue.send_if_modified(|current| {

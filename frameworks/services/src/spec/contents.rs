@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use proffer_proto::redact;
+use proffer_sdk::HIDDEN;
 
 use super::{Artifact, Probe, Run, ServiceSpec};
-
-/// What replaces a hidden text.
-const HIDDEN: &str = "hidden";
 
 impl ServiceSpec {
     /// Reduces it to what `list` shows.

@@ -1,7 +1,7 @@
 //! Reads a text: by a reader of JSON where it begins as JSON does, by one of YAML else.
 
 use proffer_proto::{Rejection, expansion};
-use proffer_sdk::yaml;
+use proffer_sdk::yaml::{self, YamlError};
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize as _, de};
 use serde_json::Value;
@@ -34,14 +34,14 @@ impl<'a> Document<'a> {
             Some(Err(error)) => Some(error),
             None => None,
         };
-        yaml::check_limits(text)?;
-        let error = match serde_yaml_ng::from_str(text) {
+        let error = match yaml::from_str(text) {
             Ok(value) => {
                 return Ok(Self {
                     value,
                     yaml: Some(text),
                 });
             }
+            Err(YamlError::Limit(rejection)) => return Err(rejection),
             Err(error) => error,
         };
         // YAML has braces and brackets, too, but names without quotes.

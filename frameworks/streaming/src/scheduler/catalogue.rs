@@ -46,6 +46,9 @@ pub struct JobStatus {
     pub restarts: u64,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<String>,
+    /// The part of it that callers without `read` may see.
+    #[serde(default)]
+    pub failure_summary: Option<String>,
     /// For how long it did not run when it was last interrupted.
     pub last_gap_ms: Option<u64>,
     /// How it ended, if it did.
@@ -89,6 +92,7 @@ impl JobStatus {
             attempt,
             restarts: record.restarts,
             last_failure: record.last_failure.clone(),
+            failure_summary: record.failure_summary.clone(),
             last_gap_ms: record.last_gap_ms,
             outcome: record.outcome.clone(),
             ended_ms: record.ended_ms,

@@ -101,7 +101,7 @@ impl Streaming {
             let role = cleanup.spec.role_or(&self.config.role).to_owned();
             let workers_run = cleanup.workers.iter().any(|task| context.tasks().get(task).is_some());
             let is_due = now >= cleanup.not_before && (!workers_run || now >= cleanup.since + WORKERS_TIMEOUT_MS);
-            if cleanup.task.is_none() && is_due && self.roles.contains(&role) {
+            if cleanup.task.is_none() && is_due && self.roles.subscribed().contains(&role) {
                 cleanup.task = self.launch_cleanup(context, &cleanup, &role);
                 used |= cleanup.task.is_some();
                 waiting.extend(cleanup.task.is_none().then_some(role));

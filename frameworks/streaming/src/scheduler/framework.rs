@@ -1,13 +1,13 @@
 //! The shell around the jobs: events of the cluster and requests of users go in, and what has to be done about them is done.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use proffer_sdk::proto::v1::scheduler::{Call, call};
 use proffer_sdk::proto::v1::task_status::{Reason, Source};
 use proffer_sdk::proto::v1::{FrameworkId, InverseOffer, Offer, OfferId, TaskStatus};
-use proffer_sdk::{Asker, Context, Framework, KnownTask, Offers, Scheduler};
+use proffer_sdk::{Asker, Context, Framework, KnownTask, Offers, Roles, Scheduler};
 use proffer_stream_engine::job_id;
 use tokio::sync::{oneshot, watch};
 
@@ -69,7 +69,6 @@ pub enum Message {
 #[derive(Debug)]
 pub struct Streaming {
     pub(super) config: Config,
-    pub(super) framework: Framework,
     pub(super) store: Store,
     clock: Clock,
     /// The time of the last tick.
@@ -97,12 +96,7 @@ pub struct Streaming {
     pub(super) shortfalls: HashMap<String, Shortfall>,
     /// Agents that are going to be taken away, with the inverse offers that were not answered yet.
     leaving: BTreeMap<String, Vec<OfferId>>,
-    /// The roles of the subscription.
-    pub(super) roles: BTreeSet<String>,
-    /// The permissions of the scheduler's own credential, once they are known.
-    pub(super) permissions: Option<Asker>,
-    /// The earliest time at which a missing role makes the scheduler ask for its permissions again.
-    pub(super) recheck_at: Millis,
+    pub(super) roles: Roles,
 }
 
 impl Streaming {
@@ -137,9 +131,8 @@ impl Streaming {
             jobs.insert(name, job);
         }
         let streaming = Self {
-            roles: BTreeSet::from([config.role.clone()]),
+            roles: Roles::new(&config.role, framework, config.masters.clone()),
             config,
-            framework,
             store,
             ticked_at: clock.now(),
             clock,
@@ -154,8 +147,6 @@ impl Streaming {
             reserved: HashMap::new(),
             offered_role: None,
             turns: Turns::default(),
-            permissions: None,
-            recheck_at: 0,
             is_placing: false,
             silent: SilentAgents::default(),
             shortfalls: HashMap::new(),
@@ -184,10 +175,11 @@ impl Streaming {
         happens(job, now, &mut effects);
         let phase = job.phase();
         if phase != before {
-            let why = job.record().last_failure.as_ref().map(|why| redact::failure(name, why));
+            let redacted = |why| redact::failure_of(job.record(), why);
+            let why = job.record().last_failure.as_deref().map(redacted);
             tracing::info!(job = name, ?phase, last_failure = why, "job");
             if let Some((kind, why)) = reports::event(job, before) {
-                context.report(kind, name, &redact::failure(name, why));
+                context.report(kind, name, &redacted(why));
             }
         }
         if let Some(trouble) = job.trouble().filter(|_| !was_troubled) {
@@ -495,8 +487,7 @@ impl Scheduler for Streaming {
                 asker,
                 answer,
             } => {
-                let framework_id = context.framework_id().cloned();
-                let changed = match self.authorize(framework_id, &asker, &name, &mut change).await {
+                let changed = match self.authorize(context, &asker, &name, &mut change).await {
                     Ok(()) => self.change(context, &name, change).await.map_err(Refusal::from),
                     Err(refusal) => Err(refusal),
                 };
@@ -568,10 +559,7 @@ impl Scheduler for Streaming {
 
     async fn rejected(&mut self, context: &mut Context<Message>, call: &Call, reason: &str) {
         if call.update_framework.is_some() {
-            // A role was revoked since the scheduler last asked.
-            let recheck_at = self.recheck_at;
-            self.reset_roles(context);
-            (self.permissions, self.recheck_at) = (None, recheck_at);
+            self.roles.update_refused();
         }
         let gang = call.accept.as_ref().and_then(|accept| accept.gang.as_ref());
         let Some((name, _)) = gang.and_then(|gang| gang.id.split_once('.')) else {

@@ -347,6 +347,7 @@ impl Job {
         self.interrupted.get_or_insert(now);
         self.record.restarts += 1;
         self.record.last_failure = Some(failure.text.clone());
+        self.record.failure_summary = Some(failure.text.clone());
         effects.push(Effect::Keep);
         self.failures.count(number, &failure, ran_ms);
         if !self.give_up(now, &failure, effects) {

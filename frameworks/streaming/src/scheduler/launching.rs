@@ -52,7 +52,7 @@ impl Streaming {
                     let offers = self.reserved.remove(&name).unwrap_or_default();
                     self.launch(context, &name, places, offers, SUCCESSION).await;
                 }
-                _ if !self.roles.contains(&role) => {
+                _ if !self.roles.subscribed().contains(&role) => {
                     if let Some(why) = self.missing_grant(&role) {
                         self.shortfalls.insert(name.clone(), Shortfall::because(now, why));
                         self.publish(&name);

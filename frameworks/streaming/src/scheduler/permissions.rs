@@ -3,21 +3,14 @@
 //! The masters check tasks against the scheduler's credential only. So the scheduler checks each job against its caller, after the
 //! role and the Unix user are filled in.
 
-use std::time::Duration;
-
-use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::causes::with_causes;
 use proffer_sdk::proto::roles;
-use proffer_sdk::proto::v1::FrameworkId;
-use proffer_sdk::{Asker, CallError, Forbidden};
+use proffer_sdk::{Asker, CallError, Context, Forbidden};
 
 use super::change::{Change, ChangeError};
-use super::framework::Streaming;
+use super::framework::{Message, Streaming};
 use super::spec::JobSpec;
-
-/// The timeout of a question to the masters.
-const MASTERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a caller's change was not made.
 #[derive(Debug, thiserror::Error)]
@@ -28,8 +21,8 @@ pub enum Refusal {
     /// The scheduler's own credential lacks a permission.
     #[error("the scheduler cannot run this job: {0}")]
     NotServed(Forbidden),
-    /// The masters did not answer a question about permissions.
-    #[error("cannot ask the masters for the scheduler's permissions: {}", with_causes(.0))]
+    /// The masters did not answer the question for the framework's user.
+    #[error("cannot ask the masters for the scheduler's user: {}", with_causes(.0))]
     Masters(CallError),
     /// The change is permitted, and failed.
     #[error(transparent)]
@@ -40,7 +33,7 @@ impl Streaming {
     /// Checks a change, and fills in the role and the user of its specification.
     pub(super) async fn authorize(
         &mut self,
-        framework_id: Option<FrameworkId>,
+        context: &mut Context<Message>,
         asker: &Asker,
         name: &str,
         change: &mut Change,
@@ -57,7 +50,7 @@ impl Streaming {
                 spec.validate().map_err(ChangeError::from)?;
                 // A caller without a name is the administrator, or in an open cluster, and may run as any user.
                 let inherited = match asker.name() {
-                    Some(_) if spec.image.is_none() => Some(self.framework_user(framework_id).await?),
+                    Some(_) if spec.image.is_none() => Some(self.roles.user(context).await.map_err(Refusal::Masters)?),
                     _ => None,
                 };
                 fill_in(spec, existing.as_ref(), asker, &default_role, inherited.as_deref())?;
@@ -72,35 +65,9 @@ impl Streaming {
             (Change::Restart(_) | Change::Rescale(_), Some(existing)) => existing,
             (Change::Drain | Change::Stop | Change::Cancel | Change::Forget, Some(_)) => return Ok(()),
         };
-        let own = self.refresh_permissions().await.map_err(Refusal::Masters)?;
         let user = spec.user.as_deref().filter(|_| spec.image.is_none());
-        let served = own.run_as(spec.role_or(&default_role), user, user);
-        served.map(drop).map_err(Refusal::NotServed)
-    }
-
-    /// Asks the masters for the permissions of the scheduler's own credential.
-    pub(super) async fn refresh_permissions(&mut self) -> Result<&Asker, CallError> {
-        let masters = self.config.masters.clone();
-        let own = match masters.credential() {
-            Ok(Some(_)) => match AccessClient::new(masters).timeout(MASTERS_TIMEOUT).whoami().await {
-                Ok(me) => Asker::new(me.name.unwrap_or_default(), me.grants),
-                // Older masters know no credentials.
-                Err(CallError::Rejected(_)) if self.permissions.is_none() => Asker::unrestricted(),
-                Err(error) => return Err(error),
-            },
-            Ok(None) | Err(_) => Asker::unrestricted(),
-        };
-        Ok(self.permissions.insert(own))
-    }
-
-    /// The user of tasks that name none. The masters fix it at the first subscription, so the configuration can differ.
-    pub(super) async fn framework_user(&self, framework_id: Option<FrameworkId>) -> Result<String, Refusal> {
-        let mut operator = OperatorClient::new(self.config.masters.clone()).timeout(MASTERS_TIMEOUT);
-        let frameworks = operator.get_frameworks().await.map_err(Refusal::Masters)?.frameworks;
-        let mut infos = frameworks.into_iter().map(|framework| framework.framework_info);
-        let own = infos.find(|info| info.id == framework_id);
-        own.map(|info| info.user)
-            .ok_or_else(|| Refusal::Masters(CallError::NotSubscribed("its framework is not subscribed".to_owned())))
+        let served = self.roles.authorize(spec.role_or(&default_role), user).await;
+        served.map_err(Refusal::NotServed)
     }
 }
 

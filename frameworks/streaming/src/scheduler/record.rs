@@ -35,6 +35,9 @@ pub struct Record {
     /// Why the last attempt failed, if one did.
     #[serde(default)]
     pub last_failure: Option<String>,
+    /// The start of `last_failure`, without the error of a worker or the master. That can quote contents of the job.
+    #[serde(default)]
+    pub failure_summary: Option<String>,
     /// For how long it did not run when it was last interrupted.
     #[serde(default)]
     pub last_gap_ms: Option<u64>,
@@ -207,6 +210,7 @@ impl Record {
             attempt: None,
             restarts: 0,
             last_failure: None,
+            failure_summary: None,
             last_gap_ms: None,
             outcome: None,
             ended_ms: None,

@@ -2,68 +2,56 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use proffer_sdk::Context;
-use proffer_sdk::proto::access::Right;
+use proffer_sdk::{Context, Framework};
 
 use super::framework::{Message, Streaming};
 use super::record::Millis;
 
-/// The interval at which the scheduler checks whether a missing role has been granted.
-const RECHECK_MS: Millis = 2_000;
 /// The time for which one of several waiting roles gets offers.
 const TURN_MS: Millis = 1_500;
 /// The pause between two turns, in which other frameworks get the offers.
 const PAUSE_MS: Millis = 400;
 
 impl Streaming {
-    /// Subscribes to the roles of the jobs that have not ended, as far as the scheduler's credential has them.
-    pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
+    /// The roles of the jobs that have not ended, and of cleanups.
+    fn roles_in_use(&self) -> BTreeSet<String> {
         let running = self.jobs.values().filter(|job| !job.has_ended());
         let cleanups = self.cleanups.iter().map(|cleanup| &cleanup.spec);
         let specs = running.map(|job| job.record().spec()).chain(cleanups);
-        let needed = specs.map(|spec| spec.role_or(&self.config.role).to_owned());
-        let mut roles: BTreeSet<String> = needed.collect();
-        if !roles.is_subset(&self.roles) && self.now() >= self.recheck_at {
-            if let Err(error) = self.refresh_permissions().await {
-                tracing::warn!(%error, "cannot ask the masters for the scheduler's permissions");
-            }
-            // Older masters refuse an update that does not name the user that they have filled in.
-            if let Ok(user) = self.framework_user(context.framework_id().cloned()).await {
-                self.framework = self.framework.clone().user(user);
-            }
-            self.recheck_at = self.now() + RECHECK_MS;
-        }
-        roles.retain(|role| self.permissions.as_ref().is_some_and(|own| own.runs_in(role)));
-        self.set_roles(context, roles);
+        specs.map(|spec| spec.role_or(&self.config.role).to_owned()).collect()
     }
 
-    /// Falls back to the default role. The masters close the subscription when one of its roles is revoked, and refuse the next
-    /// one if it names that role.
+    /// The description for a SUBSCRIBE.
+    pub(super) fn description(&mut self) -> Framework {
+        let in_use = self.roles_in_use();
+        self.roles.reset(in_use.iter().map(String::as_str))
+    }
+
+    /// Prepares the next SUBSCRIBE after a disconnection.
     pub(super) fn reset_roles(&mut self, context: &mut Context<Message>) {
-        self.set_roles(context, BTreeSet::new());
-        self.recheck_at = 0;
-        if self.offered_role.take().is_some() {
-            context.suppress();
+        let description = self.description();
+        self.describe(context, description);
+    }
+
+    /// Subscribes to the granted roles in use, and drops the others.
+    pub(super) async fn update_roles(&mut self, context: &mut Context<Message>) {
+        let in_use = self.roles_in_use();
+        if let Some(description) = self.roles.update(context, in_use).await {
+            self.describe(context, description);
         }
+    }
+
+    /// All roles are suppressed until a job asks for offers.
+    fn describe(&mut self, context: &mut Context<Message>, description: Framework) {
+        context.update_framework(description);
+        context.suppress();
+        self.offered_role = None;
     }
 
     /// The reason why the framework is not subscribed to a role, with the command that grants it.
     pub(super) fn missing_grant(&self, role: &str) -> Option<String> {
-        let refusal = self.permissions.as_ref()?.require(Right::Run, role).err()?;
+        let refusal = self.roles.check(role).err()?;
         Some(format!("a permission of the scheduler: {refusal}"))
-    }
-
-    fn set_roles(&mut self, context: &mut Context<Message>, mut roles: BTreeSet<String>) {
-        roles.insert(self.config.role.clone());
-        if roles == self.roles {
-            return;
-        }
-        let added: Vec<String> = roles.difference(&self.roles).cloned().collect();
-        self.roles = roles;
-        context.update_framework(self.framework.clone().roles(self.roles.iter().cloned()));
-        if !added.is_empty() {
-            context.suppress_roles(added);
-        }
     }
 }
 

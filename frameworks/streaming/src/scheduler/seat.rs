@@ -64,15 +64,15 @@ impl Program for StreamingProgram {
         let framework = turn.framework();
         let framework_id = recovered.framework_id.clone();
         let (published, catalogue) = watch::channel(Arc::default());
-        let (streaming, known) = Streaming::new(self.config.clone(), framework.clone(), store, recovered, published);
-        let mut options = Options::new(turn.masters().clone(), framework)
+        let (mut streaming, known) = Streaming::new(self.config.clone(), framework, store, recovered, published);
+        let mut options = Options::new(turn.masters().clone(), streaming.description())
             .framework_id(framework_id.map(Into::into))
             .known_tasks(known)
             // They are kept before they are launched.
             .reconcile_patience(Duration::ZERO)
             .tick(TICK);
         // Offers are wanted as soon as a job has no place.
-        options.suppressed_roles = vec![self.config.role.clone()];
+        options.suppressed_roles = streaming.roles.subscribed().iter().cloned().collect();
         let driver = Driver::new(streaming, options);
         let sender = driver.sender();
         turn.spawn(subjects::follow(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_sdk::proto::Rejection;
+use proffer_sdk::yaml::{self, YamlError};
 use proffer_stream_engine::state::place::Place;
 use serde::{Deserialize, Serialize};
 
@@ -175,10 +176,10 @@ impl JobSpec {
     /// # Errors
     /// What is wrong with which field, and what would be accepted.
     pub fn from_yaml(text: &str) -> Result<Self, Rejection> {
-        proffer_sdk::yaml::check_limits(text)?;
-        let accepted = "one job in YAML or JSON";
-        let spec: Self = serde_yaml_ng::from_str(text)
-            .map_err(|error| Rejection::new("", format!("cannot be understood ({error})"), accepted))?;
+        let spec: Self = yaml::from_str(text).map_err(|error| match error {
+            YamlError::Limit(rejection) => rejection,
+            error => Rejection::new("", format!("cannot be understood ({error})"), "one job in YAML or JSON"),
+        })?;
         spec.validate()?;
         Ok(spec)
     }

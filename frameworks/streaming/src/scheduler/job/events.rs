@@ -4,7 +4,6 @@ use proffer_sdk::offers::Placement;
 
 use super::{Active, Effect, Job, Knock, News, Outlook, Stage, Task};
 use crate::assignment::{Current, Ended};
-use crate::redact::LAUNCH_REFUSED;
 use crate::report::{LastWords, Phase, Status, Vertex};
 use crate::scheduler::failures::{Failure, Fault};
 use crate::scheduler::record::{Attempt, Begin, Millis, Outcome, Record, Wish};
@@ -58,7 +57,9 @@ impl Job {
 
     /// The master refuses its attempt. That its tasks are dropped is told by their updates.
     pub fn refused(&mut self, reason: &str, effects: &mut Vec<Effect>) {
-        self.record.last_failure = Some(format!("{LAUNCH_REFUSED}{reason}"));
+        let summary = "the master refuses to launch it";
+        self.record.last_failure = Some(format!("{summary}: {reason}"));
+        self.record.failure_summary = Some(summary.to_owned());
         effects.push(Effect::Keep);
     }
 
@@ -271,9 +272,10 @@ impl Job {
 
     /// A worker has said why it cannot go on.
     pub fn last_words(&mut self, now: Millis, words: &LastWords, effects: &mut Vec<Effect>) {
-        let failure = Failure::said(words);
+        let (failure, summary) = (Failure::said(words), format!("worker {}", words.worker));
         if self.attempt().is_some_and(|attempt| attempt.number == words.attempt) {
             self.fail(now, failure.clone(), &[], effects);
+            self.record.failure_summary = Some(summary);
             self.failures.explain(words.attempt, &failure);
             return;
         }
@@ -281,6 +283,7 @@ impl Job {
         let is_open = matches!(self.record.outcome, None | Some(Outcome::Failed(_)));
         if is_open && self.failures.explain(words.attempt, &failure) {
             self.record.last_failure = Some(failure.text.clone());
+            self.record.failure_summary = Some(summary);
             effects.push(Effect::Keep);
             self.give_up(now, &failure, effects);
         }

@@ -1,0 +1,170 @@
+//! The roles of a scheduler that serves several: its own and those in use, as far as its credential grants them.
+//!
+//! The masters close the subscription when one of its roles is revoked, and a refused SUBSCRIBE stops the scheduler. So while other
+//! roles than its own are in use, it subscribes without any role, and adds the granted ones by UPDATE_FRAMEWORK, which may fail safely.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::operator::{AccessClient, OperatorClient};
+use crate::{Asker, CallError, Context, Forbidden, Framework, Masters};
+
+/// The timeout of a question to the masters. The event loop waits for the answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time between two checks for a role that is not granted, and between retries of a refused update.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The roles and the Unix user of a [shared](Framework::shared) framework, and the permissions of its scheduler's credential.
+///
+/// ```
+/// use proffer_sdk::{Framework, Roles};
+///
+/// let mut roles = Roles::new("base", Framework::new("services"), "127.0.0.1:5050".parse()?);
+/// let _for_subscribe = roles.reset(["base"]);
+/// assert!(roles.subscribed().contains("base"));
+/// let _for_subscribe = roles.reset(["web"]);
+/// assert!(roles.subscribed().is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Roles {
+    own: String,
+    subscribed: BTreeSet<String>,
+    framework: Framework,
+    masters: Masters,
+    /// Unrestricted until the masters have answered otherwise.
+    permissions: Asker,
+    /// The framework's Unix user according to the masters, who fill it in and never change it.
+    user: Option<String>,
+    refreshed_at: Option<Instant>,
+    is_update_refused: bool,
+}
+
+impl Roles {
+    /// The roles of a framework that has not subscribed. `own` is the role of workloads that name none.
+    pub fn new(own: impl Into<String>, framework: Framework, masters: Masters) -> Self {
+        Self {
+            own: own.into(),
+            subscribed: BTreeSet::new(),
+            framework,
+            masters,
+            permissions: Asker::unrestricted(),
+            user: None,
+            refreshed_at: None,
+            is_update_refused: false,
+        }
+    }
+
+    /// The role of workloads that name none. It is always in use.
+    pub fn own(&self) -> &str {
+        &self.own
+    }
+
+    /// The roles of the latest description.
+    pub fn subscribed(&self) -> &BTreeSet<String> {
+        &self.subscribed
+    }
+
+    /// Checks a role against the last known permissions of the credential.
+    ///
+    /// # Errors
+    /// The role is not granted.
+    pub fn check(&self, role: &str) -> Result<(), Forbidden> {
+        self.permissions.run_as(role, None, None).map(drop)
+    }
+
+    /// Checks that the scheduler can launch tasks in a role, and as a Unix user of the host if there is one. Asks the masters,
+    /// unless the subscription already shows it.
+    ///
+    /// # Errors
+    /// The role or the user is not granted.
+    pub async fn authorize(&mut self, role: &str, user: Option<&str>) -> Result<(), Forbidden> {
+        if user.is_none() && self.subscribed.contains(role) {
+            return Ok(());
+        }
+        self.refresh().await;
+        self.permissions.run_as(role, user, user).map(drop)
+    }
+
+    /// Returns the framework's Unix user. The masters are asked once.
+    ///
+    /// # Errors
+    /// It is not known yet, and the framework is not subscribed or no master answers.
+    pub async fn user<M>(&mut self, context: &mut Context<M>) -> Result<String, CallError> {
+        if self.user.is_none() && context.is_connected() {
+            let mut operator = OperatorClient::new(self.masters.clone()).timeout(TIMEOUT);
+            let frameworks = operator.get_frameworks().await?.frameworks;
+            let mut infos = frameworks.into_iter().map(|framework| framework.framework_info);
+            let own = infos.find(|info| info.id.as_ref() == context.framework_id());
+            self.user = own.map(|info| info.user);
+        }
+        let unknown = || CallError::NotSubscribed("its framework is not subscribed".to_owned());
+        self.user.clone().ok_or_else(unknown)
+    }
+
+    /// Returns the description for the next SUBSCRIBE. Call it at the start, and after a disconnection.
+    pub fn reset<'a>(&mut self, in_use: impl IntoIterator<Item = &'a str>) -> Framework {
+        let is_alone = in_use.into_iter().all(|role| role == self.own);
+        self.refreshed_at = None;
+        self.describe(is_alone.then(|| self.own.clone()).into_iter().collect())
+    }
+
+    /// Returns the description for an UPDATE_FRAMEWORK, if the granted roles in use differ from the subscribed ones or the last update
+    /// was refused. Call it after a subscription, when the roles in use change, and periodically: it follows new grants.
+    pub async fn update<M>(&mut self, context: &mut Context<M>, mut in_use: BTreeSet<String>) -> Option<Framework> {
+        if !context.is_connected() {
+            return None;
+        }
+        in_use.insert(self.own.clone());
+        let is_due = self.refreshed_at.is_none_or(|at| at.elapsed() >= RETRY);
+        let is_retry = is_due && std::mem::take(&mut self.is_update_refused);
+        if is_retry || is_due && !in_use.is_subset(&self.subscribed) {
+            self.refresh().await;
+        }
+        let granted: BTreeSet<String> = in_use.iter().filter(|role| self.check(role).is_ok()).cloned().collect();
+        if granted == self.subscribed && !is_retry {
+            return None;
+        }
+        for reason in in_use.iter().filter_map(|role| self.check(role).err()) {
+            tracing::warn!(%reason, "the scheduler's credential lacks a role, so its tasks cannot start");
+        }
+        // Older masters refuse an update that does not repeat the user.
+        if let Err(error) = self.user(context).await {
+            tracing::debug!(%error, "cannot read the framework's user");
+        }
+        Some(self.describe(granted))
+    }
+
+    /// Records that the masters refused an UPDATE_FRAMEWORK, so that they still have the roles from before.
+    pub fn update_refused(&mut self) {
+        self.is_update_refused = true;
+    }
+
+    /// Asks the masters for the credential's permissions. Without an answer the last ones stay.
+    async fn refresh(&mut self) {
+        self.refreshed_at = Some(Instant::now());
+        if !matches!(self.masters.credential(), Ok(Some(_))) {
+            return;
+        }
+        match AccessClient::new(self.masters.clone()).timeout(TIMEOUT).whoami().await {
+            Ok(me) => {
+                self.permissions = me
+                    .name
+                    .map_or_else(Asker::unrestricted, |name| Asker::new(name, me.grants))
+            }
+            Err(error) => tracing::debug!(%error, "cannot read the scheduler's permissions"),
+        }
+    }
+
+    fn describe(&mut self, roles: BTreeSet<String>) -> Framework {
+        self.subscribed = roles;
+        let framework = self.framework.clone().roles(self.subscribed.iter().cloned());
+        match &self.user {
+            Some(user) => framework.user(user),
+            None => framework,
+        }
+    }
+}
