@@ -56,6 +56,7 @@ impl SinkConfig {
             ("gzip", Compression::Gzip),
             ("lz4", Compression::Lz4),
             ("snappy", Compression::Snappy),
+            ("zstd", Compression::Zstd),
         ];
         Ok(SinkConfig {
             cluster: Cluster::parse(options)?,

@@ -17,7 +17,6 @@ pub(super) fn all_codecs_work_and_keys_go_where_java_puts_them(kafka: &Kafka) {
             ..record
         });
         kafka.produce_with(&input, keyed, &[("compression.type", codec)]);
-        let (codec, id) = if codec == "zstd" { ("none", 0) } else { (codec, id) };
         let sink = [("topic", &*output), ("key", "n"), ("compression", codec)];
         copy(kafka, &[("topic", &input)], &sink).unwrap();
         assert_eq!(committed(kafka, &output).len(), 500);
