@@ -195,7 +195,7 @@ impl Files {
     fn open(out: PathBuf, context: &SinkContext) -> Result<Files, ConnectError> {
         for directory in ["staged", "seen"] {
             let made = fs::create_dir_all(out.join(directory));
-            made.map_err(|error| ConnectError::again("cannot make a directory", error))?;
+            made.map_err(|error| ConnectError::lost("cannot make a directory", error))?;
         }
         Ok(Files {
             out,
