@@ -4,6 +4,7 @@
 //! and the scheduler's log get only what passes through here.
 
 use proffer_sdk::HIDDEN;
+use proffer_stream_engine::dataflow::STALL_PREFIX;
 
 use crate::assignment::Savepoint;
 use crate::report::Status;
@@ -33,7 +34,14 @@ pub(crate) fn job(job: &JobStatus) -> JobStatus {
 pub(crate) fn report(report: &mut Status) {
     savepoints(&mut report.savepoints);
     for trouble in &mut report.troubles {
-        trouble.text = hint(&report.job);
+        let name = &report.job;
+        trouble.text = match trouble.place.starts_with(STALL_PREFIX) {
+            true => format!(
+                "stalled by a file or partition without rows; the source option idle_ms stops the wait. `proffer stream show \
+                 {name}` names it, for callers with `read`"
+            ),
+            false => hint(name),
+        };
     }
 }
 
