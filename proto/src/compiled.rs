@@ -39,7 +39,8 @@ pub trait Compiled: Message + Name + Default {
 }
 
 macro_rules! compiled {
-    ($($path:path,)*) => {$(
+    ($($(#[$condition:meta])? $path:path,)*) => {$(
+        $(#[$condition])?
         impl Compiled for $path {
             fn encoded(&self) -> Vec<u8> {
                 self.encode_to_vec()

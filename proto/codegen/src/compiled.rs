@@ -38,6 +38,10 @@ pub(crate) fn types(descriptors: &FileDescriptorSet) -> String {
         .collect();
     let mut text = String::from("compiled! {\n");
     for name in names {
+        // The package of the services is only compiled with this feature.
+        if name.starts_with(".proffer.api.") {
+            text.push_str("    #[cfg(feature = \"grpc\")]\n");
+        }
         writeln!(text, "    {},", rust_path(name)).expect("writing to a string");
     }
     text.push_str("}\n");

@@ -27,6 +27,7 @@ compiled! {
     crate::proffer::access::v1::RenewCertificate,
     crate::proffer::access::v1::RotateKey,
     crate::proffer::access::v1::StageKey,
+    #[cfg(feature = "grpc")]
     crate::proffer::api::v1::Accepted,
     crate::proffer::calls::v1::Answers,
     crate::proffer::calls::v1::Calls,
