@@ -95,7 +95,10 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
     match ended? {
         Ok(Outcome::Finished) if watch.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
-            Some(source) => Err(Failure::new(FailureKind::Failed, format!("{source}: all records were rejected"))),
+            Some(source) => Err(Failure::new(
+                FailureKind::Failed,
+                format!("{source}: all records were rejected"),
+            )),
             None => Ok(()),
         },
         Ok(_) if watch.satisfied => Ok(()),

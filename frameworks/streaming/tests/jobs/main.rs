@@ -66,7 +66,11 @@ fn torment(seed: u64, rows: u64, rate: u64) -> u32 {
         }
         // A busy machine needs longer to get anywhere.
         let before = std::mem::replace(&mut committed, job.current().epoch);
-        grace_ms = if committed > before { grace_ms / 2 } else { grace_ms + 100 };
+        grace_ms = if committed > before {
+            grace_ms / 2
+        } else {
+            grace_ms + 100
+        };
         for (worker, exit) in exits.into_iter().enumerate() {
             let is_expected = match exit {
                 None => worker == victim,

@@ -166,8 +166,16 @@ fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
             of_text(function, DataType::Utf8)
         }
         "TO_BASE64" => {
-            let bytes = if first.data_type == DataType::Binary { first } else { text(0)? };
-            Ok(library(Library::ToBase64, vec![bytes.cast_to(&DataType::Binary)], DataType::Utf8))
+            let bytes = if first.data_type == DataType::Binary {
+                first
+            } else {
+                text(0)?
+            };
+            Ok(library(
+                Library::ToBase64,
+                vec![bytes.cast_to(&DataType::Binary)],
+                DataType::Utf8,
+            ))
         }
         "URL_DECODE" => of_text(Library::UrlDecode, DataType::Utf8),
         _ => of_text(Library::UrlEncode, DataType::Utf8),
@@ -181,7 +189,8 @@ fn delimiter(arguments: &[Expr], place: usize, default: &str) -> Result<Matcher,
     };
     let matcher = Matcher::regex(&pattern).map_err(|message| CallError::at(place, message))?;
     if matcher.matches("") {
-        let message = format!("a delimiter is a regular expression, and '{pattern}' matches the empty text; '\\|' is a bar");
+        let message =
+            format!("a delimiter is a regular expression, and '{pattern}' matches the empty text; '\\|' is a bar");
         return Err(CallError::at(place, message));
     }
     Ok(matcher)
@@ -240,7 +249,9 @@ impl Expr {
 /// The zone that a literal names. None for other expressions.
 fn constant_zone(zone: &Expr, place: usize) -> Result<Option<Zone>, CallError> {
     match zone.as_literal() {
-        Some(Value::Text(name)) => Zone::new(name).map(Some).map_err(|message| CallError::at(place, message)),
+        Some(Value::Text(name)) => Zone::new(name)
+            .map(Some)
+            .map_err(|message| CallError::at(place, message)),
         _ => Ok(None),
     }
 }

@@ -145,22 +145,22 @@ impl Lines {
         Ok(read)
     }
 
-/// Whether the lines of a text end with CR alone: it has a CR and no LF, outside quotes and before its last byte.
-pub(crate) fn ends_with_cr(text: &[u8], quote: Option<u8>) -> bool {
-    let text = text.strip_suffix(b"\n").unwrap_or(text);
-    // A last CR may be half of a CRLF.
-    let text = text.strip_suffix(b"\r").unwrap_or(text);
-    let (mut is_quoted, mut has_cr) = (false, false);
-    for at in memchr::memchr3_iter(b'\n', b'\r', quote.unwrap_or(b'\n'), text) {
-        match text[at] {
-            b'\n' if !is_quoted => return false,
-            b'\r' => has_cr |= !is_quoted && !matches!(text.get(at + 1), None | Some(b'\r' | b'\n')),
-            b'\n' => {}
-            _ => is_quoted = !is_quoted,
+    /// Whether the lines of a text end with CR alone: it has a CR and no LF, outside quotes and before its last byte.
+    pub(crate) fn ends_with_cr(text: &[u8], quote: Option<u8>) -> bool {
+        let text = text.strip_suffix(b"\n").unwrap_or(text);
+        // A last CR may be half of a CRLF.
+        let text = text.strip_suffix(b"\r").unwrap_or(text);
+        let (mut is_quoted, mut has_cr) = (false, false);
+        for at in memchr::memchr3_iter(b'\n', b'\r', quote.unwrap_or(b'\n'), text) {
+            match text[at] {
+                b'\n' if !is_quoted => return false,
+                b'\r' => has_cr |= !is_quoted && !matches!(text.get(at + 1), None | Some(b'\r' | b'\n')),
+                b'\n' => {}
+                _ => is_quoted = !is_quoted,
+            }
         }
+        has_cr
     }
-    has_cr
-}
 
     #[inline]
     fn newline(&self) -> u8 {
@@ -227,7 +227,9 @@ pub(crate) fn ends_with_cr(text: &[u8], quote: Option<u8>) -> bool {
     fn piece(&self, begin: usize, end: usize) -> Piece<'_> {
         let line = &self.buffer[begin..end];
         // Editors add a line feed to the last line, whatever the others end with.
-        let line = line.strip_suffix(if self.ends_with_cr { b"\n" } else { b"\r" }).unwrap_or(line);
+        let line = line
+            .strip_suffix(if self.ends_with_cr { b"\n" } else { b"\r" })
+            .unwrap_or(line);
         if line.len() > self.line_bytes_max {
             Piece::TooLong(line)
         } else {

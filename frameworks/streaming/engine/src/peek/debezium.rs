@@ -16,7 +16,9 @@ struct Change<'a, 'b> {
 fn member<'a, 'b>(node: &'b Node<'a>, name: &str) -> Option<&'b Node<'a>> {
     let Kind::Object(members) = &node.kind else { return None };
     let found = members.iter().find(|(known, _)| known == name);
-    found.map(|(_, value)| value).filter(|value| !matches!(value.kind, Kind::Null))
+    found
+        .map(|(_, value)| value)
+        .filter(|value| !matches!(value.kind, Kind::Null))
 }
 
 fn text<'b>(node: &'b Node<'_>, name: &str) -> Option<&'b str> {
@@ -56,7 +58,10 @@ pub(super) fn found(records: &[&Node<'_>]) -> Option<Found> {
     if changes.len() * 2 <= records.len() - records.iter().filter(is_tombstone).count() {
         return None;
     }
-    let rows: Vec<_> = changes.iter().filter_map(|change| change.after.or(change.before)).collect();
+    let rows: Vec<_> = changes
+        .iter()
+        .filter_map(|change| change.after.or(change.before))
+        .collect();
     let mut found = json::objects(&rows)?;
     // The newest schema has the columns that were added meanwhile.
     match changes.iter().rev().find_map(|change| change.schema) {
@@ -84,7 +89,9 @@ pub(super) fn found(records: &[&Node<'_>]) -> Option<Found> {
 fn key(columns: &[Declared], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
     let rows = changes.iter().filter_map(|change| change.after.or(change.before));
-    let mut names: Vec<_> = names.filter(|name| rows.clone().all(|row| member(row, name).is_some())).collect();
+    let mut names: Vec<_> = names
+        .filter(|name| rows.clone().all(|row| member(row, name).is_some()))
+        .collect();
     names.sort_by_key(|name| !name.eq_ignore_ascii_case("id"));
     let is_unique = |key: &[&str]| {
         let mut present = HashSet::new();
@@ -102,7 +109,9 @@ fn key(columns: &[Declared], changes: &[Change<'_, '_>]) -> Vec<String> {
         })
     };
     // Records that were delivered twice make no key unique.
-    let length = (1..=names.len()).find(|length| is_unique(&names[..*length])).unwrap_or(1);
+    let length = (1..=names.len())
+        .find(|length| is_unique(&names[..*length]))
+        .unwrap_or(1);
     let first = columns.first().map(|column| column.name.as_str());
     let names = names.iter().copied().chain(first.filter(|_| names.is_empty()));
     names.take(length).map(str::to_owned).collect()
@@ -127,7 +136,12 @@ fn data_type(field: &Node<'_>) -> String {
         (_, "int8" | "int16" | "int32") => "INT",
         (_, "int64") => "BIGINT",
         (_, "bytes") => "BYTES",
-        (_, "array") => return format!("ARRAY<{}>", member(field, "items").map_or("VARCHAR".to_owned(), data_type)),
+        (_, "array") => {
+            return format!(
+                "ARRAY<{}>",
+                member(field, "items").map_or("VARCHAR".to_owned(), data_type)
+            );
+        }
         _ => "VARCHAR",
     }
     .to_owned()

@@ -33,22 +33,35 @@ pub(super) fn found(text: &str) -> Option<Found> {
     };
     let is_blank = |line: &&str| line.trim().is_empty();
     let first = text.lines().position(|line| line.trim_start().starts_with('{'))?;
-    let title = text.lines().take(first).filter(|line| !is_blank(line) && line.trim() != "null").count();
-    let records = text.lines().skip(first).filter(|line| !is_blank(line)).take(RECORDS_MAX);
+    let title = text
+        .lines()
+        .take(first)
+        .filter(|line| !is_blank(line) && line.trim() != "null")
+        .count();
+    let records = text
+        .lines()
+        .skip(first)
+        .filter(|line| !is_blank(line))
+        .take(RECORDS_MAX);
     let nodes: Vec<Option<Node<'_>>> = records.map(Node::read).collect();
     let records: Vec<&Node<'_>> = nodes.iter().flatten().collect();
     if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
     }
     let mut found = debezium::found(&records).or_else(|| objects(&records))?;
-    found.options.extend((title > 0).then(|| ("skip_rows", first.to_string())));
+    found
+        .options
+        .extend((title > 0).then(|| ("skip_rows", first.to_string())));
     Some(found)
 }
 
 /// The members of objects as columns; none if they have no members.
 pub(super) fn objects(nodes: &[&Node<'_>]) -> Option<Found> {
     let (members, mut unit) = (members(nodes), None);
-    let columns = members.iter().map(|(name, values)| column(name, values, &mut unit)).collect();
+    let columns = members
+        .iter()
+        .map(|(name, values)| column(name, values, &mut unit))
+        .collect();
     let unit = unit.filter(|unit| *unit != "milliseconds");
     (!members.is_empty()).then(|| Found {
         columns,
@@ -85,7 +98,10 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
     let is_time = TIMES.iter().any(|part| lower.contains(part))
         || lower.split(['_', '-', '.', ' ']).any(|word| word == "ts")
         || ["Ts", "At"].iter().any(|end| name.ends_with(end));
-    if is_time && !values.is_empty() && let Ok(numbers) = numbers().collect::<Result<Vec<i64>, _>>() {
+    if is_time
+        && !values.is_empty()
+        && let Ok(numbers) = numbers().collect::<Result<Vec<i64>, _>>()
+    {
         let fits = UNITS
             .iter()
             .find(|(_, range)| numbers.iter().all(|number| range.contains(number)));
@@ -149,7 +165,12 @@ fn data_type(values: &[&Node<'_>], depth: usize) -> String {
     if depth < DEPTH_MAX && all(&|node| matches!(node.kind, Kind::Object(_))) {
         let nodes: Vec<&Node<'_>> = there.into_iter().copied().collect();
         let fields = members(&nodes);
-        return row_type(fields.iter().map(|(name, values)| (*name, data_type(values, depth + 1))).collect());
+        return row_type(
+            fields
+                .iter()
+                .map(|(name, values)| (*name, data_type(values, depth + 1)))
+                .collect(),
+        );
     }
     "VARCHAR".to_owned()
 }

@@ -115,7 +115,8 @@ fn sampled(path: &Path) -> Result<Found, PeekError> {
     let mut sample = Vec::new();
     let whole = loop {
         let read = text.by_ref().take(BYTES_MAX).read_to_end(&mut sample);
-        let whole = read.map_err(|error| PeekError::Unknown(format!("it cannot be read: {error}")))? < BYTES_MAX as usize;
+        let whole =
+            read.map_err(|error| PeekError::Unknown(format!("it cannot be read: {error}")))? < BYTES_MAX as usize;
         let has_line = memchr::memchr2(b'\n', b'\r', &sample).is_some() || sample.starts_with(b"[");
         if whole || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
             break whole;
@@ -123,7 +124,9 @@ fn sampled(path: &Path) -> Result<Found, PeekError> {
     };
     let (text, encoding) = decoded(&sample, whole)?;
     let name = path.to_string_lossy().to_lowercase();
-    let is_csv = [".csv", ".tsv"].iter().any(|end| name.trim_end_matches(".gz").ends_with(end));
+    let is_csv = [".csv", ".tsv"]
+        .iter()
+        .any(|end| name.trim_end_matches(".gz").ends_with(end));
     let mut found = found(&text, is_csv)?;
     found.has_unicode = encoding.is_none() && !text.is_ascii();
     found.options.extend(encoding.map(|name| ("encoding", name.to_owned())));
@@ -158,7 +161,9 @@ fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>),
     let sample = crate::format::unmarked(sample);
     let (text, encoding) = match std::str::from_utf8(sample) {
         // The sample may end within a character.
-        Err(error) if whole || error.error_len().is_some() => (encoding_rs::WINDOWS_1252.decode(sample).0, Some("windows-1252")),
+        Err(error) if whole || error.error_len().is_some() => {
+            (encoding_rs::WINDOWS_1252.decode(sample).0, Some("windows-1252"))
+        }
         _ => (String::from_utf8_lossy(sample), None),
     };
     let mut text = text.into_owned();
@@ -198,7 +203,9 @@ fn parquet(_: &File) -> Result<Found, PeekError> {
 #[cfg(feature = "parquet")]
 fn parquet(file: &File) -> Result<Found, PeekError> {
     let fields = crate::connect::parquet_fields(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
-    let columns = fields.iter().map(|field| Declared::new(field.name(), column::sql_type(field.data_type(), 0)));
+    let columns = fields
+        .iter()
+        .map(|field| Declared::new(field.name(), column::sql_type(field.data_type(), 0)));
     Ok(Found {
         columns: columns.collect(),
         options: vec![("format", "parquet".to_owned())],
@@ -277,7 +284,7 @@ fn options(path: &Path, found: &Found) -> Vec<String> {
     let mut options = vec![
         ("connector".to_owned(), "files".to_owned()),
         // `${` would begin a parameter, and `?` matches any character.
-("path".to_owned(), path.display().to_string().replace("${", "?{")),
+        ("path".to_owned(), path.display().to_string().replace("${", "?{")),
     ];
     options.extend(
         found
@@ -293,7 +300,9 @@ fn options(path: &Path, found: &Found) -> Vec<String> {
         options.extend(pattern);
     }
     let shown = options.iter().map(|(key, value)| {
-        let plain = key.strip_prefix("pattern.").is_none_or(|name| column::quoted(name) == name);
+        let plain = key
+            .strip_prefix("pattern.")
+            .is_none_or(|name| column::quoted(name) == name);
         let key = if plain {
             key.clone()
         } else {

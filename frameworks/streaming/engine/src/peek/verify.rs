@@ -34,7 +34,9 @@ pub(super) fn correct(path: &Path, found: &mut Found) -> Result<(), PeekError> {
     let mut trial = run(path, found)?;
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
-        let corrected = reasons.filter(|(reason, (_, place))| correct_one(found, reason, place)).count();
+        let corrected = reasons
+            .filter(|(reason, (_, place))| correct_one(found, reason, place))
+            .count();
         if corrected == 0 {
             break;
         }
@@ -50,7 +52,9 @@ pub(super) fn correct(path: &Path, found: &mut Found) -> Result<(), PeekError> {
         found.comments.push(comment);
     }
     if trial.is_partial {
-        found.comments.push(format!("Only the first {} MiB were checked.", BYTES_MAX >> 20));
+        found
+            .comments
+            .push(format!("Only the first {} MiB were checked.", BYTES_MAX >> 20));
     }
     Ok(())
 }
@@ -91,7 +95,9 @@ fn run(path: &Path, found: &Found) -> Result<Trial, PeekError> {
     let mut trial = Trial::default();
     for node in &plan.nodes {
         if let Kind::Source(spec) = &node.kind {
-            trial.read(spec).map_err(|error| PeekError::Unknown(with_causes(&error)))?;
+            trial
+                .read(spec)
+                .map_err(|error| PeekError::Unknown(with_causes(&error)))?;
         }
     }
     Ok(trial)

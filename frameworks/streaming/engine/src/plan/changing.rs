@@ -116,7 +116,9 @@ impl Changing {
             Step::Group { all, .. } => !all,
             Step::Top { partition, .. } => !partition.is_empty(),
             Step::First { .. } | Step::Join { .. } => true,
-            Step::Latest { .. } | Step::BoundedJoin { .. } | Step::Deliver { .. } | Step::Settle | Step::Deletions => false,
+            Step::Latest { .. } | Step::BoundedJoin { .. } | Step::Deliver { .. } | Step::Settle | Step::Deletions => {
+                false
+            }
         };
         keeps && self.ttl_ms.is_none()
     }

@@ -7,8 +7,8 @@ mod changing;
 mod endless;
 mod explain;
 mod over;
-mod triggers;
 mod properties;
+mod triggers;
 
 use std::collections::BTreeMap;
 

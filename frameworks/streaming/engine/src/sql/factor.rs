@@ -25,15 +25,24 @@ pub(super) struct Factor<'a> {
 /// Where the rows of an item come from.
 pub(super) enum Rows<'a> {
     /// A source, table or view, with the time behind FOR SYSTEM_TIME AS OF.
-    Named { name: &'a Ident, as_of: Option<&'a Ast> },
+    Named {
+        name: &'a Ident,
+        as_of: Option<&'a Ast>,
+    },
     /// A table function, such as TUMBLE.
     Function {
         name: &'a ObjectName,
         arguments: &'a [FunctionArg],
     },
-    Query { query: &'a Query, lateral: bool },
+    Query {
+        query: &'a Query,
+        lateral: bool,
+    },
     /// The elements of an array; with `number`, WITH ORDINALITY.
-    Unnest { array: &'a Ast, number: bool },
+    Unnest {
+        array: &'a Ast,
+        number: bool,
+    },
     /// Joins in parentheses.
     Joins(&'a TableWithJoins),
 }
@@ -134,7 +143,8 @@ impl<'a> Factor<'a> {
             | TableFactor::OpenJsonTable { .. }
             | TableFactor::XmlTable { .. }
             | TableFactor::SemanticView { .. } => {
-                let message = "rows come FROM a source, a table, a view, a query in parentheses, TUMBLE, HOP or SESSION";
+                let message =
+                    "rows come FROM a source, a table, a view, a query in parentheses, TUMBLE, HOP or SESSION";
                 return Err(Refusal::new(span, message));
             }
         };
@@ -259,7 +269,9 @@ pub(super) fn join_of(join: &Join) -> Result<(JoinKind, Constraint<'_>), Refusal
         JoinOperator::CrossApply | JoinOperator::OuterApply => {
             return refused("there is no APPLY; use CROSS JOIN LATERAL (...) or LEFT JOIN LATERAL (...) ON TRUE");
         }
-        JoinOperator::AsOf { .. } => return refused("there is no ASOF JOIN; join a TABLE FOR SYSTEM_TIME AS OF a time"),
+        JoinOperator::AsOf { .. } => {
+            return refused("there is no ASOF JOIN; join a TABLE FOR SYSTEM_TIME AS OF a time");
+        }
         JoinOperator::ArrayJoin | JoinOperator::LeftArrayJoin | JoinOperator::InnerArrayJoin => {
             return refused("there is no ARRAY JOIN; use CROSS JOIN UNNEST(...)");
         }

@@ -149,7 +149,8 @@ fn with_present_names(declaration: &Declaration) -> Declaration {
     if !made.options.iter().any(|setting| setting.key == "connector.type") {
         return made;
     }
-    made.options.retain(|setting| !OLD_WITHOUT_MEANING.contains(&&*setting.key));
+    made.options
+        .retain(|setting| !OLD_WITHOUT_MEANING.contains(&&*setting.key));
     for setting in &mut made.options {
         setting.key = match setting.key.split_once('.') {
             Some((name @ ("connector" | "format"), "type")) => name.to_owned(),
@@ -420,7 +421,10 @@ mod tests {
         let old = "CREATE TABLE t (a INT) WITH ('connector.type' = 'kafka', 'connector.version' = 'universal', 'connector.topic' = 'a',
             'connector.startup-mode' = 'latest-offset', 'format.type' = 'csv', 'format.field-delimiter' = '|')";
         let source = options(old, Role::Source).unwrap();
-        assert_eq!(source.join(" "), "connector=kafka topic=a start=latest format=csv delimiter=|");
+        assert_eq!(
+            source.join(" "),
+            "connector=kafka topic=a start=latest format=csv delimiter=|"
+        );
         let last = "CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b) NOT ENFORCED) WITH ('connector' = 'upsert-kafka', 'topic' = 'a')";
         let sink = options(last, Role::Sink).unwrap();
         assert_eq!(sink.join(" "), "connector=kafka topic=a key=a,b");

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 
 use super::error::{Refusal, listed};
-use super::{disjunction, join_keys, volatile};
 use super::planner::{Planner, all};
 use super::relation::{Bounds, Relation, Windows, uses};
+use super::{disjunction, join_keys, volatile};
 use crate::batch::{EVENT_TIME, Field, Schema};
 use crate::expr::{Comparison, Expr, Function, Value, accepted};
 use crate::plan::{JoinKind, Kind};
@@ -430,7 +430,8 @@ impl Planner {
             if accepted::is_accepted() {
                 return Ok(joined);
             }
-            let message = "FOR SYSTEM_TIME AS OF needs JOIN or LEFT JOIN, with an equality for each column of the primary key";
+            let message =
+                "FOR SYSTEM_TIME AS OF needs JOIN or LEFT JOIN, with an equality for each column of the primary key";
             return Err(Refusal::new(span, message));
         };
         // A step before the join may have added columns to the table, but always behind its own.
@@ -607,9 +608,8 @@ impl Planner {
 fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
     let count = left.exprs.len();
     let (one, other) = join_keys::equated(condition)?;
-    let is_split = |(one, other): &(&Expr, &Expr)| {
-        !uses(one, |column| column >= count) && !uses(other, |column| column < count)
-    };
+    let is_split =
+        |(one, other): &(&Expr, &Expr)| !uses(one, |column| column >= count) && !uses(other, |column| column < count);
     let (one, other) = [(one, other), (other, one)].into_iter().find(is_split)?;
     let (one, other) = (left.over(one), right.over(&other.moved(&|column| column - count)));
     match condition.as_call()? {

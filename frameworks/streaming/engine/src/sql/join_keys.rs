@@ -59,7 +59,14 @@ impl Planner {
     /// The name of an unbounded source with which the rows of a node grow. Tables, groups and top rows without windows count as small.
     pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
         let grows = |kind: &Kind| {
-            !matches!(kind, Kind::Aggregate { window: Window::Global | Window::All, .. } | Kind::TopN { window: None, .. } | Kind::Latest { .. })
+            !matches!(
+                kind,
+                Kind::Aggregate {
+                    window: Window::Global | Window::All,
+                    ..
+                } | Kind::TopN { window: None, .. }
+                    | Kind::Latest { .. }
+            )
         };
         let is_stream = |spec: &SourceSpec| spec.primary_key.is_empty() && !connect::has_end(&spec.options);
         self.find_source(node, grows, is_stream).map(|spec| &*spec.name)

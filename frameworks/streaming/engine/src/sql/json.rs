@@ -59,7 +59,10 @@ fn key(parser: &mut Parser<'_>, dialect: &dyn Dialect) -> Result<Ast, ParserErro
     };
     let _ = starts_key && parser.parse_keyword(Keyword::KEY);
     let key = parser.parse_subexpr(dialect.prec_value(Precedence::Colon))?;
-    if parser.parse_keyword(Keyword::VALUE) || parser.consume_token(&Token::Colon) || parser.consume_token(&Token::Comma) {
+    if parser.parse_keyword(Keyword::VALUE)
+        || parser.consume_token(&Token::Colon)
+        || parser.consume_token(&Token::Comma)
+    {
         return Ok(key);
     }
     parser.expected("VALUE and the value of the key", parser.peek_token())
@@ -82,7 +85,10 @@ fn call(name: Ident, arguments: Vec<Ast>, on_null: Option<JsonNullClause>) -> As
         args: FunctionArguments::List(FunctionArgumentList {
             duplicate_treatment: None,
             args: arguments.map(FunctionArg::Unnamed).collect(),
-            clauses: on_null.map(FunctionArgumentClause::JsonNullClause).into_iter().collect(),
+            clauses: on_null
+                .map(FunctionArgumentClause::JsonNullClause)
+                .into_iter()
+                .collect(),
         }),
         within_group: Vec::new(),
         filter: None,
@@ -95,7 +101,10 @@ impl Binder<'_> {
     /// A constructor as [`parse`] gives it. By default an object keeps NULLs, and an array leaves them out.
     pub(super) fn json_constructor(&mut self, name: &str, call: &Call) -> Result<Expr, Refusal> {
         let FunctionArguments::List(list) = &call.args else {
-            return Err(Refusal::new(call.name.span(), format!("{name} takes arguments in parentheses")));
+            return Err(Refusal::new(
+                call.name.span(),
+                format!("{name} takes arguments in parentheses"),
+            ));
         };
         let has_keys = name == "JSON_OBJECT";
         let keeps_nulls = match list.clauses.first() {

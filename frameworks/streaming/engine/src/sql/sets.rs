@@ -34,7 +34,9 @@ impl Planner {
                 left,
                 right,
             } => (op, *set_quantifier, [&**left, &**right]),
-            SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) | SetExpr::Table(_) => return Err(Refusal::new(body.span(), "a query begins with SELECT, VALUES or WITH")),
+            SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) | SetExpr::Table(_) => {
+                return Err(Refusal::new(body.span(), "a query begins with SELECT, VALUES or WITH"));
+            }
         };
         let all = match set_quantifier {
             SetQuantifier::All => true,
@@ -47,7 +49,9 @@ impl Planner {
         match op {
             SetOperator::Union => {}
             SetOperator::Intersect => return self.compared(sides, true, all, body.span(), near, scope),
-            SetOperator::Except | SetOperator::Minus => return self.compared(sides, false, all, body.span(), near, scope),
+            SetOperator::Except | SetOperator::Minus => {
+                return self.compared(sides, false, all, body.span(), near, scope);
+            }
         }
         let mut parts = Vec::new();
         self.parts(body, set_quantifier, near, scope, &mut parts)?;

@@ -159,7 +159,8 @@ impl Planner {
             let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_moment(time, column);
             accepted::is_version_1() || time.as_ref().is_some_and(is_time)
         };
-        let is_late = !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
+        let is_late =
+            !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
         let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (is_late || is_table)) else {
             return Ok(false);
         };

@@ -295,7 +295,11 @@ fn a_damaged_archive_ends_a_bounded_job() {
     let cut = &whole[..whole.len() - 8];
     let wrong_checksum = [cut, &[0; 8]].concat();
     std::thread::scope(|scope| {
-        for (bytes, why) in [(cut, "truncated"), (&wrong_checksum, "damaged"), (b"id,name\n1,plain text\n", "damaged")] {
+        for (bytes, why) in [
+            (cut, "truncated"),
+            (&wrong_checksum, "damaged"),
+            (b"id,name\n1,plain text\n", "damaged"),
+        ] {
             scope.spawn(move || {
                 let dir = tempfile::tempdir().unwrap();
                 let input = dir.path().join("a.csv.gz");

@@ -110,10 +110,23 @@ const CHANGES: &str = "connector = 'files', path = '/nowhere', operation = 'op'"
 fn a_table_gives_the_result_of_its_final_rows_however_it_is_wrapped() {
     let directory = tempfile::tempdir().unwrap();
     write_tables(directory.path());
-    let file = |name: &str| format!("connector = 'files', path = '{}/{name}.json', bounded = TRUE", directory.path().display());
-    let orders = format!("CREATE SOURCE orders (id INT, customer INT, amount INT) WITH ({});", file("orders"));
-    let table = |options: String| format!("CREATE TABLE customers (id INT PRIMARY KEY, city VARCHAR, score INT) WITH ({options});");
-    let source = format!("CREATE SOURCE customers (id INT, city VARCHAR, score INT) WITH ({});", file("final"));
+    let file = |name: &str| {
+        format!(
+            "connector = 'files', path = '{}/{name}.json', bounded = TRUE",
+            directory.path().display()
+        )
+    };
+    let orders = format!(
+        "CREATE SOURCE orders (id INT, customer INT, amount INT) WITH ({});",
+        file("orders")
+    );
+    let table = |options: String| {
+        format!("CREATE TABLE customers (id INT PRIMARY KEY, city VARCHAR, score INT) WITH ({options});")
+    };
+    let source = format!(
+        "CREATE SOURCE customers (id INT, city VARCHAR, score INT) WITH ({});",
+        file("final")
+    );
     let debezium = table(file("changes") + ", format = 'debezium'");
     let plain = table(file("upserts"));
     for wrapper in WRAPPERS {

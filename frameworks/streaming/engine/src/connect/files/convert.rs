@@ -77,7 +77,12 @@ pub(super) fn convert(
             let values = within(list.offsets(), failed, |failed| {
                 convert(list.values(), item, wanted.data_type(), failed)
             })?;
-            let list = ListArray::try_new(Arc::clone(wanted), list.offsets().clone(), values, list.nulls().cloned());
+            let list = ListArray::try_new(
+                Arc::clone(wanted),
+                list.offsets().clone(),
+                values,
+                list.nulls().cloned(),
+            );
             Ok(Arc::new(list?))
         }
         (DataType::Struct(found), DataType::Struct(wanted)) => row(array.as_struct(), found, wanted, failed),
@@ -98,7 +103,11 @@ pub(super) fn convert(
 fn within<T>(offsets: &OffsetBuffer<i32>, failed: &mut Vec<usize>, convert: impl FnOnce(&mut Vec<usize>) -> T) -> T {
     let mut elements = Vec::new();
     let converted = convert(&mut elements);
-    let row = |element: usize| offsets.partition_point(|offset| *offset as usize <= element).checked_sub(1);
+    let row = |element: usize| {
+        offsets
+            .partition_point(|offset| *offset as usize <= element)
+            .checked_sub(1)
+    };
     failed.extend(elements.into_iter().filter_map(row));
     converted
 }
@@ -134,7 +143,9 @@ fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef
     let milliseconds = |per_ms: i64| -> Result<ArrayRef, ArrowError> {
         let numbers = cast(array, &DataType::Int64)?;
         let numbers = numbers.as_primitive::<Int64Type>();
-        Ok(Arc::new(numbers.unary::<_, TimestampMillisecondType>(|number| number.div_euclid(per_ms))))
+        Ok(Arc::new(numbers.unary::<_, TimestampMillisecondType>(|number| {
+            number.div_euclid(per_ms)
+        })))
     };
     match (array.data_type(), Logical::of(found), wanted) {
         (found, _, wanted) if found == wanted => Ok(Arc::clone(array)),
@@ -146,9 +157,9 @@ fn scalar(array: &ArrayRef, found: &Field, wanted: &DataType) -> Result<ArrayRef
         (DataType::Timestamp(TimeUnit::Nanosecond, _), _, &EVENT_TIME) => milliseconds(1_000_000),
         // The values are UTC, whichever zone the writer shows them in.
         (DataType::Timestamp(unit, Some(_)), ..) => cast(&cast(array, &DataType::Timestamp(*unit, None))?, wanted),
-        (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => {
-            Ok(nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), wanted))
-        }
+        (DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View, _, DataType::List(_) | DataType::Struct(_)) => Ok(
+            nested_of(cast(array, &DataType::Utf8)?.as_string::<i32>().iter(), wanted),
+        ),
         _ => cast(array, wanted),
     }
 }
@@ -168,9 +179,20 @@ fn interval(bytes: &[u8]) -> Option<String> {
 
 /// The values as JSON. A map is an object.
 fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<StringArray, ArrowError> {
-    let value = |values: &StringArray, index| if values.is_valid(index) { values.value(index) } else { "null" }.to_owned();
+    let value = |values: &StringArray, index| {
+        if values.is_valid(index) {
+            values.value(index)
+        } else {
+            "null"
+        }
+        .to_owned()
+    };
     let member = |name: &str, value: String| format!("{}:{value}", serde_json::Value::from(name));
-    let texts = |text: &dyn Fn(usize) -> String| (0..array.len()).map(|row| array.is_valid(row).then(|| text(row))).collect();
+    let texts = |text: &dyn Fn(usize) -> String| {
+        (0..array.len())
+            .map(|row| array.is_valid(row).then(|| text(row)))
+            .collect()
+    };
     let joined = |offsets: &OffsetBuffer<i32>, row: usize, element: &dyn Fn(usize) -> String| {
         let elements = offsets[row] as usize..offsets[row + 1] as usize;
         elements.map(element).collect::<Vec<_>>().join(",")
@@ -194,7 +216,9 @@ fn json(array: &ArrayRef, found: &Field, failed: &mut Vec<usize>) -> Result<Stri
             let (map, DataType::Struct(fields)) = (array.as_map(), entries.data_type()) else {
                 return Err(ArrowError::CastError("the map has no entries".to_owned()));
             };
-            let keys = within(map.offsets(), failed, |failed| convert(map.keys(), &fields[0], &DataType::Utf8, failed))?;
+            let keys = within(map.offsets(), failed, |failed| {
+                convert(map.keys(), &fields[0], &DataType::Utf8, failed)
+            })?;
             let values = within(map.offsets(), failed, |failed| json(map.values(), &fields[1], failed))?;
             let entry = |index| member(keys.as_string::<i32>().value(index), value(&values, index));
             texts(&|row| format!("{{{}}}", joined(map.offsets(), row, &entry)))

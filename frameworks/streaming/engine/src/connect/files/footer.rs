@@ -32,7 +32,11 @@ impl Footer {
     pub(super) fn read(file: &File) -> Result<Footer> {
         let mut bytes = footer_bytes(file)?;
         let metadata = ParquetMetaDataReader::decode_metadata(&bytes).or_else(|error| {
-            let repaired = Thrift { bytes: &mut bytes, at: 0 }.skip_struct(&mut Vec::new());
+            let repaired = Thrift {
+                bytes: &mut bytes,
+                at: 0,
+            }
+            .skip_struct(&mut Vec::new());
             let decoded = repaired.and_then(|()| ParquetMetaDataReader::decode_metadata(&bytes).ok());
             decoded.ok_or(error)
         })?;
@@ -40,7 +44,11 @@ impl Footer {
         let descriptor = SchemaDescriptor::new(without_intervals(&original.root_schema_ptr())?);
         let schema = parquet_to_arrow_schema(&descriptor, metadata.file_metadata().key_value_metadata())?;
         let mut leaves = original.columns().iter();
-        let fields = schema.fields().iter().map(|field| annotate(field, &mut leaves)).collect();
+        let fields = schema
+            .fields()
+            .iter()
+            .map(|field| annotate(field, &mut leaves))
+            .collect();
         Ok(Footer {
             metadata: Arc::new(metadata),
             descriptor,
@@ -99,7 +107,11 @@ fn annotate(field: &FieldRef, leaves: &mut std::slice::Iter<'_, ColumnDescPtr>) 
         DataType::ListView(item) | DataType::LargeListView(item) => DataType::List(annotate(item, leaves)),
         DataType::Map(entries, sorted) => DataType::Map(annotate(entries, leaves), *sorted),
         DataType::Struct(fields) => DataType::Struct(fields.iter().map(|field| annotate(field, leaves)).collect()),
-        _ => return leaves.next().map_or_else(|| Arc::clone(field), |leaf| annotate_leaf(field, leaf)),
+        _ => {
+            return leaves
+                .next()
+                .map_or_else(|| Arc::clone(field), |leaf| annotate_leaf(field, leaf));
+        }
     };
     Arc::new(field.as_ref().clone().with_data_type(data_type))
 }

@@ -437,7 +437,9 @@ impl FileLines {
             }
         }
         if let Some(unfit) = self.reader.skipped_everything() {
-            intake.rejected.push(Rejected::new(&unfit, path.display().to_string(), b""));
+            intake
+                .rejected
+                .push(Rejected::new(&unfit, path.display().to_string(), b""));
         }
         self.reader.lines.rest();
         self.input = None;

@@ -69,12 +69,7 @@ impl Located {
 
     /// It is not what the job takes it for. A job that reads so many files and no others ends with that; else somebody may
     /// mend the file while others are read.
-    pub(super) fn misfit(
-        &self,
-        what: &str,
-        why: impl Into<Cause>,
-        bounded: bool,
-    ) -> ConnectError {
+    pub(super) fn misfit(&self, what: &str, why: impl Into<Cause>, bounded: bool) -> ConnectError {
         let what = format!("{}: {what}", self.path.display());
         match bounded {
             true => ConnectError::hopeless(what, why),

@@ -49,7 +49,12 @@ fn begins_with(file: &File, footer: &Footer, root: usize, data_type: &DataType) 
 }
 
 /// Reads the columns `roots` behind the first `rows` rows.
-fn reader(file: File, footer: &Footer, roots: &BTreeSet<usize>, rows: u64) -> Result<ParquetRecordBatchReader, Failure> {
+fn reader(
+    file: File,
+    footer: &Footer,
+    roots: &BTreeSet<usize>,
+    rows: u64,
+) -> Result<ParquetRecordBatchReader, Failure> {
     let mask = ProjectionMask::roots(&footer.descriptor, roots.iter().copied());
     check_compression(&footer.metadata, &mask)?;
     let levels = parquet_to_arrow_field_levels(&footer.descriptor, mask, Some(&footer.fields))?;
@@ -61,7 +66,9 @@ fn reader(file: File, footer: &Footer, roots: &BTreeSet<usize>, rows: u64) -> Re
         file: Arc::new(file),
     };
     let selection = (rows > 0).then_some(behind);
-    Ok(ParquetRecordBatchReader::try_new_with_row_groups(&levels, &pages, ROWS_MAX, selection)?)
+    Ok(ParquetRecordBatchReader::try_new_with_row_groups(
+        &levels, &pages, ROWS_MAX, selection,
+    )?)
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -175,10 +182,16 @@ impl ParquetRows {
             }
             columns.push(column);
         }
-        let kept: Option<BooleanArray> =
-            (!reasons.is_empty()).then(|| (0..found.num_rows()).map(|row| Some(!reasons.contains_key(&row))).collect());
+        let kept: Option<BooleanArray> = (!reasons.is_empty()).then(|| {
+            (0..found.num_rows())
+                .map(|row| Some(!reasons.contains_key(&row)))
+                .collect()
+        });
         if let Some(kept) = &kept {
-            columns = columns.iter().map(|column| filter(column, kept)).collect::<Result<_, _>>()?;
+            columns = columns
+                .iter()
+                .map(|column| filter(column, kept))
+                .collect::<Result<_, _>>()?;
         }
         let rows = kept.map_or(found.num_rows(), |kept| kept.true_count());
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
@@ -196,12 +209,21 @@ fn mistyped(field: &Field) -> Unfit {
         DataType::Utf8 => ": not UTF-8; declare it as BYTES",
         _ => "",
     };
-    Unfit::new(format!("{}: not a value of {}{hint}", field.name(), type_name(field.data_type())))
+    Unfit::new(format!(
+        "{}: not a value of {}{hint}",
+        field.name(),
+        type_name(field.data_type())
+    ))
 }
 
 /// Refuses a column that cannot become what it was declared as.
 fn check_column(declared: &Field, found: &Field) -> Result<(), Unfit> {
-    let converted = convert(&new_empty_array(found.data_type()), found, declared.data_type(), &mut Vec::new());
+    let converted = convert(
+        &new_empty_array(found.data_type()),
+        found,
+        declared.data_type(),
+        &mut Vec::new(),
+    );
     converted.map(drop).map_err(|_| {
         Unfit::new(format!(
             "column {} is {}, which cannot be read as {}",
@@ -242,7 +264,9 @@ impl Split for ParquetRows {
         };
         let next = guarded(|| {
             let found = reader.next().transpose()?;
-            found.map(|found| Ok((found.num_rows(), self.rows_of(&found, intake)?))).transpose()
+            found
+                .map(|found| Ok((found.num_rows(), self.rows_of(&found, intake)?)))
+                .transpose()
         });
         let Some((count, batch)) = next.map_err(|error| self.located.damaged(error, self.bounded))? else {
             self.ended = true;

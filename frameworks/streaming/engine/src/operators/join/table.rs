@@ -79,7 +79,9 @@ impl TableJoin {
             let flags = batch.remove_column(column);
             let flags = flags.as_boolean_opt();
             let flags = flags.ok_or_else(|| Fault("the column of deletions is no BOOLEAN".to_owned()))?;
-            let operations = flags.iter().map(|flag| if flag == Some(true) { DELETE } else { INSERT });
+            let operations = flags
+                .iter()
+                .map(|flag| if flag == Some(true) { DELETE } else { INSERT });
             let schema = changes::with(batch.schema_ref());
             batch = changes::batch(&schema, batch.columns().to_vec(), operations.collect()).map_err(defect)?;
         }

@@ -117,10 +117,17 @@ impl VersionJoin {
         self.changed.resize(self.groups.len(), false);
         records.resolve(&self.keys[1], &self.slots, self, output)?;
         let rows = self.formats[1].rows(records.rows.columns());
-        for (row, (time, slot)) in times(&records.rows, self.times[1]).into_iter().zip(&self.slots).enumerate() {
+        for (row, (time, slot)) in times(&records.rows, self.times[1])
+            .into_iter()
+            .zip(&self.slots)
+            .enumerate()
+        {
             let versions = &mut self.versions[*slot as usize];
             let (time, bytes) = match records.is_deletion(row) {
-                true => (versions.last().and_then(|(newest, _)| time.max(Some(*newest))), Row::default()),
+                true => (
+                    versions.last().and_then(|(newest, _)| time.max(Some(*newest))),
+                    Row::default(),
+                ),
                 false => (time, Row::from(rows.row(row).as_ref())),
             };
             let is_whole = keys.iter().all(|key| key.is_valid(row));
@@ -228,7 +235,9 @@ impl VersionJoin {
 
 impl Stored for VersionJoin {
     fn has_row(&self, slot: u32) -> bool {
-        self.versions[slot as usize].last().is_some_and(|(_, row)| !row.is_empty())
+        self.versions[slot as usize]
+            .last()
+            .is_some_and(|(_, row)| !row.is_empty())
     }
 
     fn newest(&self, slots: &[u32]) -> Vec<ArrayRef> {

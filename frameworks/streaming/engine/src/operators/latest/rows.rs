@@ -110,7 +110,11 @@ impl LastRows {
 
     fn locate(&mut self, rows: &RecordBatch) {
         key::hashes(rows, &self.key_columns, &mut self.hashes);
-        let keys: Vec<ArrayRef> = self.key_columns.iter().map(|&column| Arc::clone(rows.column(column))).collect();
+        let keys: Vec<ArrayRef> = self
+            .key_columns
+            .iter()
+            .map(|&column| Arc::clone(rows.column(column)))
+            .collect();
         self.keys.slots(&keys, &self.hashes, &mut self.slots);
         self.grow();
     }
@@ -199,7 +203,9 @@ impl LastRows {
     pub(crate) fn unsaved(&self, is_base: bool) -> Vec<(KeyGroup, u32)> {
         let entries = self.all_slots().zip(&self.entries);
         let wanted = entries.filter(|(_, entry)| if is_base { !entry.is_deleted } else { entry.is_unsaved });
-        let mut slots = wanted.map(|(slot, _)| (key::group(self.keys.hash(slot as usize)), slot)).collect();
+        let mut slots = wanted
+            .map(|(slot, _)| (key::group(self.keys.hash(slot as usize)), slot))
+            .collect();
         sort_by_group(&mut slots);
         slots
     }

@@ -39,7 +39,11 @@ fn batch_of(schema: &SchemaRef, records: &[Record]) -> RecordBatch {
 }
 
 fn instances(retracts: bool) -> Instances<impl FnMut() -> Box<dyn Operator>> {
-    let schema = if retracts { changes::with(&plain(true)) } else { plain(true) };
+    let schema = if retracts {
+        changes::with(&plain(true))
+    } else {
+        plain(true)
+    };
     let make = move || Box::new(Latest::new(Arc::clone(&schema), &[0])) as Box<dyn Operator>;
     Instances::new(make, vec![vec![0]], 2)
 }
@@ -84,13 +88,19 @@ fn replaced_rows_and_deleted_keys_are_freed() {
     let mut sizes = Vec::new();
     for round in 0..24 {
         let keys = |round: i64| round * 2_000..(round + 1) * 2_000;
-        let records = keys(round - 1).map(|key| (key, None)).chain(keys(round).map(|key| (key, Some("a"))));
+        let records = keys(round - 1)
+            .map(|key| (key, None))
+            .chain(keys(round).map(|key| (key, Some("a"))));
         let mut output = Output::default();
-        latest.batch(0, batch(&records.collect::<Vec<_>>()), &mut output).unwrap();
+        latest
+            .batch(0, batch(&records.collect::<Vec<_>>()), &mut output)
+            .unwrap();
         latest.end_epoch(&mut output).unwrap();
         let changes: usize = output.drain().map(|(_, batch)| batch.num_rows()).sum();
         assert_eq!(changes, if round == 0 { 2_000 } else { 4_000 });
-        latest.snapshot(&mut Writer::new(false, 1, crate::key::owned(0, 1))).unwrap();
+        latest
+            .snapshot(&mut Writer::new(false, 1, crate::key::owned(0, 1)))
+            .unwrap();
         sizes.push(latest.rows.all_slots().len());
     }
     assert!(sizes.iter().all(|keys| *keys < 20_000), "{sizes:?}");
@@ -100,11 +110,19 @@ fn replaced_rows_and_deleted_keys_are_freed() {
 fn an_unknown_value_is_a_warning_or_fails_a_not_null_column() {
     let records = [(1, Some("a")), (1, Some(PLACEHOLDER)), (2, Some(PLACEHOLDER))];
     let mut output = Output::default();
-    let mut apply = |schema: SchemaRef| Latest::new(Arc::clone(&schema), &[0]).batch(0, batch_of(&schema, &records), &mut output);
+    let mut apply =
+        |schema: SchemaRef| Latest::new(Arc::clone(&schema), &[0]).batch(0, batch_of(&schema, &records), &mut output);
     apply(plain(true)).unwrap();
     let fault = apply(plain(false)).unwrap_err().0;
-    assert!(fault.starts_with("text of {\"id\":2} is NOT NULL") && fault.contains("REPLICA IDENTITY FULL"), "{fault}");
-    let warnings: Vec<_> = output.warnings.iter().map(|warning| (warning.rows, &*warning.first)).collect();
+    assert!(
+        fault.starts_with("text of {\"id\":2} is NOT NULL") && fault.contains("REPLICA IDENTITY FULL"),
+        "{fault}"
+    );
+    let warnings: Vec<_> = output
+        .warnings
+        .iter()
+        .map(|warning| (warning.rows, &*warning.first))
+        .collect();
     assert_eq!(warnings, [(1, "{\"id\":2}")]);
 }
 
@@ -115,7 +133,15 @@ fn the_state_of_earlier_releases_is_read() {
     let at_end = || Box::new(TopN::new(&plain(true), plain(true), &[0], &[], 1, None, false)) as Box<dyn Operator>;
     let updating = || -> Box<dyn Operator> {
         let schema = changes::with(&plain(true));
-        Box::new(UpdatingTop::new(&plain(true), schema, &[0], &[], Which::First(1), false, None))
+        Box::new(UpdatingTop::new(
+            &plain(true),
+            schema,
+            &[0],
+            &[],
+            Which::First(1),
+            false,
+            None,
+        ))
     };
     let written = |make: &dyn Fn() -> Box<dyn Operator>, has_ended: bool| {
         let mut old = Instances::new(make, vec![vec![0]], 3);
@@ -132,7 +158,12 @@ fn the_state_of_earlier_releases_is_read() {
         (written(&at_end, false), false, &[(1, None)][..], &["2 b"][..]),
         (written(&at_end, true), false, &[], &[]),
         (written(&at_end, false), true, &[(1, Some("c"))], &["1 c 1", "2 b 1"]),
-        (written(&updating, false), true, &[(1, None), (2, Some(PLACEHOLDER))], &["1 a -1"]),
+        (
+            written(&updating, false),
+            true,
+            &[(1, None), (2, Some(PLACEHOLDER))],
+            &["1 a -1"],
+        ),
     ] {
         let mut new = instances(retracts);
         new.restore(&written, 2);

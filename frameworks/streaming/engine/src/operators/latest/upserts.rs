@@ -42,7 +42,9 @@ impl Upserts {
     }
 
     pub(crate) fn is_deletion(&self, row: usize) -> bool {
-        self.operations.as_ref().is_some_and(|operations| operations.value(row) < 0)
+        self.operations
+            .as_ref()
+            .is_some_and(|operations| operations.value(row) < 0)
     }
 
     /// Replaces the placeholders of unchanged values. `slots` identifies the key of each record, whose columns are `keys`.
@@ -62,13 +64,17 @@ impl Upserts {
         if marked.is_empty() {
             return Ok(());
         }
-        let wanted = marked.iter().flat_map(|(_, rows)| rows.set_indices()).map(|row| slots[row]);
+        let wanted = marked
+            .iter()
+            .flat_map(|(_, rows)| rows.set_indices())
+            .map(|row| slots[row]);
         let wanted: BTreeSet<u32> = wanted.filter(|slot| stored.has_row(*slot)).collect();
         let wanted: Vec<u32> = wanted.into_iter().collect();
         let previous = (!wanted.is_empty()).then(|| stored.newest(&wanted));
         let (mut columns, mut unknown) = (self.rows.columns().to_vec(), BTreeSet::new());
         for (column, placeholders) in marked {
-            let mut last: HashMap<u32, (usize, usize)> = wanted.iter().zip(0..).map(|(slot, at)| (*slot, (STORED, at))).collect();
+            let mut last: HashMap<u32, (usize, usize)> =
+                wanted.iter().zip(0..).map(|(slot, at)| (*slot, (STORED, at))).collect();
             let mut picks = Vec::with_capacity(slots.len());
             for (row, slot) in slots.iter().enumerate() {
                 let mut pick = (BATCH, row);
@@ -96,7 +102,10 @@ impl Upserts {
             // A NOT NULL column cannot show that its value is unknown.
             let mut fields = self.rows.schema_ref().fields().iter().zip(&columns);
             if let Some((field, _)) = fields.find(|(field, values)| !field.is_nullable() && values.null_count() > 0) {
-                return Err(Fault(format!("{} of {key} is NOT NULL, but {UNKNOWN_VALUE}", field.name())));
+                return Err(Fault(format!(
+                    "{} of {key} is NOT NULL, but {UNKNOWN_VALUE}",
+                    field.name()
+                )));
             }
             output.warn(UNKNOWN_VALUE, unknown.len() as u64, key);
         }

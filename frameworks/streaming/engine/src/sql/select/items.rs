@@ -7,13 +7,13 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::{QUALIFY, added, has_over, plain_text, whole_number};
-use crate::sql::single::Subquery;
 use crate::expr::{Expr, Value, accepted};
 use crate::sql::aggregate::Wanted;
 use crate::sql::error::Refusal;
 use crate::sql::expr::Binder;
 use crate::sql::over::{Overs, WantedOver};
 use crate::sql::relation::{self, Column, Ranking, Relation, uses};
+use crate::sql::single::Subquery;
 
 /// A column that is asked for.
 pub(super) struct Item {
@@ -181,7 +181,12 @@ impl Outer {
 }
 
 /// What rows are told apart or ordered by that is no column of the result.
-fn ordered_by(select: &Select, order: &[OrderByExpr], items: &[Item], binder: &mut Binder<'_>) -> Result<Vec<Item>, Refusal> {
+fn ordered_by(
+    select: &Select,
+    order: &[OrderByExpr],
+    items: &[Item],
+    binder: &mut Binder<'_>,
+) -> Result<Vec<Item>, Refusal> {
     let result: Vec<Column> = items
         .iter()
         .filter(|item| !item.hidden)

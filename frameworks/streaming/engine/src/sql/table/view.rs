@@ -35,7 +35,9 @@ impl Planner {
         if accepted::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
             return None;
         }
-        let view = self.view(relation.node, |expr| expr.size() <= INLINED_NODES_MAX && !is_random(expr))?;
+        let view = self.view(relation.node, |expr| {
+            expr.size() <= INLINED_NODES_MAX && !is_random(expr)
+        })?;
         match &self.nodes[view.table].kind {
             Kind::Source(spec) => projected(&spec.primary_key, &view.columns),
             _ => None,
@@ -60,7 +62,9 @@ impl Planner {
         let schema = &self.nodes[table].schema;
         let mut view = View {
             table,
-            columns: (0..schema.fields().len()).map(|column| Expr::column(schema, column)).collect(),
+            columns: (0..schema.fields().len())
+                .map(|column| Expr::column(schema, column))
+                .collect(),
             conditions: Vec::new(),
         };
         for step in steps.collect::<Vec<_>>().into_iter().rev() {

@@ -114,7 +114,10 @@ impl Planning<'_> {
             schema: Arc::clone(&self.plan.nodes[node.inputs[1]].schema),
             ..node.clone()
         };
-        let inputs = vec![self.places[node.inputs[0]], self.latest(table, right_keys.clone(), true)];
+        let inputs = vec![
+            self.places[node.inputs[0]],
+            self.latest(table, right_keys.clone(), true),
+        ];
         let step = Step::Join {
             left_keys,
             right_keys,

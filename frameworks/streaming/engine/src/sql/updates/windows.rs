@@ -69,7 +69,10 @@ impl Planning<'_> {
                 condition,
             } if !left_keys.is_empty() => {
                 let bound = |comparison: Comparison, ms: i64| {
-                    let (left, later) = (Expr::column(&node.schema, left_time), Expr::literal(Value::Interval(ms)));
+                    let (left, later) = (
+                        Expr::column(&node.schema, left_time),
+                        Expr::literal(Value::Interval(ms)),
+                    );
                     let bound = Expr::arithmetic(Function::Add, left, later).ok()?;
                     Expr::compare(comparison, Expr::column(&node.schema, width + right_time), bound).ok()
                 };

@@ -54,7 +54,10 @@ fn q9_finds_the_winning_bid_of_each_auction() {
         let bids = bids.get(&auction.id)?.iter();
         let open = bids.filter(|bid| (auction.time..=auction.expires).contains(&bid.time));
         let best = open.min_by_key(|bid| (Reverse(bid.price), bid.time))?;
-        Some(format!("{} {} {} {}", auction.id, auction.seller, best.price, best.time))
+        Some(format!(
+            "{} {} {} {}",
+            auction.id, auction.seller, best.price, best.time
+        ))
     });
     check(
         "INSERT INTO output SELECT id, seller, price, placed FROM (
@@ -146,7 +149,9 @@ fn q16_counts_the_bids_of_each_channel() {
             "INSERT INTO output SELECT channel, MAX(DATE_FORMAT(date_time, 'HH:mm')), {COUNTS}
              FROM bid GROUP BY channel, DATE_FORMAT(date_time, 'yyyy-MM-dd')"
         ),
-        channels.iter().map(|(channel, bids)| format!("{channel} 00:00 {}", counts(bids))),
+        channels
+            .iter()
+            .map(|(channel, bids)| format!("{channel} 00:00 {}", counts(bids))),
     );
 }
 
@@ -179,10 +184,14 @@ fn q18_finds_the_last_bid_of_each_bidder_in_each_auction() {
 
 #[test]
 fn q19_finds_the_ten_highest_bids_of_each_auction() {
-    let rows = grouped(|_, bid| bid.auction).into_iter().flat_map(|(auction, mut bids)| {
-        bids.sort_by_key(|bid| Reverse(bid.price));
-        (1..=10).zip(bids).map(move |(place, bid)| format!("{auction} {} {place}", bid.price))
-    });
+    let rows = grouped(|_, bid| bid.auction)
+        .into_iter()
+        .flat_map(|(auction, mut bids)| {
+            bids.sort_by_key(|bid| Reverse(bid.price));
+            (1..=10)
+                .zip(bids)
+                .map(move |(place, bid)| format!("{auction} {} {place}", bid.price))
+        });
     check(
         "INSERT INTO output SELECT auction, price, n
          FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY auction ORDER BY price DESC) AS n FROM bid) WHERE n <= 10",
