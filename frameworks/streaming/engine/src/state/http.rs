@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
-use object_store::{ClientConfigKey, ClientOptions, PutPayload};
+use object_store::{ClientConfigKey, ClientOptions};
 use proffer_identity::trust::Trust;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -63,7 +63,7 @@ impl Connector {
             client = client.tls_certs_merge([reqwest::Certificate::from_pem(pem.as_bytes())?]);
         }
         Ok(Client {
-            inner: HttpClient::new(client.build()?),
+            inner: client.build()?,
             idle_timeout: duration(ClientConfigKey::Timeout)?,
         })
     }
@@ -71,7 +71,7 @@ impl Connector {
 
 #[derive(Debug)]
 struct Client {
-    inner: HttpClient,
+    inner: reqwest::Client,
     idle_timeout: Duration,
 }
 
@@ -89,54 +89,50 @@ impl HttpService for Client {
 
 impl Client {
     /// Sends a request, and waits for the head of the response.
-    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let sent = Arc::new(Notify::new());
-        let mut limit = self.idle_timeout;
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if request.body().as_bytes().is_none() {
-            let frames: Vec<Bytes> = request.body_mut().into_data_stream().try_collect().await?;
-            let chunks: PutPayload = frames.iter().flat_map(|frame| Chunk::split(frame, &sent)).collect();
-            limit *= (1 + chunks.content_length() / CHUNK_BYTES).min(UPLOAD_FACTOR_MAX) as u32;
-            *request.body_mut() = chunks.into();
+            return self.upload(request).await;
         }
-        let mut response = std::pin::pin!(self.inner.execute(request));
-        loop {
+        let response = timeout(self.idle_timeout, HttpService::call(&self.inner, request)).await;
+        response.map_err(|_| timed_out(self.idle_timeout))?
+    }
+
+    /// Sends the contents of an object. Each chunk that the connection takes is progress.
+    async fn upload(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let frames: Vec<Bytes> = body.into_data_stream().try_collect().await?;
+        let mut chunks = Vec::new();
+        for frame in &frames {
+            chunks.extend(frame.chunks(CHUNK_BYTES).map(|chunk| frame.slice_ref(chunk)));
+        }
+        let limit = self.idle_timeout * chunks.len().clamp(1, UPLOAD_FACTOR_MAX) as u32;
+        let sent = Arc::new(Notify::new());
+        let taken = Arc::clone(&sent);
+        let chunks = stream::iter(chunks.into_iter().map(move |chunk| {
+            taken.notify_one();
+            Ok::<_, io::Error>(chunk)
+        }));
+        let request = self
+            .inner
+            .request(head.method, head.uri.to_string())
+            .headers(head.headers);
+        let mut response = std::pin::pin!(request.body(reqwest::Body::wrap_stream(chunks)).send());
+        let response = loop {
             tokio::select! {
                 biased;
-                response = &mut response => return response,
+                response = &mut response => break response.map_err(interrupted)?,
                 () = sent.notified() => {}
                 () = sleep(limit) => return Err(timed_out(limit)),
             }
-        }
+        };
+        let response = hyper::Response::<reqwest::Body>::from(response);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
     }
 }
 
-/// A part of a request's body. The connection drops it when it is written.
-struct Chunk {
-    bytes: Bytes,
-    sent: Arc<Notify>,
-}
-
-impl Chunk {
-    fn split(frame: &Bytes, sent: &Arc<Notify>) -> impl Iterator<Item = Bytes> {
-        frame.chunks(CHUNK_BYTES).map(|chunk| {
-            Bytes::from_owner(Chunk {
-                bytes: frame.slice_ref(chunk),
-                sent: Arc::clone(sent),
-            })
-        })
-    }
-}
-
-impl AsRef<[u8]> for Chunk {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-impl Drop for Chunk {
-    fn drop(&mut self) {
-        self.sent.notify_one();
-    }
+/// The failure of an upload. `object_store` retries this kind where the request is idempotent.
+fn interrupted(error: reqwest::Error) -> HttpError {
+    HttpError::new(HttpErrorKind::Interrupted, error.without_url())
 }
 
 fn with_idle_timeout(body: HttpResponseBody, limit: Duration) -> HttpResponseBody {
@@ -155,6 +151,7 @@ fn timed_out(limit: Duration) -> HttpError {
 #[cfg(test)]
 mod tests {
     use object_store::ObjectStoreExt as _;
+    use object_store::PutPayload;
     use object_store::aws::AmazonS3Builder;
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
