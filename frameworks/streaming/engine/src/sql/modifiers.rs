@@ -20,7 +20,7 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         within_group,
         filter,
         null_treatment: _,
-        over: _,
+        over,
     } = call;
     let (is_distinct, has_arguments, has_clauses) = match args {
         FunctionArguments::List(FunctionArgumentList {
@@ -38,7 +38,15 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
     };
     let (collects, aggregates, nulls) = (is_ordered(name), is_aggregate(name), null_treatment(call));
     let picks = ["FIRST_VALUE", "LAST_VALUE", "NTH_VALUE"].contains(&name);
-    let takes_null_treatment = picks || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name);
+    // The state of version 1 has no room for distinct values with OVER, nor for the other treatment of NULLs.
+    let is_version_1 = accepted::is_version_1();
+    let can_skip_nulls = picks || name == "ANY_VALUE" || ["LAG", "LEAD", "ARRAY_AGG"].contains(&name) && !is_version_1;
+    let can_keep_nulls = if picks {
+        !is_version_1
+    } else {
+        !aggregates || name == "ARRAY_AGG"
+    };
+    let counts_distinct = name == "APPROX_COUNT_DISTINCT" || is_distinct && !["MIN", "MAX"].contains(&name);
     let ignored = [
         (*parameters != FunctionArguments::None, "a second list of arguments"),
         (
@@ -52,12 +60,16 @@ pub(super) fn check(name: &str, call: &Call) -> Result<(), Refusal> {
         (filter.is_some() && !aggregates, "FILTER; aggregates do"),
         (is_distinct && !aggregates, "DISTINCT; aggregates do"),
         (
-            nulls == Some(NullTreatment::IgnoreNulls) && !takes_null_treatment && name != "ANY_VALUE",
+            over.is_some() && counts_distinct && is_version_1,
+            "distinct values with OVER in planner version 1",
+        ),
+        (
+            nulls == Some(NullTreatment::IgnoreNulls) && !can_skip_nulls,
             "IGNORE NULLS; filter the rows first",
         ),
         (
-            nulls == Some(NullTreatment::RespectNulls) && !takes_null_treatment && aggregates,
-            "RESPECT NULLS; it always skips them",
+            nulls == Some(NullTreatment::RespectNulls) && !can_keep_nulls,
+            "RESPECT NULLS",
         ),
         (
             has_arguments && ["ROW_NUMBER", "RANK", "DENSE_RANK", "PERCENT_RANK", "CUME_DIST"].contains(&name),
