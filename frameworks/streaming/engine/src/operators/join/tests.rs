@@ -9,8 +9,9 @@ use super::versions::VersionJoin;
 use super::window::{self, WindowJoin};
 use super::*;
 use crate::batch::{DataType, END, EVENT_TIME, Field, Schema};
+use crate::changes;
 use crate::operator::{Operator, Output};
-use crate::operators::testing::{Instances, between};
+use crate::operators::testing::{Instances, Written, between};
 
 /// A row of either side, in the window of 10 ms that its time is in.
 #[derive(Debug, Clone, Copy)]
@@ -410,6 +411,40 @@ fn rows_that_are_over_are_forgotten_even_behind_one_that_is_not() {
     let given: usize = output.drain().map(|(_, batch)| batch.num_rows()).sum();
     assert_eq!(given, 201);
     assert!(most < 5_000_000, "{most}");
+}
+
+#[test]
+fn versioned_state_that_was_recorded_is_read() {
+    let mut shape = shape(&[1], JoinKind::Left, false);
+    shape.inputs[1] = changes::with(&shape.inputs[1]);
+    let make = || Box::new(VersionJoin::new(&shape, [0, 0])) as Box<dyn Operator>;
+    let row = |time: i64| Row {
+        time,
+        key: Some(1),
+        id: time as usize,
+        ok: Some(true),
+    };
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/state/versions-2");
+    if std::env::var_os("RECORD_STATE").is_some() && !std::fs::exists(path).unwrap() {
+        let mut columns = batch(&[row(10), row(20), row(30)]).columns().to_vec();
+        let operations = vec![changes::INSERT, changes::DELETE, changes::INSERT];
+        columns.push(Arc::new(arrow_array::Int8Array::from(operations)));
+        let mut recorded = Instances::new(make, vec![vec![1], vec![1]], 2);
+        recorded.batch(1, &RecordBatch::try_new(Arc::clone(&shape.inputs[1]), columns).unwrap());
+        recorded.snapshot(true);
+        std::fs::write(path, serde_json::to_string(&recorded.written()).unwrap()).unwrap();
+    }
+    let written: Vec<Written> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let mut instances = Instances::new(make, vec![vec![1], vec![1]], 1);
+    instances.restore(&written, 3);
+    instances.batch(0, &batch(&[row(15), row(25), row(35)]));
+    instances.watermark(END);
+    let pair = |(time, version): (i64, Option<i64>)| {
+        format!("{} {}", text(Some(&row(time))), text(version.map(row).as_ref()))
+    };
+    let mut expected = [(15, Some(10)), (25, None), (35, Some(30))].map(pair);
+    expected.sort();
+    assert_eq!(instances.rows(0), expected);
 }
 
 proptest! {
