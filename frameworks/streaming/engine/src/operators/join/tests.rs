@@ -439,9 +439,8 @@ fn versioned_state_that_was_recorded_is_read() {
     instances.restore(&written, 3);
     instances.batch(0, &batch(&[row(15), row(25), row(35)]));
     instances.watermark(END);
-    let pair = |(time, version): (i64, Option<i64>)| {
-        format!("{} {}", text(Some(&row(time))), text(version.map(row).as_ref()))
-    };
+    let pair =
+        |(time, version): (i64, Option<i64>)| format!("{} {}", text(Some(&row(time))), text(version.map(row).as_ref()));
     let mut expected = [(15, Some(10)), (25, None), (35, Some(30))].map(pair);
     expected.sort();
     assert_eq!(instances.rows(0), expected);
