@@ -107,7 +107,7 @@ class Trial:
             try:
                 self.expected[sink] = self.data.expected(for_duckdb(query))
             except duckdb.Error as error:
-                self.drop(sink, "skipped", str(error).splitlines()[0])
+                self.drop([sink], "skipped", str(error).splitlines()[0])
         if step == 0:
             for job in self.views:
                 self.prepare(job)
@@ -143,7 +143,7 @@ class Trial:
             if failure := self.plan(job, [sink]):
                 # A view must not change whether a query is accepted.
                 is_refusal = failure.returncode == REJECTED and job == "direct"
-                self.drop(sink, "refused" if is_refusal else "wrong", failure.stderr.strip().split("\n")[0], job)
+                self.drop([sink], "refused" if is_refusal else "wrong", failure.stderr.strip().split("\n")[0], job)
         self.plan(job, list(self.queries))
 
     def plan(self, job: str, sinks: list[str]) -> subprocess.CompletedProcess[str] | None:
@@ -179,16 +179,24 @@ class Trial:
                 break
         if code != (None if self.mode.unbounded else 0):
             log = (self.directory / f"{job}.log").read_text(encoding="utf-8").strip()
-            wrong = dict.fromkeys(self.queries, f"exit code {code}: {log[-300:]!r}")
+            causes = re.findall(r"^(?:thread .* panicked at .*\n|error).*", log, re.MULTILINE)
+            # The failure of one query ends all of them.
+            self.drop(list(self.queries), "wrong", f"exit code {code}: {causes[:1]}", job)
+            return
         for sink, reason in wrong.items():
-            self.drop(sink, "wrong", reason, job)
+            self.drop([sink], "wrong", reason, job)
 
-    def drop(self, sink: str, outcome: str, reason: str, job: str = "direct") -> None:
-        name = f"{self.name}-{sink}"
+    def drop(self, sinks: list[str], outcome: str, reason: str, job: str = "direct") -> None:
+        """Gives one verdict for these queries, and checks them no further."""
+        if not sinks:
+            return
+        name = f"{self.name}-{sinks[0] if len(sinks) == 1 else 'all'}"
         if self.settings.keep:
             kept = self.settings.keep / outcome / name
             shutil.copytree(self.data.directory, kept / "in", dirs_exist_ok=True)
-            (kept / "job.sql").write_text(self.script(job, [sink]), encoding="utf-8")
-            (kept / "duckdb.sql").write_text(for_duckdb(self.queries[sink]), encoding="utf-8")
+            (kept / "job.sql").write_text(self.script(job, sinks), encoding="utf-8")
+            plain = ";\n".join(for_duckdb(self.queries[sink]) for sink in sinks)
+            (kept / "duckdb.sql").write_text(plain, encoding="utf-8")
         self.verdicts.append(Verdict(outcome, name, f"{job}: {reason}"))
-        del self.queries[sink]
+        for sink in sinks:
+            del self.queries[sink]
