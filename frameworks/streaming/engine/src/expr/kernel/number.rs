@@ -461,6 +461,7 @@ fn float(function: &Function, value: f64) -> f64 {
     }
 }
 
+/// The value may be any number, because rows that are NULL are computed too.
 fn digit(function: &Function, value: i128, scale: u32) -> Option<i128> {
     // Cuts off so many of the last digits, and puts zeros there.
     let cut = |count: i64, toward: fn(i128, i128) -> Option<i128>| {
@@ -478,9 +479,13 @@ fn digit(function: &Function, value: i128, scale: u32) -> Option<i128> {
         Function::Abs => value.checked_abs(),
         Function::Sign => Some(value.signum()),
         Function::Floor => cut(scale.into(), |value, by| Some(value.div_euclid(by))),
-        Function::Ceil => cut(scale.into(), |value, by| Some(-(-value).div_euclid(by))),
+        Function::Ceil => cut(scale.into(), |value, by| {
+            value.checked_neg()?.div_euclid(by).checked_neg()
+        }),
         Function::Truncate(to) => cut(places(*to), |value, by| Some(value / by)),
-        Function::Round(to) => cut(places(*to), |value, by| Some((value + value.signum() * (by / 2)) / by)),
+        Function::Round(to) => cut(places(*to), |value, by| {
+            Some(value.checked_add(value.signum() * (by / 2))? / by)
+        }),
         other => unreachable!("{other:?} is not of one number"),
     }
 }
