@@ -17,7 +17,7 @@ use super::error::Refusal;
 use super::expr::Binder;
 use super::lookup::Lookup;
 use super::planner::Planner;
-use super::relation::{self, Column, Relation, uses};
+use super::relation::{Column, Relation, uses};
 use super::select::{Near, is_cut, limit, offset, order_of};
 use super::within::{all_of, conjuncts, numbered};
 use crate::batch::DataType;
@@ -223,11 +223,7 @@ impl Planner {
         let (keys, outer): (Vec<Ast>, Vec<Expr>) = take_equalities(&mut select, &inner, outer).into_iter().unzip();
         let is_version_1 = accepted::is_version_1();
         // A column of a view can be a constant too.
-        let is_constant = |key: &Ast| {
-            Binder::new(&inner)
-                .bind(key)
-                .is_ok_and(|key| !relation::uses(&key, |_| true))
-        };
+        let is_constant = |key: &Ast| Binder::new(&inner).bind(key).is_ok_and(|key| !uses(&key, |_| true));
         if keys.is_empty() || (keys.iter().all(is_constant) && !is_version_1) {
             return Ok(None);
         }
