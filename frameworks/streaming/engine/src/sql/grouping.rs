@@ -1,5 +1,7 @@
 //! The GROUP BY clause: its keys and windows, GROUPING SETS, ROLLUP and CUBE.
 
+use std::collections::HashSet;
+
 use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByExpr, Select, SelectItem, Spanned};
 use sqlparser::tokenizer::Span;
 
@@ -99,6 +101,9 @@ impl Planner {
         relation: &mut Relation,
         scope: &str,
     ) -> Result<Keys, Refusal> {
+        if set.is_explicit && !accepted::is_version_1() {
+            self.separate_columns(relation, scope)?;
+        }
         let mut bounds = Vec::new();
         for call in set.keys.iter().filter_map(as_window) {
             if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
@@ -137,6 +142,36 @@ impl Planner {
             all: all.collect::<Result<_, _>>()?,
             is_grouped,
         })
+    }
+
+    /// Gives each column of a relation its own column of the node. Keys are recognized by their expressions, so a set could not
+    /// otherwise leave out a constant, or a column that repeats or is computed of another key.
+    fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+        let schema = self.schema(relation.node);
+        let width = schema.fields().len();
+        let kept = (0..width).map(|place| (schema.field(place).name().clone(), Expr::column(&schema, place)));
+        let mut exprs: Vec<(String, Expr)> = kept.collect();
+        let (mut seen, mut moved) = (HashSet::new(), Vec::new());
+        for column in &mut relation.columns {
+            let is_own = column.expr.as_column().is_some_and(|place| seen.insert(place));
+            // The bounds of windows are recognized by their expressions too.
+            let stays = |place: usize| match &relation.windows {
+                Windows::Columns(bounds) if place == bounds.end || Some(place) == bounds.start => true,
+                _ => place >= width,
+            };
+            if !is_own && !uses(&column.expr, stays) {
+                exprs.push((column.name.clone(), column.expr.clone()));
+                moved.push(column);
+            }
+        }
+        if !moved.is_empty() {
+            relation.node = self.project(relation.node, exprs, &format!("{scope}.keys"))?;
+            let schema = self.schema(relation.node);
+            for (place, column) in (width..).zip(moved) {
+                column.expr = Expr::column(&schema, place);
+            }
+        }
+        Ok(())
     }
 
     /// Groups the rows of a relation. An aggregate that is one of the `selected` columns takes its name.
