@@ -21,7 +21,7 @@ use tonic::{Request, Status, Streaming};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The key of every cluster here.
-const KEY: &str = include_str!("../../../proto/identity/fixtures/cluster.key");
+const KEY: &str = include_str!("../../../support/identity/fixtures/cluster.key");
 
 pub(crate) fn authority() -> Authority {
     Authority::from_pem(KEY).expect("the fixture is a key")
