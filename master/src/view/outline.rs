@@ -170,7 +170,6 @@ impl Entries {
         if run.goes_on {
             out.extend_from_slice(self.separator.as_bytes());
         }
-        view.reach_for(run.entries);
         (self.write)(view, run.entries, out);
     }
 }

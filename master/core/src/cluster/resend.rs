@@ -66,7 +66,6 @@ pub(crate) fn begin(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
         pending: Some(Round::default()),
         ..Resending::default()
     };
-    cluster.frameworks[slot].backlog.clear();
     cluster.resending.insert(slot, resending);
     tell(cluster, step, slot);
 }

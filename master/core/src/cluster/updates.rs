@@ -1,7 +1,7 @@
 //! What agents tell of tasks, and what the master tells of them by itself.
 //!
 //! An update of an agent carries a uuid and comes again until it is acknowledged; the master passes both on. It keeps a repeat from a
-//! scheduler that has acknowledged the update, or is about to. Updates that the master makes have no uuid and are sent once: who misses
+//! scheduler that has acknowledged the update. Updates that the master makes have no uuid and are sent once: who misses
 //! one asks by RECONCILE.
 
 use proffer_proto::Rejection;
@@ -15,7 +15,7 @@ use crate::ground::config::PlantedBug;
 use crate::ground::effect::Answer;
 use crate::ground::fault::Fault;
 use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::ground::slots::{AgentSlot, FrameworkSlot};
 use crate::ground::step::Step;
 use crate::ground::task::Lent;
 use crate::ground::{events, send};
@@ -60,7 +60,11 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
             tell_acknowledged(cluster, step, framework, agent, status.task_id.clone(), uuid.clone());
             false
         }
-        None => await_acknowledgement(cluster, step, slot, &status),
+        None => {
+            task.record.tell(Some(status.state), status.uuid.clone());
+            task.pending = Some(status.encode_to_vec().into());
+            true
+        }
     };
     cluster.record(slot, &status);
     if latest.is_terminal() {
@@ -70,24 +74,6 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
         send::event(cluster, step, framework, events::update(status));
     }
     gangs::advanced(cluster, step, slot);
-}
-
-/// Notes an update that waits for its acknowledgement. False for a repeat that its scheduler does not need.
-fn await_acknowledgement(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot, status: &TaskStatus) -> bool {
-    let task = &cluster.tasks[slot];
-    let waiting = task.pending.as_ref().and(task.record.unacknowledged());
-    let is_repeat = waiting.is_some() && waiting == status.uuid.as_ref();
-    let (framework, turn) = (task.framework, task.turn);
-    let backlog = &mut cluster.frameworks[framework].backlog;
-    let (turn, is_due) = match is_repeat {
-        true => (turn, !backlog.is_nearing(turn, step.now)),
-        false => (backlog.push(), true),
-    };
-    let task = &mut cluster.tasks[slot];
-    task.turn = turn;
-    task.record.tell(Some(status.state), status.uuid.clone());
-    task.pending = Some(status.encode_to_vec().into());
-    is_due
 }
 
 fn tell_acknowledged(
@@ -171,8 +157,6 @@ pub(crate) fn acknowledge(
     state.pending = None;
     state.record.acknowledge();
     state.acknowledged = call.uuid.try_into().ok();
-    let turn = state.turn;
-    cluster.frameworks[framework].backlog.acknowledge(turn, step.now);
     if ended {
         tasks::complete(cluster, step, task);
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::{self, TaskState};
 
-use crate::ground::backlog::Backlog;
 use crate::ground::caller::Caller;
 use crate::ground::completed::Completed;
 use crate::ground::input::{Dialect, StreamId};
@@ -36,7 +35,6 @@ pub(crate) struct Framework {
     pub(crate) completed: Completed,
     /// Its scheduler reads more slowly than its events come, and so is offered nothing for now.
     pub(crate) is_behind: bool,
-    pub(crate) backlog: Backlog,
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
     /// When its stream last ended here.
@@ -85,7 +83,6 @@ impl Framework {
             tasks: TaskIndex::default(),
             completed: Completed::default(),
             is_behind: false,
-            backlog: Backlog::default(),
             registered,
             reregistered: None,
             left: Timestamp::default(),

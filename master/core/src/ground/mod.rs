@@ -3,7 +3,6 @@
 
 pub(crate) mod agent;
 pub(crate) mod agent_info;
-pub(crate) mod backlog;
 pub(crate) mod caller;
 pub(crate) mod changes;
 pub(crate) mod completed;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, KillPolicy, TaskState};
 
-use crate::ground::backlog::Turn;
 use crate::ground::numbers::GangNumber;
 use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot};
 use crate::ground::task_record::Record;
@@ -26,8 +25,6 @@ pub(crate) struct Task {
     pub(crate) reported: bool,
     /// The update that waits for its acknowledgement, encoded: one allocation instead of one for each text.
     pub(crate) pending: Option<Box<[u8]>>,
-    /// When that was sent first.
-    pub(crate) turn: Turn,
     /// The uuid that was acknowledged last.
     pub(crate) acknowledged: Option<[u8; 16]>,
     /// It was to be killed while its agent was away.

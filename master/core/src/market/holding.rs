@@ -3,7 +3,6 @@
 use proffer_proto::resources::Resources;
 use proffer_proto::{secrets, v1};
 
-use crate::ground::backlog::Turn;
 use crate::ground::changes::Noted;
 use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot, TaskSlot};
 use crate::ground::task::{Lent, Task};
@@ -48,7 +47,6 @@ pub(crate) fn insert(
         record: Record::new(wire),
         reported,
         pending: None,
-        turn: Turn::default(),
         acknowledged: None,
         kill: None,
         lent: None,

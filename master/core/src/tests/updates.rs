@@ -49,40 +49,6 @@ fn updates_are_passed_on_and_acknowledged() {
 }
 
 #[test]
-fn a_repeat_is_kept_from_a_scheduler_that_is_working_towards_the_first_copy() {
-    check(
-        "> 0ms f1 subscribes
-           propose put f1
-           answer accepted
-           f1 <- subscribed as m1-F0001
-         > 0ms a1 registers cpus:3;mem:96
-           propose admit a1
-           a1 <- registered as m1-A0001
-           f1 <- offers o1 a1 cpus:3;mem:96
-         > 1ms f1 accepts o1 launch=t1:cpus,1;mem,32+t2:cpus,1;mem,32+t3:cpus,1;mem,32
-           answer accepted
-           a1 <- launch f1/t1 cpus:1;mem:32, f1/t2 cpus:1;mem:32, f1/t3 cpus:1;mem:32
-         > 2ms a1 updates f1/t1 RUNNING #1
-           f1 <- update t1 RUNNING on a1 #1
-         > 2ms a1 updates f1/t2 RUNNING #2
-           f1 <- update t2 RUNNING on a1 #2
-         > 2ms a1 updates f1/t3 RUNNING #3
-           f1 <- update t3 RUNNING on a1 #3
-         > 3ms f1 acknowledges a1 t2 #2
-           answer accepted
-           a1 <- acknowledge f1/t2 #2
-         > 4ms a1 updates f1/t3 RUNNING #3
-         > 5ms a1 updates f1/t1 RUNNING #1
-           f1 <- update t1 RUNNING on a1 #1
-         > 6ms a1 updates f1/t2 FINISHED #4
-           f1 <- update t2 FINISHED on a1 #4
-           f1 <- offers o2 a1 cpus:1;mem:32
-         > 2003ms a1 updates f1/t3 RUNNING #3
-           f1 <- update t3 RUNNING on a1 #3",
-    );
-}
-
-#[test]
 fn what_a_task_held_is_offered_as_soon_as_its_container_is_gone() {
     check(
         "> 0ms f1 subscribes

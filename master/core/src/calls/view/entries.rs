@@ -1,7 +1,6 @@
 //! The entries of answers' long lists, each to be written when its turn comes: a large cluster's answer is never in memory as a
 //! message.
 
-use std::hint::black_box;
 use std::ops::Range;
 
 use proffer_proto::redact;
@@ -14,7 +13,6 @@ use crate::ground::agent::Phase;
 use crate::ground::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
 use crate::ground::task_record::Record;
 
-const CACHE_LINE_BYTES: usize = 64;
 /// Most entries are encoded in fewer bytes.
 const ENTRY_BYTES: usize = 512;
 
@@ -253,15 +251,6 @@ impl View {
                     && own.agents[slot].tasks.iter().copied().all(is_same_task)
             }
             Place::Framework(_) | Place::Removed(_) => false,
-        }
-    }
-
-    /// Brings entries into the processor's cache before they are written. The reads overlap here, which they would not then.
-    pub fn reach_for(&self, entries: &[Entry]) {
-        let records: Vec<&Record> = entries.iter().filter_map(|entry| self.record(*entry)).collect();
-        let stored: Vec<&[u8]> = records.into_iter().map(Record::stored).collect();
-        for byte in stored.iter().flat_map(|stored| stored.iter().step_by(CACHE_LINE_BYTES)) {
-            black_box(*byte);
         }
     }
 

@@ -1,10 +1,9 @@
 //! What tasks hold, by agents and by claims.
 //!
 //! The tasks of a large cluster lie far apart in memory, and reaching one costs more than anything that is done with it. So a view
-//! goes through them once for all its sums, and reaches for several at a time.
+//! goes through them once for all its sums.
 
 use std::collections::BTreeMap;
-use std::hint::black_box;
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::TaskState;
@@ -53,7 +52,6 @@ impl Tally {
             tasks.clear();
             tasks.extend(agent.tasks.iter().map(|task| &market.tasks[*task]));
             counted += tasks.len();
-            reach_for(&tasks);
             let mut own = Share {
                 held: sums::held_by(market, tasks.iter().copied()),
                 ..Share::default()
@@ -79,15 +77,5 @@ impl Tally {
 
     pub(super) fn of_claim(&self, slot: ClaimSlot) -> &Share {
         self.claims.get(&slot).unwrap_or(&NONE)
-    }
-}
-
-/// Brings tasks and their resources into the processor's cache. No read of a loop waits for another, so they overlap.
-fn reach_for(tasks: &[&Task]) {
-    for task in tasks {
-        black_box((task.held, task.state(), task.resources.is_empty()));
-    }
-    for entry in tasks.iter().flat_map(|task| task.resources.iter()) {
-        black_box((entry.name().len(), std::mem::discriminant(entry.quantity())));
     }
 }
