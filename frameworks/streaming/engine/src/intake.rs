@@ -1,36 +1,36 @@
-//! What reading gives: rows, and records that are none.
+//! The result of reading from a source: decoded rows and rejected records.
 
 use std::borrow::Cow;
 
 use crate::batch::{ROW_TEXT_BYTES_MAX, RecordBatch};
 
-/// What a read gave.
+/// The result of one read from a split.
 #[derive(Debug, Default)]
 pub struct Intake {
-    /// Rows, in order.
+    /// The decoded rows, in order.
     pub batches: Vec<RecordBatch>,
-    /// What could not be made a row.
+    /// The records that failed to decode.
     pub rejected: Vec<Rejected>,
-    /// How many bytes were read.
+    /// The number of bytes read.
     pub bytes: u64,
 }
 
-/// A record that could not be made a row.
+/// A record that failed to decode, and becomes a dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {
-    /// Why, in words that are the same for the same kind of fault.
+    /// The error. All errors of one kind have the same text, so they can be counted by it.
     pub reason: String,
-    /// Where it was: the split and the place in it.
+    /// The split and the position in it.
     pub place: String,
-    /// The record, or its beginning where it is long.
+    /// The raw record, truncated to [`Rejected::RECORD_BYTES_MAX`].
     pub record: Vec<u8>,
 }
 
 impl Rejected {
-    /// How much of a record is kept, in bytes.
+    /// The length to which a rejected record is truncated.
     pub const RECORD_BYTES_MAX: usize = ROW_TEXT_BYTES_MAX;
 
-    /// A record that a format refuses.
+    /// Builds the rejection of a record that failed to decode.
     pub fn new(unfit: &Unfit, place: String, record: &[u8]) -> Rejected {
         Rejected {
             reason: unfit.to_string(),
@@ -40,13 +40,13 @@ impl Rejected {
     }
 }
 
-/// Why a record is no row: in words that are the same for the same kind of fault.
+/// The reason why a record failed to decode. All errors of one kind have the same text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unfit(Cow<'static, str>);
 
 impl Unfit {
-    /// A reason.
+    /// Creates an error with this message.
     pub fn new(reason: impl Into<Cow<'static, str>>) -> Unfit {
         Unfit(reason.into())
     }

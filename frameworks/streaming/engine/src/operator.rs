@@ -1,7 +1,7 @@
-//! The part of a dataflow that computes: a state machine over batches and watermarks, without I/O, clock or threads.
+//! The [`Operator`] trait: a state machine over batches and watermarks, without I/O, clocks or threads.
 //!
-//! Whoever drives an operator gives it the batches of one epoch after the other, never a row older than what the watermark
-//! said unless it is late, and asks for its state between two epochs.
+//! The driver delivers batches epoch by epoch, and takes snapshots between epochs. Only late rows are older than the
+//! watermark.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,25 +9,25 @@ use std::ops::Range;
 use crate::batch::{EventTime, RecordBatch, SchemaRef};
 use crate::state::{Part, Writer};
 
-/// What an operator cannot go on with.
+/// A fatal error of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Fault(pub String);
 
-/// The reason of the warning about rows that have NULL in place of a value.
+/// The warning for rows in which NULL replaces a value that the source omitted.
 pub(crate) const UNKNOWN_VALUE: &str =
-    "Debezium left out an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
+    "Debezium omitted an unchanged value, and the key has no earlier row (set REPLICA IDENTITY FULL)";
 
-/// Rows that an operator could not process in full.
+/// A warning about rows that an operator could not process fully.
 #[derive(Debug)]
 pub(crate) struct Warning {
     pub(crate) reason: &'static str,
     pub(crate) rows: u64,
-    /// The first of the rows.
+    /// The first affected row, as an example.
     pub(crate) first: String,
 }
 
-/// Collects what an operator gives out.
+/// Collects the batches that an operator emits.
 #[derive(Debug, Default)]
 pub struct Output {
     batches: Vec<(usize, RecordBatch)>,
@@ -35,12 +35,12 @@ pub struct Output {
 }
 
 impl Output {
-    /// Gives out a batch at the main output.
+    /// Emits a batch to the main output, port 0.
     pub fn give(&mut self, batch: RecordBatch) {
         self.give_at(0, batch);
     }
 
-    /// Gives out a batch at one of the outputs. Empty batches are dropped.
+    /// Emits a batch to an output port. Empty batches are dropped.
     pub fn give_at(&mut self, port: usize, batch: RecordBatch) {
         if batch.num_rows() > 0 {
             self.batches.push((port, batch));
@@ -51,137 +51,138 @@ impl Output {
         self.warnings.push(Warning { reason, rows, first });
     }
 
-    /// Takes what was given out, in order, each with the number of its output.
+    /// Removes the emitted batches in order, each with its port.
     pub fn drain(&mut self) -> impl Iterator<Item = (usize, RecordBatch)> + '_ {
         self.batches.drain(..)
     }
 
-    /// Whether nothing was given out.
+    /// Returns true if nothing was emitted.
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 }
 
-/// An operator that takes the rows of another one on the workers where they are, and puts together what can be: so little has to
-/// be sent to the owners of the keys.
+/// A local pre-aggregation. It runs before the exchange, so that fewer rows are sent to the workers that own the keys.
 #[derive(Debug)]
 pub struct Combiner {
-    /// The operator. At output 0 it gives out rows as they came, for port 0 of the other one, and what it has put together at
-    /// output 1, for port 1.
+    /// The combining operator. Output 0 passes rows through to port 0 of the main operator. Output 1 sends partial
+    /// aggregates to its port 1.
     pub operator: Box<dyn Operator>,
     /// The schema of output 1.
     pub schema: SchemaRef,
-    /// The columns of output 1 that make the key.
+    /// The key columns of output 1.
     pub keys: Vec<usize>,
 }
 
-/// One operator of a job on one worker.
+/// An instance of an operator on one worker.
 pub trait Operator: fmt::Debug {
-    /// Learns, before anything else, which key groups this worker owns: none where all was given out by an attempt before.
+    /// Assigns the key groups of this worker, before any other call. The range is empty if an earlier attempt already
+    /// emitted all results.
     fn owns(&mut self, groups: Range<usize>) {
         let _ = groups;
     }
 
-    /// Takes a batch that came in at `port`.
+    /// Processes a batch from input `port`.
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault>;
 
-    /// Learns that all rows to come are later than `watermark`, unless they are late: called only with a higher one than
-    /// before. [`crate::batch::END`] follows the last row.
+    /// Advances the watermark: all further rows are newer, or late. The values increase strictly. [`crate::batch::END`]
+    /// follows the last row.
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
         let _ = (watermark, output);
         Ok(())
     }
 
-    /// Learns the time of the wall clock, in milliseconds since the Unix epoch, and says when it wants to be told again.
+    /// Advances processing time, in milliseconds since the Unix epoch. Returns the time of the next call that the
+    /// operator needs.
     fn clock(&mut self, now_ms: i64, output: &mut Output) -> Result<Option<i64>, Fault> {
         let _ = (now_ms, output);
         Ok(None)
     }
 
-    /// The next moment at which it wants to know the time, for an operator whose batches set timers: `i64::MAX` while there is
-    /// none. It is told the time before each batch, too. None for all others.
+    /// The next processing-time timer, or `i64::MAX` if none is set. `None` if the operator never sets timers from
+    /// batches. An operator that returns `Some` also gets a call of [`Operator::clock`] before each batch.
     fn clock_timer(&self) -> Option<i64> {
         None
     }
 
-    /// Whether it takes batches now. One that writes to the world outside may have to wait for that: it is asked again some
-    /// milliseconds later, and until then its worker reads nothing and computes nothing.
+    /// Returns true if the operator accepts batches now. Sinks return false to apply backpressure: the worker then
+    /// neither reads nor computes, and polls again after a few milliseconds.
     fn is_ready(&mut self) -> Result<bool, Fault> {
         Ok(true)
     }
 
-    /// Whether all that it did until the end of `epoch` is settled outside. Called before each snapshot, and again as for
-    /// [`Operator::is_ready`].
+    /// Returns true once all external writes up to the end of `epoch` are flushed. Called before each snapshot, and
+    /// polled like [`Operator::is_ready`].
     fn settle(&mut self, epoch: u64) -> Result<bool, Fault> {
         let _ = epoch;
         Ok(true)
     }
 
-    /// Gives out what is still held back of an epoch: all of its rows have come.
+    /// Emits buffered output after the last row of an epoch.
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
         let _ = output;
         Ok(())
     }
 
-    /// Whether [`Operator::end_epoch`] has more to give out: it is called again when others have had their turn.
+    /// Returns true if [`Operator::end_epoch`] has more to emit. It is called again after other operators have run.
     fn is_ending(&self) -> bool {
         false
     }
 
-    /// With how many rows each row of a batch would be paired, if that is the same for all; otherwise 0. The driver divides the batch by
-    /// it, so that the output of one call is bounded.
+    /// The number of output rows for each row of `batch`, or 0 if it varies. The driver splits the batch accordingly,
+    /// to bound the output of one call.
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
         let _ = (port, batch);
         0
     }
 
-    /// The ports of bounded inputs. The operator gets no watermark until they have ended, and so holds back event time. What this
-    /// returns does not change.
+    /// The ports of bounded inputs. The operator gets no watermark until they have ended, and so holds back event time.
+    /// Must be constant.
     fn bounded_inputs(&self) -> Vec<usize> {
         Vec::new()
     }
 
-    /// Learns that no more rows come at one of the [`Operator::bounded_inputs`].
+    /// Signals the end of one of the [`Operator::bounded_inputs`].
     fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
         let _ = (port, output);
         Ok(())
     }
 
-    /// What may take its rows first, where they come from several workers and nobody wants to see those that are late.
+    /// An optional local pre-aggregation. It is used if rows come from several workers and nothing consumes the late
+    /// rows.
     fn combiner(&self) -> Option<Combiner> {
         None
     }
 
-    /// Whether rows at its further outputs are those that came too late. What this returns does not change.
+    /// Returns true if the side outputs carry late rows. Must be constant.
     fn tells_late(&self) -> bool {
         true
     }
 
-    /// How far behind the watermark rows that are given out may be, in milliseconds: `i64::MAX` where they may be of any time. What this
-    /// returns does not change.
+    /// The maximum lag of emitted rows behind the watermark, or `i64::MAX` if it is unbounded. Must be constant.
     fn watermark_delay_ms(&self) -> i64 {
         0
     }
 
-    /// Whether there is state to write down. What this returns does not change.
+    /// Returns true if the operator has state to snapshot. Must be constant.
     fn is_stateful(&self) -> bool {
         false
     }
 
-    /// Writes its state down: all of it where `writer` asks for a base, else what changed since it was asked before.
+    /// Writes the state: all of it if `writer` asks for a base snapshot, otherwise the changes since the last call.
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let _ = writer;
         Ok(())
     }
 
-    /// Takes over a part of the state that was written down; the parts come in the order in which they were written, each
-    /// base before its changes, with nothing but the key groups that this worker owns.
+    /// Restores one part of a snapshot. Parts arrive in the order of writing, each base before its deltas, and contain
+    /// only this worker's key groups.
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         let _ = part;
         Ok(())
     }
 
-    /// How many bytes of memory the state takes, about.
+    /// The approximate memory size of the state.
     fn state_bytes(&self) -> usize {
         0
     }

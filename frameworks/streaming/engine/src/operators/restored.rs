@@ -5,7 +5,7 @@ use crate::state::Part;
 use crate::state::codec::Reader;
 
 /// What is said of a part that its operator cannot have written.
-pub(crate) fn broken() -> Fault {
+pub(crate) fn corrupt_state() -> Fault {
     Fault("a part of its snapshot is not what it wrote".to_owned())
 }
 
@@ -13,5 +13,5 @@ pub(crate) fn broken() -> Fault {
 pub(crate) fn blocks(part: &Part<'_>, mut read: impl FnMut(&mut Reader<'_>) -> Option<()>) -> Result<(), Fault> {
     let mut blocks = part.blocks.iter();
     let read = blocks.try_for_each(|(_, block)| read(&mut Reader(block)));
-    read.ok_or_else(broken)
+    read.ok_or_else(corrupt_state)
 }

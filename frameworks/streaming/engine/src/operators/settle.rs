@@ -15,7 +15,7 @@ use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -170,7 +170,7 @@ impl Operator for Settle {
             return Err(Fault("its snapshot is of a later version".to_owned()));
         }
         for (group, block) in &part.blocks {
-            self.get(*group, block).ok_or_else(broken)?;
+            self.get(*group, block).ok_or_else(corrupt_state)?;
         }
         Ok(())
     }

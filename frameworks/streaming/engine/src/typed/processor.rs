@@ -22,7 +22,7 @@ use super::{Key, Record, State, Timestamp};
 use crate::batch::{BEGINNING, END, EventTime, RecordBatch, row_text};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
-use crate::operators::aggregate::floors::Floors;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -201,7 +201,7 @@ pub(super) struct Processor<K, T, P: Process<K, T>> {
     effects: Effects<P::Output>,
     watermark: EventTime,
     now_ms: i64,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     base_bytes: usize,
     key_kind: u32,
@@ -376,7 +376,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         let changed = std::mem::take(&mut self.entries.changed);
         let mut gone = std::mem::take(&mut self.entries.gone);
         let mut slots: Vec<(u16, u32)> = Vec::new();
@@ -424,7 +424,7 @@ impl<K: Key, T: Record, P: Process<K, T>> Operator for Processor<K, T, P> {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         let broken = |what: String| Fault(format!("the state in its snapshot cannot be used: {what}"));
-        let floors = self.floors.get_or_insert_with(Floors::new);
+        let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             floors
                 .get(block)

@@ -1,4 +1,4 @@
-//! What is computed for each group: one accumulator for each aggregate, with a value for each slot.
+//! The [`Accumulator`] trait, and COUNT, SUM, MIN and MAX over append-only input.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,55 +11,55 @@ use arrow_array::{
 };
 
 use super::average::Average;
-use super::collect::{Collect, Foremost};
+use super::collect::{Collect, RowExtreme};
 use super::decimal::Decimals;
-use super::multiset::{Choice, Multiset};
-use super::pick::{Nth, Pick};
+use super::first_last::{FirstOrLast, NthValue};
+use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::{Exact, Moments};
 use crate::batch::{DataType, TimeUnit};
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
 
-/// One aggregate of many groups.
+/// The state of one aggregate function for many groups. A slot is the index of a group.
 pub(crate) trait Accumulator: fmt::Debug {
-    /// Makes room for so many groups; new ones have seen no rows.
+    /// Sets the number of groups. New groups are empty.
     fn resize(&mut self, groups: usize);
-    /// Takes rows: each into the group of its slot, but those that do not count.
+    /// Adds each row to the group in its slot. Skips rows that are filtered out or have a NULL argument.
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>);
-    /// Takes what another accumulator of the same aggregate has seen for one of its groups.
+    /// Merges group `from` of another accumulator of the same aggregate into `slot`.
     fn merge(&mut self, slot: usize, other: &dyn Accumulator, from: usize);
-    /// The results of some groups.
+    /// Computes the results of the groups in `slots`.
     fn finish(&self, slots: &[u32]) -> ArrayRef;
-    /// Writes a group down.
+    /// Serializes the state of a group.
     fn put(&self, slot: usize, bytes: &mut Vec<u8>);
-    /// Reads a group that was written down.
+    /// Deserializes the state of a group. Returns `None` if it is malformed.
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()>;
-    /// How many bytes of memory it takes, about.
+    /// The approximate memory size.
     fn bytes(&self) -> usize;
-    /// How many single values it keeps for all groups, if its size grows with them.
-    fn values_kept(&self) -> u64 {
+    /// The number of values stored for all groups, if the state grows with them.
+    fn stored_values(&self) -> u64 {
         0
     }
-    /// Itself, for [`Accumulator::merge`].
+    /// Allows the downcast in [`Accumulator::merge`].
     fn as_any(&self) -> &dyn std::any::Any;
 }
 
-/// The rows that an accumulator takes.
+/// The input of an accumulator.
 #[derive(Debug)]
 pub(crate) struct Rows<'a> {
     /// The aggregate's argument.
     pub(crate) argument: Option<&'a ArrayRef>,
-    /// Rows where it is not TRUE do not count.
+    /// The FILTER clause: rows where it is not TRUE are skipped.
     pub(crate) filter: Option<&'a BooleanArray>,
-    /// The rows' event times, or their order where they have none.
+    /// The event times of the rows, or their arrival order if they have none.
     pub(crate) times: &'a [i64],
-    /// What happened to the rows, where they may be taken back: see [`crate::changes`].
+    /// The changelog operation of each row; empty for append-only input. See [`crate::changes`].
     pub(crate) operations: &'a [i8],
 }
 
 impl<'a> Rows<'a> {
-    /// Rows that all count, in the order in which they came.
+    /// Unfiltered, append-only rows in arrival order.
     pub(crate) fn of(argument: Option<&'a ArrayRef>) -> Rows<'a> {
         Rows {
             argument,
@@ -75,7 +75,7 @@ impl<'a> Rows<'a> {
             && self.argument.is_none_or(|argument| argument.is_valid(row))
     }
 
-    /// 1 for a row that comes, -1 for one that goes.
+    /// 1 for an insertion, -1 for a retraction.
     #[inline]
     pub(super) fn sign(&self, row: usize) -> i64 {
         self.operations
@@ -83,14 +83,14 @@ impl<'a> Rows<'a> {
             .map_or(1, |operation| i64::from(operation.signum()))
     }
 
-    fn all_count(&self) -> bool {
+    fn includes_all(&self) -> bool {
         self.filter.is_none() && self.argument.is_none_or(|argument| argument.null_count() == 0)
     }
 
-    /// Calls `each` with the row and slot of those that count.
+    /// Calls `each` with the index and slot of every row that is not skipped.
     #[inline]
     pub(super) fn each(&self, slots: &[u32], mut each: impl FnMut(usize, usize)) {
-        if self.all_count() {
+        if self.includes_all() {
             slots
                 .iter()
                 .enumerate()
@@ -102,7 +102,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// An accumulator for an aggregate whose argument has this type.
+/// Creates the accumulator for an aggregate and its argument type.
 pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let float = argument == Some(&DataType::Float64);
     match (aggregate.function, argument) {
@@ -112,7 +112,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
         (
             Function::Min | Function::Max,
             Some(rows @ (DataType::Struct(_) | DataType::Binary | DataType::Time64(_))),
-        ) => Box::new(Foremost::new(rows, aggregate.function == Function::Max)),
+        ) => Box::new(RowExtreme::new(rows, aggregate.function == Function::Max)),
         (Function::Min | Function::Max, Some(DataType::List(_))) => super::retract::new(aggregate, argument),
         (Function::Count, _) if aggregate.distinct => super::distinct::new(argument),
         (Function::Count, _) => Box::<Count>::default(),
@@ -133,17 +133,19 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             | Function::LastByTime
             | Function::AnyValue,
             _,
-        ) => Box::new(Pick::new(aggregate.function, &aggregate.data_type)),
-        (Function::NthValue(n), _) => Box::new(Nth::new(n, &aggregate.data_type)),
+        ) => Box::new(FirstOrLast::new(aggregate.function, &aggregate.data_type)),
+        (Function::NthValue(n), _) => Box::new(NthValue::new(n, &aggregate.data_type)),
         (Function::Statistic(statistic), Some(argument)) if !float => Box::new(Exact::new(statistic, argument)),
         (Function::Avg | Function::Statistic(Statistic::Mean), _) => Box::new(Average::default()),
         (Function::StddevSample, _) => Box::new(Moments::new(Statistic::StddevSample)),
         (Function::StddevPopulation, _) => Box::new(Moments::new(Statistic::StddevPopulation)),
         (Function::Statistic(statistic), _) => Box::new(Moments::new(statistic)),
-        (Function::Percentile(fraction), _) => Box::new(Multiset::new(Choice::Percentile(fraction), argument)),
+        (Function::Percentile(fraction), _) => {
+            Box::new(Multiset::new(MultisetFunction::Percentile(fraction), argument))
+        }
         (Function::ApproximatePercentile(fraction), _) => Box::new(Percentile::new(fraction)),
         (Function::Min | Function::Max, None) => {
-            unreachable!("the planner gives {} an argument", aggregate.function.name())
+            unreachable!("the planner requires an argument for {}", aggregate.function.name())
         }
     }
 }
@@ -152,10 +154,10 @@ pub(super) fn other<T: 'static>(other: &dyn Accumulator) -> &T {
     other
         .as_any()
         .downcast_ref()
-        .expect("accumulators of one aggregate are alike")
+        .expect("accumulators of one aggregate have the same type")
 }
 
-/// Numbers of any type as DOUBLE.
+/// Reads numbers of any type as `f64`.
 pub(super) fn floats<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> f64 + 'a> {
     match array.data_type() {
         DataType::Float64 => {
@@ -169,7 +171,7 @@ pub(super) fn floats<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> f64 + 'a> 
     }
 }
 
-/// Whole numbers, moments and booleans as 64 bits.
+/// Reads integers, timestamps, dates and booleans as `i64`.
 pub(super) fn integers<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i64 + 'a> {
     match array.data_type() {
         DataType::Int64 => {
@@ -192,11 +194,11 @@ pub(super) fn integers<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i64 + 'a
             let values = array.as_boolean();
             Box::new(|row| i64::from(values.value(row)))
         }
-        other => unreachable!("the planner lets no {other} in here"),
+        other => unreachable!("the planner rejects arguments of type {other}"),
     }
 }
 
-/// The digits of whole numbers or DECIMALs.
+/// Reads integers, or the unscaled values of DECIMALs.
 pub(crate) fn digits<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i128 + 'a> {
     if let Some(values) = array.as_primitive_opt::<Decimal128Type>() {
         return Box::new(|row| values.value(row));
@@ -205,7 +207,7 @@ pub(crate) fn digits<'a>(array: &'a ArrayRef) -> Box<dyn Fn(usize) -> i128 + 'a>
     Box::new(move |row| values(row).into())
 }
 
-/// 64 bits as values of a type.
+/// Builds a column of `data_type` from 64-bit representations.
 fn column(data_type: &DataType, values: impl Iterator<Item = Option<i64>>) -> ArrayRef {
     match data_type {
         DataType::Int32 => Arc::new(
@@ -242,7 +244,7 @@ macro_rules! any {
 }
 pub(super) use any;
 
-/// How many rows.
+/// COUNT.
 #[derive(Debug, Default)]
 struct Count {
     counts: Vec<i64>,
@@ -257,7 +259,7 @@ impl Accumulator for Count {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         match &mut self.counts[..] {
-            [only] if rows.all_count() => *only += slots.len() as i64,
+            [only] if rows.includes_all() => *only += slots.len() as i64,
             counts => rows.each(slots, |_, slot| counts[slot] += 1),
         }
     }
@@ -286,7 +288,7 @@ impl Accumulator for Count {
     }
 }
 
-/// A sum of whole numbers, exact: it is NULL only if the whole does not fit.
+/// Exact SUM of integers. The result is NULL only if the final sum overflows.
 #[derive(Debug, Default)]
 struct SumInteger {
     sums: Vec<Option<i128>>,
@@ -335,7 +337,7 @@ impl Accumulator for SumInteger {
     }
 }
 
-/// A sum of DOUBLE.
+/// SUM of DOUBLEs.
 #[derive(Debug, Default)]
 struct SumFloat {
     sums: Vec<Option<f64>>,
@@ -382,7 +384,7 @@ impl Accumulator for SumFloat {
     }
 }
 
-/// The least or the greatest of numbers, moments or booleans, as 64 bits that compare like the values.
+/// MIN or MAX of numbers, timestamps or booleans, stored as order-preserving `i64`s.
 #[derive(Debug)]
 struct Extreme {
     data_type: DataType,
@@ -390,7 +392,7 @@ struct Extreme {
     values: Vec<Option<i64>>,
 }
 
-/// A DOUBLE as whole number in the same order: NaN is the greatest.
+/// Maps a DOUBLE to an `i64` with the same order. NaN is the greatest value.
 pub(crate) fn ordered(value: f64) -> i64 {
     let bits = if value.is_nan() {
         f64::NAN.to_bits()
@@ -436,10 +438,10 @@ impl Accumulator for Extreme {
         match argument.data_type() {
             DataType::Int64 => {
                 let values = argument.as_primitive::<Int64Type>().values();
-                if self.values.len() > 1 || !rows.all_count() {
+                if self.values.len() > 1 || !rows.includes_all() {
                     return rows.each(slots, |row, slot| self.take(slot, values[row]));
                 }
-                // All rows are of one group, where there is nothing to be looked up.
+                // Fast path: all rows belong to one group.
                 let value = match self.greatest {
                     true => values.iter().fold(i64::MIN, |most, &value| most.max(value)),
                     false => values.iter().fold(i64::MAX, |least, &value| least.min(value)),
@@ -498,7 +500,7 @@ pub(super) fn get_option(reader: &mut Reader<'_>) -> Option<Option<i64>> {
     Some(some.then_some(value))
 }
 
-/// The least or the greatest text.
+/// MIN or MAX of strings.
 #[derive(Debug)]
 struct TextExtreme {
     greatest: bool,

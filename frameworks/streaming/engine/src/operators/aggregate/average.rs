@@ -7,7 +7,7 @@ use arrow_array::{ArrayRef, Float64Array};
 use super::accumulator::{Accumulator, Rows, floats, other};
 use crate::state::codec::Reader;
 
-/// The sum divided by the count, so the average of whole numbers is exact while their sum is below 2^53.
+/// Divides the sum by the count, so the average of integers is exact while their sum is below 2^53.
 #[derive(Debug, Default)]
 pub(super) struct Average {
     groups: Vec<Group>,
@@ -83,7 +83,7 @@ impl Accumulator for Average {
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.u64()?;
         let (mean, stored) = (f64::from_bits(reader.u64()?), f64::from_bits(reader.u64()?));
-        // Older versions stored squared deviations in the place of the sum, and never read them for AVG.
+        // Older versions stored squared deviations instead of the sum, and never read them for AVG.
         let is_sum = stored / count as f64 == mean;
         let sum = if is_sum { stored } else { mean * count as f64 };
         self.groups[slot] = Group { count, mean, sum };

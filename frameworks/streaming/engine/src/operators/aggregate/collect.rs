@@ -1,4 +1,4 @@
-//! All values of a group as an array: in the order in which they came, or in one that was asked for.
+//! ARRAY_AGG, and MIN and MAX of values that are compared in Arrow's row format.
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, ListArray};
@@ -11,7 +11,8 @@ use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Order;
 use crate::state::codec::{Reader, put_bytes};
 
-/// Collects rows: by what the values are ordered, and last the value.
+/// Collects the values of a group into an array, in arrival order or by ORDER BY. Each entry has the sort keys, then
+/// the value.
 #[derive(Debug)]
 pub(super) struct Collect {
     order: Order,
@@ -22,7 +23,7 @@ pub(super) struct Collect {
 }
 
 impl Collect {
-    /// For an argument that is a ROW of these fields.
+    /// `argument` is a ROW of the sort keys and the value.
     pub(super) fn new(argument: Option<&DataType>, data_type: &DataType, order: Order, distinct: bool) -> Collect {
         let fields = match argument {
             Some(DataType::Struct(fields)) => fields.iter().map(|field| field.data_type().clone()).collect(),
@@ -107,23 +108,23 @@ impl Accumulator for Collect {
     }
 }
 
-/// The least or the greatest value in the row format. A ROW is ordered by its first column, and then the next ones.
+/// MIN or MAX in the row format. ROWs are compared field by field.
 #[derive(Debug)]
-pub(super) struct Foremost {
+pub(super) struct RowExtreme {
     data_type: DataType,
     format: RowFormat,
     values: Vec<Option<Box<[u8]>>>,
 }
 
-impl Foremost {
-    pub(super) fn new(data_type: &DataType, greatest: bool) -> Foremost {
+impl RowExtreme {
+    pub(super) fn new(data_type: &DataType, greatest: bool) -> RowExtreme {
         let fields = match data_type {
             DataType::Struct(fields) => fields.iter().map(|field| field.data_type().clone()).collect(),
             other => vec![other.clone()],
         };
-        Foremost {
+        RowExtreme {
             data_type: data_type.clone(),
-            // Descending, NULL would come first.
+            // In descending order, NULL would come first.
             format: RowFormat::new(fields.into_iter().map(|field| (field, greatest))),
             values: Vec::new(),
         }
@@ -136,7 +137,7 @@ impl Foremost {
     }
 }
 
-impl Accumulator for Foremost {
+impl Accumulator for RowExtreme {
     fn as_any(&self) -> &dyn std::any::Any {
         self
     }
@@ -159,7 +160,7 @@ impl Accumulator for Foremost {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some(value) = &other::<Foremost>(accumulator).values[from] {
+        if let Some(value) = &other::<RowExtreme>(accumulator).values[from] {
             self.take(slot, value);
         }
     }

@@ -1,9 +1,9 @@
-//! Puts rows of equal keys together on the worker where they are, so that few have to be sent to the owners of their keys, and
-//! one key that most rows have is no burden for one worker alone.
+//! Local pre-aggregation (a combiner). It merges rows with equal keys before the exchange, which reduces traffic and
+//! spreads the load of a hot key.
 //!
-//! What it has of a slice of time goes out before the watermark may pass the end of any window of that slice, and at the end of
-//! each epoch: between epochs it has no state. Rows that its own watermark has passed go out as they are, because only the owner
-//! of their key knows whether they are late. So do all rows for a while where most had a group of their own.
+//! A slice is flushed before the watermark passes the end of any of its windows, and at the end of each epoch, so there
+//! is no state to snapshot. Rows behind the local watermark pass through, because only the owner of their key knows
+//! whether they are late. All rows pass through for a while if combining did not reduce them enough.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,46 +17,46 @@ use crate::key;
 use crate::operator::{Combiner, Fault, Operator, Output};
 use crate::plan::{Aggregate, Function};
 
-/// The output of what was put together.
+/// The output port of partial aggregates.
 const GROUPS: usize = 1;
 
-/// It is worth while where a group has so many of the rows that are looked at. Where the groups are more than a fourth of these,
-/// the processor's caches do not hold them either.
+/// Combining pays off from this many rows per group, measured over [`SAMPLE_ROWS`]. With more groups, they do not fit
+/// into the CPU caches either.
 const ROWS_PER_GROUP: u64 = 4;
-const TRIED_ROWS: u64 = 1 << 18;
+const SAMPLE_ROWS: u64 = 1 << 18;
 
-/// Where it was not, so many rows go out as they are until it is tried again; each time it is in vain, twice as many.
-const REST_ROWS: u64 = 1 << 22;
-const REST_ROWS_MAX: u64 = 1 << 28;
+/// The backoff: this many rows pass through after an ineffective sample. It doubles each time.
+const BYPASS_ROWS: u64 = 1 << 22;
+const BYPASS_ROWS_MAX: u64 = 1 << 28;
 
-/// The operator.
+/// The pre-aggregation operator.
 #[derive(Debug)]
 pub(super) struct Combine {
     shape: Shape,
     slicing: Option<(usize, Slices)>,
     schema: SchemaRef,
-    panes: BTreeMap<i64, Collected>,
-    /// One that knows the keys of an earlier slice: most come again.
+    panes: BTreeMap<i64, PartialSlice>,
+    /// A flushed pane, reused because most keys recur in the next slice.
     spare: Option<Pane>,
     watermark: EventTime,
-    /// The least watermark that a pane must not outlive.
+    /// The lowest watermark at which a pane must be flushed.
     due: EventTime,
     hashes: Vec<u64>,
-    /// Of what has gone out since it was weighed whether this is worth while.
+    /// The rows and groups flushed in the current sample.
     rows: u64,
     groups: u64,
-    rest_rows: u64,
-    next_rest_rows: u64,
+    bypass_rows: u64,
+    next_bypass_rows: u64,
 }
 
-/// What has come of a slice.
+/// The partial aggregates of a slice, and its number of input rows.
 #[derive(Debug)]
-struct Collected {
+struct PartialSlice {
     pane: Pane,
     rows: u64,
 }
 
-/// Whether the result is the same to the last bit in whatever order and by whatever parts an aggregate is computed.
+/// Returns true if the result is bit-identical for any order and partitioning of the input.
 fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
     match aggregate.function {
         Function::Count | Function::Min | Function::Max | Function::ApproximatePercentile(_) => true,
@@ -78,7 +78,8 @@ fn is_exact((aggregate, argument): &(Aggregate, Option<DataType>)) -> bool {
 }
 
 impl Combine {
-    /// What puts together rows for aggregates that allow it, in slices of the time that is in a column, or without any.
+    /// Creates a combiner if all aggregates allow it. `slicing` has the time column and the slices of a windowed
+    /// aggregation.
     pub(super) fn combiner(shape: &Shape, slicing: Option<(usize, Slices)>) -> Option<Combiner> {
         if !shape.aggregates.iter().all(is_exact) {
             return None;
@@ -101,8 +102,8 @@ impl Combine {
             hashes: Vec::new(),
             rows: 0,
             groups: 0,
-            rest_rows: 0,
-            next_rest_rows: REST_ROWS,
+            bypass_rows: 0,
+            next_bypass_rows: BYPASS_ROWS,
         };
         Some(Combiner {
             operator: Box::new(combine),
@@ -111,7 +112,7 @@ impl Combine {
         })
     }
 
-    /// The watermark at which the first window of a slice is over.
+    /// The watermark at which the first window of a slice fires.
     fn first_end(&self, slice: i64) -> Option<EventTime> {
         let Some((_, slices)) = self.slicing else {
             return Some(END);
@@ -120,7 +121,7 @@ impl Combine {
         Some(slices.end_of_window(first) - 1)
     }
 
-    fn take(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
+    fn add_rows(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
         let Some(end) = self.first_end(slice).filter(|end| *end > self.watermark) else {
             return output.give(batch);
         };
@@ -132,22 +133,22 @@ impl Combine {
             times: &[],
             operations: &[],
         };
-        let collected = self.panes.entry(slice).or_insert_with(|| Collected {
-            pane: self.spare.take().unwrap_or_else(|| Pane::new(&self.shape)),
+        let collected = self.panes.entry(slice).or_insert_with(|| PartialSlice {
+            pane: self.spare.add_rows().unwrap_or_else(|| Pane::new(&self.shape)),
             rows: 0,
         });
         collected.pane.update(&self.shape, &input);
         let before = collected.rows;
         collected.rows += batch.num_rows() as u64;
-        let is_tried = before < TRIED_ROWS && collected.rows >= TRIED_ROWS;
-        if is_tried && collected.rows < collected.pane.touched_entries() * ROWS_PER_GROUP {
+        let is_sampled = before < SAMPLE_ROWS && collected.rows >= SAMPLE_ROWS;
+        if is_sampled && collected.rows < collected.pane.touched_entries() * ROWS_PER_GROUP {
             self.flush(END, output);
         }
     }
 
-    /// Gives out the slices that no watermark up to this one may find here.
+    /// Emits the slices whose first window fires at or before `watermark`.
     fn flush(&mut self, watermark: EventTime, output: &mut Output) {
-        let all = std::mem::take(&mut self.panes);
+        let all = std::mem::add_rows(&mut self.panes);
         self.due = END;
         for (slice, collected) in all {
             let end = self.first_end(slice).unwrap_or(BEGINNING);
@@ -160,36 +161,36 @@ impl Combine {
         }
     }
 
-    fn give(&mut self, slice: i64, collected: Collected, output: &mut Output) {
-        let Collected { mut pane, rows } = collected;
+    fn give(&mut self, slice: i64, collected: PartialSlice, output: &mut Output) {
+        let PartialSlice { mut pane, rows } = collected;
         let (slots, entries) = (pane.touched(), pane.touched_entries());
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             let slices = TimestampMillisecondArray::from(vec![slice; slots.len()]);
             columns.extend([Arc::new(slices) as ArrayRef, Arc::new(pane.combined(slots))]);
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.give_at(GROUPS, batch.expect("the columns are those of the schema"));
+            output.give_at(GROUPS, batch.expect("the columns match the schema"));
         }
         if slots.len() * 2 > pane.groups.len() {
-            pane.begin_anew();
+            pane.clear_accumulators();
             self.spare = Some(pane);
         }
-        self.weigh(rows, entries);
+        self.update_sample(rows, entries);
     }
 
-    /// Looks now and then whether few groups came of many rows, and rests for a while if not.
-    fn weigh(&mut self, rows: u64, groups: u64) {
+    /// Updates the sample, and backs off if combining did not reduce the rows enough.
+    fn update_sample(&mut self, rows: u64, groups: u64) {
         self.rows += rows;
         self.groups += groups;
-        if self.rows < TRIED_ROWS {
+        if self.rows < SAMPLE_ROWS {
             return;
         }
         if self.rows < self.groups * ROWS_PER_GROUP {
-            self.rest_rows = self.next_rest_rows;
-            self.next_rest_rows = (self.next_rest_rows * 2).min(REST_ROWS_MAX);
+            self.bypass_rows = self.next_bypass_rows;
+            self.next_bypass_rows = (self.next_bypass_rows * 2).min(BYPASS_ROWS_MAX);
             self.spare = None;
         } else {
-            self.next_rest_rows = REST_ROWS;
+            self.next_bypass_rows = BYPASS_ROWS;
         }
         (self.rows, self.groups) = (0, 0);
     }
@@ -198,19 +199,19 @@ impl Combine {
 impl Operator for Combine {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         match self.slicing {
-            _ if self.rest_rows > 0 || batch.num_rows() == 0 => {
-                self.rest_rows = self.rest_rows.saturating_sub(batch.num_rows() as u64);
+            _ if self.bypass_rows > 0 || batch.num_rows() == 0 => {
+                self.bypass_rows = self.bypass_rows.saturating_sub(batch.num_rows() as u64);
                 output.give(batch);
             }
             Some((time, slices)) => {
                 for (slice, part) in slices.split(batch, time) {
                     match slice {
-                        Some(slice) => self.take(slice, part, output),
+                        Some(slice) => self.add_rows(slice, part, output),
                         None => output.give(part),
                     }
                 }
             }
-            None => self.take(0, batch, output),
+            None => self.add_rows(0, batch, output),
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Sums and extremes of DECIMALs, exact.
+//! Exact SUM, MIN and MAX of DECIMALs.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use crate::batch::DataType;
 use crate::plan::Function;
 use crate::state::codec::Reader;
 
-/// What a sum is that was too large at some point: it has no result, whatever follows.
-const LOST: i128 = i128::MAX;
+/// Marks a sum that has overflowed. Its result stays NULL.
+const OVERFLOWED: i128 = i128::MAX;
 
-/// The sum, the least or the greatest of DECIMALs: their digits, of which all have the same number behind the point.
+/// SUM, MIN or MAX over the unscaled values, which all have the same scale.
 #[derive(Debug)]
 pub(super) struct Decimals {
     function: Function,
@@ -23,7 +23,7 @@ pub(super) struct Decimals {
 }
 
 impl Decimals {
-    /// One that gives results of the type.
+    /// `data_type` is the type of the result.
     pub(super) fn new(function: Function, data_type: &DataType) -> Decimals {
         Decimals {
             function,
@@ -38,8 +38,8 @@ impl Decimals {
             (None, _) => value,
             (Some(known), Function::Min) => known.min(value),
             (Some(known), Function::Max) => known.max(value),
-            (Some(known), _) if known == LOST || value == LOST => LOST,
-            (Some(known), _) => known.checked_add(value).unwrap_or(LOST),
+            (Some(known), _) if known == OVERFLOWED || value == OVERFLOWED => OVERFLOWED,
+            (Some(known), _) => known.checked_add(value).unwrap_or(OVERFLOWED),
         });
     }
 }

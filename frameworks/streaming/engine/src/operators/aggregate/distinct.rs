@@ -14,7 +14,7 @@ use crate::key::{hash_bytes, hash_number};
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::state::codec::{Reader, put_bytes};
 
-/// An accumulator for an argument of this type.
+/// Creates the accumulator for an argument type.
 pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let format = RowFormat::new(argument.cloned().map(|argument| (argument, false)));
     match argument.and_then(DataType::primitive_width) {
@@ -24,10 +24,11 @@ pub(super) fn new(argument: Option<&DataType>) -> Box<dyn Accumulator> {
     }
 }
 
-/// A hash table of words with linear probing. Unlike hashbrown's, it finds a word with one cache miss, which can be taken early.
+/// A hash table of `u64` words with linear probing. Unlike hashbrown, a lookup costs one cache miss, which can be
+/// prefetched.
 #[derive(Debug, Default)]
 struct Table {
-    /// None, or a power of two of which at most three quarters are used.
+    /// The length is zero or a power of two. The load factor is at most 3/4.
     buckets: Vec<u64>,
     len: usize,
 }
@@ -42,7 +43,7 @@ impl Table {
         self.buckets.get(hash as usize & mask).copied().unwrap_or(EMPTY)
     }
 
-    /// Adds a word that is not [`EMPTY`], unless an equal one is there. Returns whether it was added.
+    /// Inserts a word other than [`EMPTY`]. Returns false if an equal word is present.
     #[inline]
     fn insert(&mut self, word: u64, hash_of: impl Fn(u64) -> u64, is_equal: impl Fn(u64) -> bool) -> bool {
         if self.len * 4 >= self.buckets.len() * 3 {
@@ -81,9 +82,9 @@ impl Table {
 
 /// The distinct values of one group. None of them is NULL.
 trait Set: Default + fmt::Debug + 'static {
-    /// The word that stands for a value in the table, or `None` if the value is not of the set's type.
+    /// The table entry for a value, or `None` if the value has the wrong type.
     fn word(value: &[u8]) -> Option<u64>;
-    /// Loads the memory that inserting a word will need.
+    /// Prefetches the memory that inserting `word` will touch.
     fn peek(&self, word: u64) -> u64;
     fn insert(&mut self, word: u64, value: &[u8]);
     fn for_each(&self, visit: impl FnMut(&[u8]));
@@ -99,11 +100,11 @@ trait Set: Default + fmt::Debug + 'static {
 /// The first byte of a value of fixed width that is not NULL.
 const VALID: u8 = 1;
 
-/// Values of `WIDTH` bytes, which the table holds itself.
+/// Values of `WIDTH` bytes, stored inline in the table.
 #[derive(Debug, Default)]
 struct Words<const WIDTH: usize> {
     table: Table,
-    /// Whether the value is present whose word is [`EMPTY`].
+    /// True if the set contains the value whose word equals [`EMPTY`].
     has_empty: bool,
 }
 
@@ -150,7 +151,7 @@ impl<const WIDTH: usize> Set for Words<WIDTH> {
 #[derive(Debug, Default)]
 struct Strings {
     table: Table,
-    /// Each value behind its length.
+    /// The values, each prefixed with its length.
     buffer: Vec<u8>,
 }
 
@@ -177,7 +178,10 @@ impl Set for Strings {
     #[inline]
     fn insert(&mut self, word: u64, value: &[u8]) {
         let offset = self.buffer.len() as u64;
-        assert!(offset >> OFFSET_BITS == 0, "a group has 64 GiB of distinct values");
+        assert!(
+            offset >> OFFSET_BITS == 0,
+            "the distinct values of a group exceed 64 GiB"
+        );
         let stored = |known: u64| Reader(&self.buffer[(known >> HASH_BITS) as usize..]).bytes();
         let is_equal = |known: u64| known & HASH_MASK == word && stored(known) == Some(value);
         if self.table.insert(offset << HASH_BITS | word, hash_of_string, is_equal) {
@@ -215,7 +219,7 @@ impl<S: Set> CountDistinct<S> {
 }
 
 const PREFETCHED_ROWS: usize = 128;
-const PLANNED: &str = "the values are of the planned type";
+const PLANNED: &str = "the values have the planned type";
 
 impl<S: Set> Accumulator for CountDistinct<S> {
     fn as_any(&self) -> &dyn Any {
@@ -235,7 +239,7 @@ impl<S: Set> Accumulator for CountDistinct<S> {
             words.push((slot, S::word(value).expect(PLANNED), value));
         });
         for words in words.chunks(PREFETCHED_ROWS) {
-            // Loads that no branch depends on wait for memory together.
+            // Prefetch: no branch depends on these loads, so their cache misses overlap.
             let peeked = words.iter().map(|&(slot, word, _)| self.sets[slot].peek(word));
             std::hint::black_box(peeked.fold(0, u64::wrapping_add));
             for &(slot, word, value) in words {
@@ -269,7 +273,7 @@ impl<S: Set> Accumulator for CountDistinct<S> {
         self.sets.capacity() * size_of::<S>() + self.sets.iter().map(S::bytes).sum::<usize>()
     }
 
-    fn values_kept(&self) -> u64 {
+    fn stored_values(&self) -> u64 {
         self.sets.iter().map(|set| set.len() as u64).sum()
     }
 }

@@ -1,11 +1,11 @@
-//! Groups rows by keys and windows, and computes something for each group.
+//! Grouped aggregation over tumbling, hopping and processing-time windows, or without a window.
 //!
-//! The row of a window comes out when the watermark reaches the window's last millisecond. Rows that come later are
-//! late, and go unchanged to output 1. With a lateness, a window takes rows for longer, and each of them makes its row
-//! come out again. If the output schema has [`changes::OPERATION`], the old row is retracted first.
+//! A window fires when the watermark reaches its last millisecond. Late rows go unchanged to output 1. During the
+//! allowed lateness, a window still accepts rows, and emits its result again for them. If the output schema has
+//! [`changes::OPERATION`], the old result is retracted first.
 //!
-//! State is kept by slice ([`slices`]) and written by key group. A snapshot also has the watermark. So an operator that
-//! takes groups over does not repeat what was given out, however low its own watermark is at first.
+//! State is kept by slice ([`slices`]) and written by key group. Snapshots include the watermark, so a restored
+//! operator does not repeat results, however low its own watermark starts.
 
 pub(super) mod accumulator;
 mod average;
@@ -13,12 +13,12 @@ mod collect;
 mod combine;
 mod decimal;
 mod distinct;
+mod first_last;
 #[cfg(test)]
 mod fixture_tests;
-pub(crate) mod floors;
 mod multiset;
 pub(super) mod pane;
-mod pick;
+pub(crate) mod restored_watermarks;
 mod retract;
 mod sketch;
 pub(crate) mod slices;
@@ -37,8 +37,8 @@ use arrow_array::{ArrayRef, BooleanArray, Int8Array, RecordBatch, TimestampMilli
 use arrow_select::filter::filter_record_batch;
 
 use self::combine::Combine;
-use self::floors::Floors;
 use self::pane::{Input, Pane, Shape};
+use self::restored_watermarks::RestoredWatermarks;
 use self::slices::Slices;
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
@@ -49,29 +49,29 @@ use crate::operators::restored;
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
 
-/// How rows are put into slices.
+/// The assignment of rows to slices.
 #[derive(Debug, Clone, Copy)]
 enum Slicing {
-    /// By their event time.
+    /// By event time.
     Event { time: usize, slices: Slices },
-    /// By the wall clock.
+    /// By processing time.
     Clock { slices: Slices },
-    /// All into one.
-    Nowhere,
+    /// No window: all rows are in one slice.
+    Unwindowed,
 }
 
-/// The output at which late rows come out.
+/// The output port of late rows.
 pub const LATE: usize = 1;
 
-/// The input of groups that [`Combine`] has put together.
+/// The input port of partial aggregates from [`Combine`].
 const COMBINED: usize = 1;
 
-/// What is said of state or of another worker's groups that cannot be read.
-fn broken() -> Fault {
-    Fault("what was written down or sent is not what this version reads".to_owned())
+/// The error for state that cannot be deserialized.
+fn corrupt_state() -> Fault {
+    Fault("failed to decode operator state: it is corrupt or from an incompatible version".to_owned())
 }
 
-/// Groups by keys and windows of a fixed size, or by keys alone.
+/// Aggregates by key and fixed-size window, or by key alone.
 #[derive(Debug)]
 pub struct WindowAggregate {
     shape: Shape,
@@ -80,23 +80,23 @@ pub struct WindowAggregate {
     lateness_ms: i64,
     panes: BTreeMap<i64, Pane>,
     watermark: EventTime,
-    /// The least watermark at which there is something to do.
+    /// The lowest watermark at which a window fires or a slice expires.
     due: EventTime,
     now: i64,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
-    /// Whether all rows are one group, which is there though none comes.
+    /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_all: bool,
-    /// Whether that group is this worker's, and was not given out before.
+    /// True if this worker owns that single group, and it has not been emitted yet.
     owns_all: bool,
 }
 
 impl WindowAggregate {
-    /// An operator that gives out rows of `schema` (keys, start and end of the window if there is one, aggregates) for rows of
-    /// `input`.
+    /// Creates the operator. `schema` has the keys, the window's start and end if there is a window, and the
+    /// aggregates.
     ///
     /// # Panics
-    /// If the window is a session: those have an operator of their own.
+    /// If `window` is a session window, which has its own operator.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -125,8 +125,8 @@ impl WindowAggregate {
             Window::Processing { size_ms } => Slicing::Clock {
                 slices: Slices::tumble(size_ms, 0),
             },
-            Window::Global | Window::All => Slicing::Nowhere,
-            Window::Session { .. } => unreachable!("sessions have an operator of their own"),
+            Window::Global | Window::All => Slicing::Unwindowed,
+            Window::Session { .. } => unreachable!("session windows have their own operator"),
         };
         let data_type = |column: usize| input.field(column).data_type().clone();
         WindowAggregate {
@@ -139,7 +139,7 @@ impl WindowAggregate {
                     .iter()
                     .map(|aggregate| (aggregate.clone(), aggregate.argument.map(data_type)))
                     .collect(),
-                takes_back: false,
+                has_retractions: false,
             },
             schema,
             slicing,
@@ -156,20 +156,20 @@ impl WindowAggregate {
     fn slices(&self) -> Option<Slices> {
         match self.slicing {
             Slicing::Event { slices, .. } | Slicing::Clock { slices } => Some(slices),
-            Slicing::Nowhere => None,
+            Slicing::Unwindowed => None,
         }
     }
 
-    /// The watermark at which nothing of a slice is needed any more.
+    /// The watermark at which a slice expires.
     fn closes(&self, slices: Slices, slice: i64) -> Option<EventTime> {
         let last = slices.windows_of(slice).last()?;
         Some((slices.end_of_window(last) - 1).saturating_add(self.lateness_ms))
     }
 
-    /// Takes rows that are all of one slice.
+    /// Processes rows that all belong to `slice`.
     fn take(&mut self, slice: i64, batch: RecordBatch, output: &mut Output) {
         let Some(slices) = self.slices() else {
-            return self.take_nowhere(&batch, output);
+            return self.add_unwindowed(&batch, output);
         };
         let Some(closes) = self.closes(slices, slice) else {
             return;
@@ -179,21 +179,22 @@ impl WindowAggregate {
         }
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
         let keys = std::mem::take(&mut self.shape.keys);
-        let rest = self.part_late(&batch, &keys, closes, output);
+        let rest = self.split_off_late(&batch, &keys, closes, output);
         self.shape.keys = keys;
         let batch = rest.unwrap_or(batch);
         if batch.num_rows() == 0 {
             return;
         }
         if changes::are_in(&self.schema) {
-            self.give_fired(slices, slice, &batch, DELETE, output);
+            self.emit_late_updates(slices, slice, &batch, DELETE, output);
         }
         self.update(slice, &batch);
-        self.give_fired(slices, slice, &batch, INSERT, output);
+        self.emit_late_updates(slices, slice, &batch, INSERT, output);
     }
 
-    /// Where another worker's groups were taken over, some may be further than this worker's watermark: splits off their rows.
-    fn part_late(
+    /// Emits as late the rows whose key group has a restored watermark past `closes`. Returns the other rows, or `None`
+    /// if none is late.
+    fn split_off_late(
         &mut self,
         batch: &RecordBatch,
         keys: &[usize],
@@ -209,8 +210,7 @@ impl WindowAggregate {
         if late.true_count() == 0 {
             return None;
         }
-        let split =
-            |chosen: &BooleanArray| filter_record_batch(batch, chosen).expect("there is one value for each row");
+        let split = |chosen: &BooleanArray| filter_record_batch(batch, chosen).expect("the mask has one value per row");
         output.give_at(LATE, split(&late));
         let rest = split(&late.iter().map(|late| late.map(|late| !late)).collect());
         key::hashes(&rest, keys, &mut self.hashes);
@@ -234,7 +234,7 @@ impl WindowAggregate {
         }
     }
 
-    /// Makes a pane for a slice, unless there is one.
+    /// Creates the pane of a slice if it is missing.
     fn open(&mut self, slice: i64) {
         if self.panes.contains_key(&slice) {
             return;
@@ -249,7 +249,7 @@ impl WindowAggregate {
         self.panes.insert(slice, pane);
     }
 
-    fn take_nowhere(&mut self, batch: &RecordBatch, output: &mut Output) {
+    fn add_unwindowed(&mut self, batch: &RecordBatch, output: &mut Output) {
         key::hashes(batch, &self.shape.keys, &mut self.hashes);
         let before = self.panes.get(&0).map_or(0, |pane| pane.groups.len());
         self.update(0, batch);
@@ -260,8 +260,9 @@ impl WindowAggregate {
         }
     }
 
-    /// Gives the present rows of a batch's groups, in the windows of its slice that have fired and still take rows.
-    fn give_fired(&self, slices: Slices, slice: i64, batch: &RecordBatch, operation: i8, output: &mut Output) {
+    /// Emits the current results of the batch's groups, for the windows of `slice` that have fired and are within the
+    /// allowed lateness.
+    fn emit_late_updates(&self, slices: Slices, slice: i64, batch: &RecordBatch, operation: i8, output: &mut Output) {
         if self.lateness_ms == 0 {
             return;
         }
@@ -274,7 +275,7 @@ impl WindowAggregate {
         let furthest = self
             .floors
             .as_ref()
-            .map_or(BEGINNING, Floors::highest)
+            .map_or(BEGINNING, RestoredWatermarks::highest)
             .max(self.watermark);
         let mut slots = Vec::new();
         for window in slices.windows_of(slice) {
@@ -293,11 +294,11 @@ impl WindowAggregate {
                 .retain(|&slot| slot != NO_SLOT && takes_rows.contains(&self.reached(pane.groups.hash(slot as usize))));
             slots.sort_unstable();
             slots.dedup();
-            self.give_as(operation, pane, &slots, Some((slices, window)), output);
+            self.emit_as(operation, pane, &slots, Some((slices, window)), output);
         }
     }
 
-    /// How far the watermark has come for the groups of a hash.
+    /// The effective watermark for the key with this hash.
     fn reached(&self, hash: u64) -> EventTime {
         let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(hash));
         self.watermark.max(floor)
@@ -311,7 +312,7 @@ impl WindowAggregate {
         merged
     }
 
-    /// Gives out the rows of a window whose time has come.
+    /// Emits the results of a window.
     fn fire(&self, slices: Slices, window: i64, output: &mut Output) {
         let last = slices.end_of_window(window) - 1;
         let made;
@@ -333,10 +334,10 @@ impl WindowAggregate {
     }
 
     fn give(&self, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
-        self.give_as(INSERT, pane, slots, window, output);
+        self.emit_as(INSERT, pane, slots, window, output);
     }
 
-    fn give_as(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
+    fn emit_as(&self, operation: i8, pane: &Pane, slots: &[u32], window: Option<(Slices, i64)>, output: &mut Output) {
         for slots in slots.chunks(ROWS_MAX) {
             let mut columns = pane.groups.columns(slots);
             if let Some((slices, window)) = window {
@@ -351,11 +352,11 @@ impl WindowAggregate {
             // DISTINCT of constants has no columns.
             let rows = arrow_array::RecordBatchOptions::new().with_row_count(Some(slots.len()));
             let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &rows);
-            output.give(batch.expect("the columns are those that were planned"));
+            output.give(batch.expect("the columns match the planned schema"));
         }
     }
 
-    /// Gives out all windows that end by `watermark`, forgets what is not needed any more, and finds what is due next.
+    /// Fires the windows that end by `watermark`, drops expired slices, and computes the next deadline.
     fn advance(&mut self, slices: Slices, watermark: EventTime, output: &mut Output) {
         let windows: BTreeSet<i64> = self
             .panes
@@ -393,23 +394,23 @@ impl WindowAggregate {
         ends.filter(|&end| end > self.watermark).min().unwrap_or(END)
     }
 
-    /// Takes groups that were put together on the workers where their rows came, all of one slice.
-    fn take_combined(&mut self, batch: RecordBatch, output: &mut Output) -> Option<()> {
+    /// Merges partial aggregates from a combiner. They all belong to one slice.
+    fn merge_combined(&mut self, batch: RecordBatch, output: &mut Output) -> Option<()> {
         let count = self.shape.keys.len();
         let slice = batch.column(count).as_primitive::<TimestampMillisecondType>().values()[0];
         let keys: Vec<usize> = (0..count).collect();
         key::hashes(&batch, &keys, &mut self.hashes);
         let batch = match self.slices().and_then(|slices| self.closes(slices, slice)) {
-            Some(closes) => self.part_late(&batch, &keys, closes, output).unwrap_or(batch),
+            Some(closes) => self.split_off_late(&batch, &keys, closes, output).unwrap_or(batch),
             None => batch,
         };
         if batch.num_rows() == 0 {
             return Some(());
         }
-        let told = batch.column(count + 1).as_binary();
+        let partials = batch.column(count + 1).as_binary();
         self.open(slice);
         let pane = self.panes.get_mut(&slice)?;
-        pane.take_combined(&self.shape, &batch.columns()[..count], &self.hashes, told)
+        pane.merge_combined(&self.shape, &batch.columns()[..count], &self.hashes, partials)
     }
 }
 
@@ -423,21 +424,21 @@ impl Operator for WindowAggregate {
             return Ok(());
         }
         if port == COMBINED {
-            let taken = self.take_combined(batch, output);
-            return taken.ok_or_else(|| Fault("what another worker has put together cannot be read".to_owned()));
+            let taken = self.merge_combined(batch, output);
+            return taken.ok_or_else(|| Fault("failed to decode partial aggregates from another worker".to_owned()));
         }
         match self.slicing {
             Slicing::Event { time, slices } => {
                 for (slice, part) in slices.split(batch, time) {
                     match slice {
                         Some(slice) => self.take(slice, part, output),
-                        // A row without a time lies in no window.
+                        // A row with a NULL event time belongs to no window.
                         None => output.give_at(LATE, part),
                     }
                 }
             }
             Slicing::Clock { slices } => self.take(slices.slice_of(self.now), batch, output),
-            Slicing::Nowhere => self.take(0, batch, output),
+            Slicing::Unwindowed => self.take(0, batch, output),
         }
         Ok(())
     }
@@ -447,8 +448,8 @@ impl Operator for WindowAggregate {
             Slicing::Event { slices, .. } if watermark >= self.due => self.advance(slices, watermark, output),
             Slicing::Event { .. } => self.watermark = watermark,
             Slicing::Clock { slices } if watermark == END => self.advance(slices, watermark, output),
-            Slicing::Nowhere if watermark == END => {
-                let none = (self.is_all && self.owns_all).then(|| Pane::of_no_rows(&self.shape));
+            Slicing::Unwindowed if watermark == END => {
+                let none = (self.is_all && self.owns_all).then(|| Pane::with_empty_group(&self.shape));
                 if let Some(pane) = self
                     .panes
                     .remove(&0)
@@ -463,7 +464,7 @@ impl Operator for WindowAggregate {
                 }
                 self.watermark = END;
             }
-            Slicing::Clock { .. } | Slicing::Nowhere => {}
+            Slicing::Clock { .. } | Slicing::Unwindowed => {}
         }
         if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
             self.floors = None;
@@ -476,7 +477,7 @@ impl Operator for WindowAggregate {
             return Ok(None);
         };
         self.now = self.now.max(now_ms);
-        // A window of the clock is over when a moment behind it has come.
+        // A processing-time window fires once the clock has passed its end.
         let over = slices.slice_of(self.now) - 1;
         if over >= self.due {
             self.advance(slices, over, output);
@@ -487,9 +488,9 @@ impl Operator for WindowAggregate {
     fn combiner(&self) -> Option<Combiner> {
         let slicing = match self.slicing {
             Slicing::Event { time, slices } => Some((time, slices)),
-            // Each new group is given out at once.
-            Slicing::Nowhere if !self.shape.aggregates.is_empty() => None,
-            Slicing::Clock { .. } | Slicing::Nowhere => return None,
+            // Without aggregates (DISTINCT), each new group is emitted at once, so there is no combiner.
+            Slicing::Unwindowed if !self.shape.aggregates.is_empty() => None,
+            Slicing::Clock { .. } | Slicing::Unwindowed => return None,
         };
         (self.lateness_ms == 0).then(|| Combine::combiner(&self.shape, slicing))?
     }
@@ -500,7 +501,7 @@ impl Operator for WindowAggregate {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
         for (slice, pane) in &mut self.panes {
             let slots = pane.take_changed(all);
@@ -515,7 +516,7 @@ impl Operator for WindowAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.floors, part)?;
         restored::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
             let pane = pane.or_insert_with(|| Pane::new(&self.shape));

@@ -1,4 +1,5 @@
-//! Aggregates that keep all values of a group in order, each with its count. Any of them can be retracted.
+//! Retractable aggregates that keep a sorted multiset of each group's values: MIN, MAX, percentiles, DISTINCT and
+//! others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,26 +10,26 @@ use arrow_array::{Array, ArrayRef, Float64Array, Int64Array};
 use arrow_buffer::i256;
 
 use super::accumulator::{self, Accumulator, Rows, any, digits, other};
-use super::pick::times_and_values;
+use super::first_last::times_and_values;
 use super::statistic::{ratio, unit_of};
 use crate::batch::DataType;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::plan::Aggregate;
 use crate::state::codec::{Reader, put_bytes};
 
-/// A percentile's fraction is read as a multiple of one over this, so that 0.7 is seven tenths and not the DOUBLE next to it.
+/// The denominator of a percentile's fraction, so that 0.7 is exactly seven tenths and not the nearest DOUBLE.
 const PARTS: i128 = 1_000_000_000_000_000;
 
-/// What is computed from the values.
+/// The function computed from the multiset.
 #[derive(Debug)]
-pub(super) enum Choice {
+pub(super) enum MultisetFunction {
     Count,
-    /// The least value. A ROW whose first field is NULL does not count.
+    /// The least value. A ROW whose first field is NULL is skipped.
     Least,
-    /// The greatest value, likewise.
+    /// The greatest value, with the same rule for ROWs.
     Greatest,
     Any,
-    /// The value with the least or the greatest time. Of equal times, the least or the greatest value.
+    /// The value with the least or the greatest time. Ties go to the least or the greatest value.
     ByTime {
         last: bool,
     },
@@ -37,19 +38,19 @@ pub(super) enum Choice {
     Recomputed(Aggregate),
 }
 
-/// State of a group: number of values u32 · for each, its bytes in the row format and its count i64.
+/// The stored state of a group is the number of values (u32), then each value in the row format with its count (i64).
 #[derive(Debug)]
 pub(super) struct Multiset {
-    choice: Choice,
+    choice: MultisetFunction,
     format: RowFormat,
     values: Vec<BTreeMap<Box<[u8]>, i64>>,
     size: usize,
 }
 
 impl Multiset {
-    pub(super) fn new(choice: Choice, argument: Option<&DataType>) -> Multiset {
+    pub(super) fn new(choice: MultisetFunction, argument: Option<&DataType>) -> Multiset {
         let types = match (&choice, argument) {
-            (Choice::ByTime { .. }, Some(DataType::Struct(fields))) => {
+            (MultisetFunction::ByTime { .. }, Some(DataType::Struct(fields))) => {
                 vec![DataType::Int64, fields[1].data_type().clone()]
             }
             _ => argument.into_iter().cloned().collect(),
@@ -74,7 +75,7 @@ impl Multiset {
         columns.pop().expect("the value is the last column")
     }
 
-    /// The values below and above a percentile, and how many [`PARTS`] of the way between them it lies.
+    /// The values below and above a percentile, and the interpolation weight in [`PARTS`].
     fn neighbours(&self, slot: u32, fraction: f64) -> Option<([&[u8]; 2], i128)> {
         let count: i64 = self.present(slot).map(|(_, count)| count).sum();
         let position = (fraction * PARTS as f64).round() as i128 * i128::from(count - 1);
@@ -165,13 +166,13 @@ impl Accumulator for Multiset {
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
         let Some(argument) = rows.argument else { return };
-        // A row counts only if this column has a value in it.
+        // Rows in which `counted` is NULL are skipped.
         let (columns, counted) = match (&self.choice, argument.as_struct_opt()) {
-            (Choice::ByTime { last }, _) => {
+            (MultisetFunction::ByTime { last }, _) => {
                 let (times, values) = times_and_values(argument, *last);
                 (vec![Arc::new(times) as ArrayRef, Arc::clone(values)], values)
             }
-            (Choice::Least | Choice::Greatest, Some(rows)) => {
+            (MultisetFunction::Least | MultisetFunction::Greatest, Some(rows)) => {
                 (vec![Arc::clone(argument)], rows.columns().first().unwrap_or(argument))
             }
             _ => (vec![canonical_doubles(argument)], argument),
@@ -192,18 +193,18 @@ impl Accumulator for Multiset {
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
         match &self.choice {
-            Choice::Count => {
+            MultisetFunction::Count => {
                 let counts = slots.iter().map(|&slot| self.present(slot).count() as i64);
                 Arc::new(Int64Array::from_iter_values(counts))
             }
-            Choice::Least | Choice::Any | Choice::ByTime { last: false } => {
+            MultisetFunction::Least | MultisetFunction::Any | MultisetFunction::ByTime { last: false } => {
                 self.column(slots.iter().map(|&slot| Some(self.present(slot).next()?.0)))
             }
-            Choice::Greatest | Choice::ByTime { last: true } => {
+            MultisetFunction::Greatest | MultisetFunction::ByTime { last: true } => {
                 self.column(slots.iter().map(|&slot| Some(self.present(slot).next_back()?.0)))
             }
-            Choice::Percentile(fraction) => self.percentiles(slots, *fraction),
-            Choice::Recomputed(aggregate) => self.recomputed(slots, aggregate),
+            MultisetFunction::Percentile(fraction) => self.percentiles(slots, *fraction),
+            MultisetFunction::Recomputed(aggregate) => self.recomputed(slots, aggregate),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The groups of one slice of time, with what is computed for each.
+//! Panes: the groups of one time slice, with their accumulators.
 
 use arrow_array::builder::BinaryBuilder;
 use arrow_array::cast::AsArray;
@@ -12,35 +12,35 @@ use crate::operators::groups::Groups;
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
 
-/// What is computed, and of which columns.
+/// The key columns and aggregates of an aggregation.
 #[derive(Debug, Clone)]
 pub(super) struct Shape {
     pub(super) keys: Vec<usize>,
     pub(super) key_types: Vec<DataType>,
     pub(super) aggregates: Vec<(Aggregate, Option<DataType>)>,
-    /// Whether rows may be taken back.
-    pub(super) takes_back: bool,
+    /// True if the input is a changelog with retractions.
+    pub(super) has_retractions: bool,
 }
 
-/// A batch with what all panes need to know of it.
+/// A batch with its key hashes, event times and changelog operations.
 #[derive(Debug)]
 pub(super) struct Input<'a> {
     pub(super) batch: &'a RecordBatch,
     pub(super) hashes: &'a [u64],
     pub(super) times: &'a [i64],
-    /// What happened to the rows, where they may be taken back.
+    /// Empty for append-only input.
     pub(super) operations: &'a [i8],
 }
 
-/// The groups of one slice of time.
+/// The groups of one time slice.
 #[derive(Debug)]
 pub(super) struct Pane {
     pub(super) groups: Groups,
     accumulators: Vec<Box<dyn Accumulator>>,
-    /// Which groups have changed since they were last written down, and how many of them.
+    /// The groups that changed since the last snapshot, and their number.
     changed: Vec<bool>,
     changed_count: usize,
-    /// The slots of the rows that were taken last.
+    /// The slot of each row of the last batch.
     pub(super) slots: Vec<u32>,
 }
 
@@ -50,7 +50,7 @@ impl Pane {
         Pane {
             groups: Groups::new(&shape.key_types),
             accumulators: aggregates
-                .map(|(aggregate, argument)| match shape.takes_back {
+                .map(|(aggregate, argument)| match shape.has_retractions {
                     false => accumulator::new(aggregate, argument.as_ref()),
                     true => retract::new(aggregate, argument.as_ref()),
                 })
@@ -61,15 +61,15 @@ impl Pane {
         }
     }
 
-    /// The one group that there is without keys, before a row has come.
-    pub(super) fn of_no_rows(shape: &Shape) -> Pane {
+    /// A pane with the single, empty group of an aggregate without keys.
+    pub(super) fn with_empty_group(shape: &Shape) -> Pane {
         let mut pane = Pane::new(shape);
         pane.groups.slots(&[], &[0], &mut pane.slots);
         pane.grow();
         pane
     }
 
-    /// A pane for another slice of time, which will probably have as many groups.
+    /// An empty pane for the next slice, sized for as many groups as this one.
     pub(super) fn next(&self, shape: &Shape) -> Pane {
         Pane {
             groups: self.groups.alike(&shape.key_types),
@@ -77,7 +77,7 @@ impl Pane {
         }
     }
 
-    /// Takes rows into their groups.
+    /// Adds rows to their groups.
     pub(super) fn update(&mut self, shape: &Shape, input: &Input<'_>) {
         let keys: Vec<ArrayRef> = shape.keys.iter().map(|&key| input.batch.column(key).clone()).collect();
         self.find(&keys, input.hashes);
@@ -85,13 +85,13 @@ impl Pane {
         self.compute(shape, input);
     }
 
-    /// Finds the groups of rows with these keys, and makes those that are missing.
+    /// Looks up the group of each row, and creates missing groups.
     pub(super) fn find(&mut self, keys: &[ArrayRef], hashes: &[u64]) {
         self.groups.slots(keys, hashes, &mut self.slots);
         self.grow();
     }
 
-    /// Takes rows into the groups that were found for them.
+    /// Updates the accumulators of the groups that [`Pane::find`] looked up.
     pub(super) fn compute(&mut self, shape: &Shape, input: &Input<'_>) {
         let column = |column: usize| input.batch.column(column);
         for (accumulator, (aggregate, _)) in self.accumulators.iter_mut().zip(&shape.aggregates) {
@@ -105,20 +105,20 @@ impl Pane {
         }
     }
 
-    /// The groups that have had rows since [`Pane::begin_anew`].
+    /// The groups that have received rows since [`Pane::clear_accumulators`].
     pub(super) fn touched(&self) -> Vec<u32> {
         let slots = 0..self.changed.len() as u32;
         slots.filter(|&slot| self.changed[slot as usize]).collect()
     }
 
-    /// How many entries these groups have: one each, or one for each distinct value that they keep.
+    /// The size of the touched groups: one entry each, or one for each distinct value that they store.
     pub(super) fn touched_entries(&self) -> u64 {
-        let values = self.accumulators.iter().map(|accumulator| accumulator.values_kept());
+        let values = self.accumulators.iter().map(|accumulator| accumulator.stored_values());
         values.fold(self.changed_count as u64, u64::max)
     }
 
-    /// Forgets what was computed, and keeps the groups' slots for what comes next.
-    pub(super) fn begin_anew(&mut self) {
+    /// Resets all accumulators, but keeps the keys and slots for reuse.
+    pub(super) fn clear_accumulators(&mut self) {
         self.changed.fill(false);
         self.changed_count = 0;
         for accumulator in &mut self.accumulators {
@@ -127,7 +127,7 @@ impl Pane {
         }
     }
 
-    /// What is known of some groups beside their keys, for [`Pane::take_combined`] of another worker's pane.
+    /// Serializes the accumulators of `slots`, for [`Pane::merge_combined`] on another worker.
     pub(super) fn combined(&self, slots: &[u32]) -> BinaryArray {
         let mut builder = BinaryBuilder::with_capacity(slots.len(), slots.len() * 8 * self.accumulators.len());
         let mut bytes = Vec::new();
@@ -141,25 +141,25 @@ impl Pane {
         builder.finish()
     }
 
-    /// Takes what other panes have told of groups with these keys.
-    pub(super) fn take_combined(
+    /// Merges serialized partial aggregates into the groups with these keys.
+    pub(super) fn merge_combined(
         &mut self,
         shape: &Shape,
         keys: &[ArrayRef],
         hashes: &[u64],
-        told: &BinaryArray,
+        partials: &BinaryArray,
     ) -> Option<()> {
         self.find(keys, hashes);
         self.mark();
-        self.merge_told(shape, told)
+        self.merge_partials(shape, partials)
     }
 
-    /// Takes what other panes have told of the groups that were found.
-    pub(super) fn merge_told(&mut self, shape: &Shape, told: &BinaryArray) -> Option<()> {
+    /// Merges serialized partial aggregates into the groups that [`Pane::find`] looked up.
+    pub(super) fn merge_partials(&mut self, shape: &Shape, partials: &BinaryArray) -> Option<()> {
         let mut one = Pane::new(shape).accumulators;
         one.iter_mut().for_each(|accumulator| accumulator.resize(1));
-        for (&slot, told) in self.slots.iter().zip(told) {
-            let mut reader = Reader(told?);
+        for (&slot, partials) in self.slots.iter().zip(partials) {
+            let mut reader = Reader(partials?);
             for (mine, theirs) in self.accumulators.iter_mut().zip(&mut one) {
                 theirs.get(0, &mut reader)?;
                 mine.merge(slot as usize, &**theirs, 0);
@@ -168,7 +168,7 @@ impl Pane {
         Some(())
     }
 
-    /// Notes that the groups of the rows that were taken last have changed.
+    /// Marks the groups of the last batch as changed.
     fn mark(&mut self) {
         if self.changed_count < self.changed.len() {
             for &slot in &self.slots {
@@ -178,7 +178,7 @@ impl Pane {
         }
     }
 
-    /// The same, and appends those that had not changed before.
+    /// Like [`Pane::mark`], and appends the newly marked slots to `new`.
     pub(super) fn mark_new(&mut self, new: &mut Vec<u32>) {
         if self.changed_count < self.changed.len() {
             for &slot in &self.slots {
@@ -190,7 +190,7 @@ impl Pane {
         }
     }
 
-    /// Notes that some groups have changed that no row has come for.
+    /// Marks `slots` as changed.
     pub(super) fn mark_all(&mut self, slots: &[u32]) {
         for &slot in slots {
             let changed = std::mem::replace(&mut self.changed[slot as usize], true);
@@ -198,7 +198,7 @@ impl Pane {
         }
     }
 
-    /// What is computed for a group of which no row has come, as [`Pane::reset`] takes it.
+    /// The serialized accumulators of an empty group, for [`Pane::reset`].
     pub(super) fn blank(shape: &Shape) -> Vec<u8> {
         let mut blank = Vec::new();
         for accumulator in &mut Pane::new(shape).accumulators {
@@ -208,10 +208,10 @@ impl Pane {
         blank
     }
 
-    /// Forgets what was computed for a group.
+    /// Resets the accumulators of a group.
     pub(super) fn reset(&mut self, slot: u32, blank: &[u8]) {
-        let read = self.get_computed(slot as usize, &mut Reader(blank));
-        debug_assert!(read.is_some(), "it was written a moment ago");
+        let read = self.get_accumulators(slot as usize, &mut Reader(blank));
+        debug_assert!(read.is_some(), "the state of an empty group is well-formed");
     }
 
     fn grow(&mut self) {
@@ -224,7 +224,7 @@ impl Pane {
         }
     }
 
-    /// Takes what another pane has of some groups.
+    /// Merges groups of another pane into this one.
     pub(super) fn merge(&mut self, other: &Pane, slots: impl Iterator<Item = usize>) {
         for from in slots {
             let slot = self.groups.adopt(&other.groups, from) as usize;
@@ -235,12 +235,12 @@ impl Pane {
         }
     }
 
-    /// The aggregates of some groups.
+    /// The result columns for `slots`.
     pub(super) fn results(&self, slots: &[u32]) -> impl Iterator<Item = ArrayRef> {
         self.accumulators.iter().map(|accumulator| accumulator.finish(slots))
     }
 
-    /// The slots to write down, by key group: all, or those that have changed. They count as unchanged then.
+    /// Returns the slots to snapshot (all, or the changed ones), sorted by key group, and clears the marks.
     pub(super) fn take_changed(&mut self, all: bool) -> Vec<(u16, u32)> {
         let mut slots: Vec<(u16, u32)> = (0..self.changed.len())
             .filter(|&slot| all || self.changed[slot])
@@ -254,31 +254,31 @@ impl Pane {
 
     pub(super) fn put(&self, slot: u32, bytes: &mut Vec<u8>) {
         self.groups.put(slot as usize, bytes);
-        self.put_computed(slot, bytes);
+        self.put_accumulators(slot, bytes);
     }
 
-    /// Writes down what is computed for a group, without its key.
-    pub(super) fn put_computed(&self, slot: u32, bytes: &mut Vec<u8>) {
+    /// Serializes the accumulators of a group, without its key.
+    pub(super) fn put_accumulators(&self, slot: u32, bytes: &mut Vec<u8>) {
         for accumulator in &self.accumulators {
             accumulator.put(slot as usize, bytes);
         }
     }
 
-    /// Reads a group that was written down; it replaces what was known of it.
+    /// Deserializes a group, replacing its current state.
     pub(super) fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.get_key(reader)?;
-        self.get_computed(slot as usize, reader)
+        self.get_accumulators(slot as usize, reader)
     }
 
-    /// Reads the key of a group, and returns its slot.
+    /// Deserializes the key of a group, and returns its slot.
     pub(super) fn get_key(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
         let slot = self.groups.get(reader)?;
         self.grow();
         Some(slot)
     }
 
-    /// Reads what was computed for a group.
-    pub(super) fn get_computed(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
+    /// Deserializes the accumulators of a group.
+    pub(super) fn get_accumulators(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         for accumulator in &mut self.accumulators {
             accumulator.get(slot, reader)?;
         }
@@ -291,7 +291,7 @@ impl Pane {
     }
 }
 
-/// Sorts slots by key group, those of one group in their order.
+/// Sorts ascending slots by key group, and keeps their order within a group.
 pub(in crate::operators) fn sort_by_group(slots: &mut Vec<(u16, u32)>) {
     if slots.len() < KEY_GROUPS / 4 {
         return slots.sort_unstable();

@@ -7,30 +7,30 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_array};
 
 use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
-use super::multiset::{Choice, Multiset};
+use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
 use super::statistic::Exact;
 use crate::batch::DataType;
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::Reader;
 
-/// An accumulator for an aggregate whose argument has this type: one of those that [`Function::takes_back`] names.
+/// An accumulator for an aggregate whose argument has this type: one of those that [`Function::has_retractions`] names.
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let float = argument == Some(&DataType::Float64);
     let all_values = |choice| Box::new(Multiset::new(choice, argument));
     match (aggregate.function, argument) {
-        (Function::Count, _) if aggregate.distinct => all_values(Choice::Count),
+        (Function::Count, _) if aggregate.distinct => all_values(MultisetFunction::Count),
         (Function::Count, _) => Box::<Count>::default(),
-        (Function::Min, _) => all_values(Choice::Least),
-        (Function::Max, _) => all_values(Choice::Greatest),
-        (Function::AnyValue, _) => all_values(Choice::Any),
-        (Function::FirstByTime, _) => all_values(Choice::ByTime { last: false }),
-        (Function::LastByTime, _) => all_values(Choice::ByTime { last: true }),
-        (Function::Percentile(fraction), _) => all_values(Choice::Percentile(fraction)),
+        (Function::Min, _) => all_values(MultisetFunction::Least),
+        (Function::Max, _) => all_values(MultisetFunction::Greatest),
+        (Function::AnyValue, _) => all_values(MultisetFunction::Any),
+        (Function::FirstByTime, _) => all_values(MultisetFunction::ByTime { last: false }),
+        (Function::LastByTime, _) => all_values(MultisetFunction::ByTime { last: true }),
+        (Function::Percentile(fraction), _) => all_values(MultisetFunction::Percentile(fraction)),
         (Function::ApproximatePercentile(fraction), _) => Box::new(Percentile::new(fraction)),
-        (Function::Collect(_), _) => all_values(Choice::Recomputed(aggregate.clone())),
+        (Function::Collect(_), _) => all_values(MultisetFunction::Recomputed(aggregate.clone())),
         (Function::Sum | Function::Statistic(_), _) if aggregate.distinct => {
-            all_values(Choice::Recomputed(aggregate.clone()))
+            all_values(MultisetFunction::Recomputed(aggregate.clone()))
         }
         (Function::Sum, _) if !float => Box::new(ExactSum {
             data_type: aggregate.data_type.clone(),

@@ -15,7 +15,7 @@ use arrow_select::interleave::interleave;
 
 use super::combine::Combine;
 use super::pane::{Input, Pane, Shape};
-use super::{COMBINED, broken};
+use super::{COMBINED, corrupt_state};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
@@ -94,7 +94,7 @@ impl UpdatingAggregate {
             keys: keys.to_vec(),
             key_types: keys.iter().map(|&key| data_type(key)).collect(),
             aggregates,
-            takes_back: operation.is_some(),
+            has_retractions: operation.is_some(),
         };
         UpdatingAggregate {
             pane: Pane::new(&shape),
@@ -289,7 +289,7 @@ impl UpdatingAggregate {
             }
             match touched {
                 GONE => self.pane.reset(slot, &self.blank),
-                _ => self.pane.get_computed(slot as usize, &mut reader)?,
+                _ => self.pane.get_accumulators(slot as usize, &mut reader)?,
             }
         }
         Some(())
@@ -328,8 +328,11 @@ impl Operator for UpdatingAggregate {
             key::hashes(&batch, &keys, &mut self.hashes);
             self.pane.find(&batch.columns()[..count], &self.hashes);
             self.note(known);
-            let told = batch.column(count + 1).as_binary();
-            return self.pane.merge_told(&self.shape, told).ok_or_else(broken);
+            let partials = batch.column(count + 1).as_binary();
+            return self
+                .pane
+                .merge_partials(&self.shape, partials)
+                .ok_or_else(corrupt_state);
         }
         key::hashes(&batch, &self.shape.keys, &mut self.hashes);
         let column = |&key: &usize| batch.column(key).clone();
@@ -406,7 +409,7 @@ impl Operator for UpdatingAggregate {
                     self.pane.groups.put(slot as usize, bytes);
                     bytes.extend_from_slice(&touched.to_le_bytes());
                     if touched != GONE {
-                        self.pane.put_computed(slot, bytes);
+                        self.pane.put_accumulators(slot, bytes);
                     }
                 }
             });
@@ -422,7 +425,7 @@ impl Operator for UpdatingAggregate {
         }
         self.unsaid |= is_old;
         for (_, block) in &part.blocks {
-            self.get(block, is_old).ok_or_else(broken)?;
+            self.get(block, is_old).ok_or_else(corrupt_state)?;
         }
         Ok(())
     }

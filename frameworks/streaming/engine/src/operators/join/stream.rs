@@ -20,8 +20,8 @@ use super::pairs::{LEFT, Pairs, Seekers, has_only_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Operator, Output};
-use crate::operators::aggregate::floors::Floors;
-use crate::operators::restored::broken;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::restored::corrupt_state;
 use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -46,7 +46,7 @@ pub struct StreamJoin {
     bounded: [bool; 2],
     delay_ms: i64,
     watermark: EventTime,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     /// Whether there may be rows that were over when their state was taken over.
     restored: bool,
     hashes: Vec<u64>,
@@ -117,7 +117,7 @@ impl Side {
     }
 
     /// Takes over what was written down.
-    fn take_over(&mut self, read: &Read<'_>, hashes: &mut Vec<u64>) -> Result<(), Fault> {
+    fn restore(&mut self, read: &Read<'_>, hashes: &mut Vec<u64>) -> Result<(), Fault> {
         let mut numbers = read.numbers.iter();
         for batch in self.codec.batches(&read.rows)? {
             key::hashes(&batch, &self.keys, hashes);
@@ -318,7 +318,7 @@ impl Operator for StreamJoin {
             writer.replace();
         }
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         for (number, side) in self.sides.iter_mut().enumerate() {
             side.snapshot(number as u8, writer, &mut self.hashes);
         }
@@ -327,17 +327,17 @@ impl Operator for StreamJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         self.restored = true;
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.floors, part)?;
         let mut read = [Read::default(), Read::default()];
         for (group, block) in &part.blocks {
-            let tag = *block.first().ok_or_else(broken)?;
+            let tag = *block.first().ok_or_else(corrupt_state)?;
             let side = usize::from(tag & 1);
             let (side, read) = (&self.sides[side], &mut read[side]);
             read.block(tag & MATCHED, *group, &block[1..], side.outer)
-                .ok_or_else(broken)?;
+                .ok_or_else(corrupt_state)?;
         }
         for (side, read) in self.sides.iter_mut().zip(read) {
-            side.take_over(&read, &mut self.hashes)?;
+            side.restore(&read, &mut self.hashes)?;
         }
         Ok(())
     }

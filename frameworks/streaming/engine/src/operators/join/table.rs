@@ -20,7 +20,7 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
 use crate::operators::latest::{LastRows, Stored, Upserts};
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -174,12 +174,12 @@ impl Operator for TableJoin {
         let (mut there, mut deleted) = (Vec::new(), Vec::new());
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);
-            let rows = match reader.u8().ok_or_else(broken)? {
+            let rows = match reader.u8().ok_or_else(corrupt_state)? {
                 DELETED => &mut deleted,
                 _ => &mut there,
             };
             while !reader.is_empty() {
-                rows.push(reader.bytes().ok_or_else(broken)?);
+                rows.push(reader.bytes().ok_or_else(corrupt_state)?);
             }
         }
         for (rows, deletes) in [(there, false), (deleted, true)] {

@@ -23,10 +23,10 @@ use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
-use crate::operators::aggregate::floors::Floors;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::expiry::{Expiry, UNKNOWN};
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -58,7 +58,7 @@ pub struct UpdatingJoin {
     /// The keys of both sides.
     groups: Groups,
     /// Up to when rows were forgotten by those whose state was taken over.
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     forgotten: i64,
     restored: bool,
     hashes: Vec<u64>,
@@ -391,13 +391,13 @@ impl UpdatingJoin {
     }
 
     fn read(&mut self, block: &[u8]) -> Result<(), Fault> {
-        let (tag, block) = block.split_first().ok_or_else(broken)?;
+        let (tag, block) = block.split_first().ok_or_else(corrupt_state)?;
         let (side, is_whole) = (usize::from(tag & 1), tag & WHOLE != 0);
         let mut reader = Reader(block);
         let mut read = Vec::new();
         while !reader.is_empty() {
-            let row = reader.bytes().ok_or_else(broken)?;
-            let (count, since) = reader.u32().zip(reader.u32()).ok_or_else(broken)?;
+            let row = reader.bytes().ok_or_else(corrupt_state)?;
+            let (count, since) = reader.u32().zip(reader.u32()).ok_or_else(corrupt_state)?;
             read.push((row, count as i32, since));
         }
         for read in read.chunks(ROWS_MAX) {
@@ -549,7 +549,7 @@ impl Operator for UpdatingJoin {
         let (owned, forgotten) = (writer.owned(), self.forgotten);
         writer.for_owners(|bytes| {
             bytes.push(FORMAT);
-            Floors::put(None, owned, forgotten, bytes);
+            RestoredWatermarks::put(None, owned, forgotten, bytes);
         });
         for (tag, side) in (0..).zip(&mut self.sides) {
             side.write(tag, &self.groups, writer);
@@ -559,10 +559,10 @@ impl Operator for UpdatingJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         self.restored = true;
-        let floors = self.floors.get_or_insert_with(Floors::new);
+        let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT, floor)) => floors.get(floor).ok_or_else(broken)?,
+                Some((&FORMAT, floor)) => floors.get(floor).ok_or_else(corrupt_state)?,
                 _ => return Err(Fault("its snapshot is of a later version".to_owned())),
             }
         }

@@ -25,8 +25,8 @@ use crate::changes;
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
 use crate::operators::latest::{Stored, Upserts};
 use crate::operators::restored;
@@ -55,7 +55,7 @@ pub struct VersionJoin {
     /// Rows of the stream by their times, each with the hash of its key and whether it was written down.
     waiting: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -287,7 +287,7 @@ impl Operator for VersionJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
         let changed = (0..).zip(&self.changed).filter(|(_, changed)| all || **changed);
         let group = |slot: u32| key::group(self.groups.hash(slot as usize));
@@ -323,7 +323,7 @@ impl Operator for VersionJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.floors, part)?;
         restored::blocks(part, |reader| {
             let tag = reader.u8()?;
             while !reader.is_empty() {

@@ -18,8 +18,8 @@ use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::floors::Floors;
-use crate::operators::restored::broken;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
+use crate::operators::restored::corrupt_state;
 use crate::operators::row_buffer::Pile;
 use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;
@@ -35,7 +35,7 @@ pub struct WindowJoin {
     sides: [Side; 2],
     windows: BTreeMap<Window, [Rows; 2]>,
     watermark: EventTime,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
 }
 
@@ -226,7 +226,7 @@ impl Operator for WindowJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         for rows in self.windows.values_mut() {
             for (number, (side, rows)) in self.sides.iter().zip(rows).enumerate() {
                 let from = if writer.is_base() { 0 } else { rows.unwritten };
@@ -244,10 +244,10 @@ impl Operator for WindowJoin {
         let mut rows = [Vec::new(), Vec::new()];
         for (_, block) in &part.blocks {
             let mut reader = Reader(block);
-            let side = reader.u8().ok_or_else(broken)?;
-            let rows = rows.get_mut(usize::from(side)).ok_or_else(broken)?;
+            let side = reader.u8().ok_or_else(corrupt_state)?;
+            let rows = rows.get_mut(usize::from(side)).ok_or_else(corrupt_state)?;
             while !reader.is_empty() {
-                rows.push(reader.bytes().ok_or_else(broken)?);
+                rows.push(reader.bytes().ok_or_else(corrupt_state)?);
             }
         }
         for (side, rows) in rows.iter().enumerate() {
@@ -255,7 +255,7 @@ impl Operator for WindowJoin {
                 self.by_window(side, batch, &mut Output::default())?;
             }
         }
-        Floors::take_over(&mut self.floors, part)
+        RestoredWatermarks::restore(&mut self.floors, part)
     }
 
     fn state_bytes(&self) -> usize {

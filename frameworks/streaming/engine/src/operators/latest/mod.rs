@@ -24,10 +24,10 @@ pub(crate) use self::upserts::{Stored, Upserts};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::operator::{Fault, Operator, Output};
-use crate::operators::aggregate::floors::Floors;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::expiry::UNKNOWN;
 use crate::operators::groups::RowFormat;
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -126,7 +126,7 @@ impl Latest {
     /// Removes the rows that an earlier release had given out at the end of the input, and kept in its state.
     fn forget_emitted(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         let mut floors = None;
-        Floors::take_over(&mut floors, part)?;
+        RestoredWatermarks::restore(&mut floors, part)?;
         if let Some(floors) = floors.filter(|floors| floors.highest() == END) {
             for slot in self.rows.all_slots() {
                 if floors.of(self.rows.keys().hash(slot as usize)) == END {
@@ -232,7 +232,7 @@ impl Operator for Latest {
             return Err(Fault("its snapshot is of a later version".to_owned()));
         }
         for (_, block) in &part.blocks {
-            let rows = self.read_block(block, is_of_top).ok_or_else(broken)?;
+            let rows = self.read_block(block, is_of_top).ok_or_else(corrupt_state)?;
             for rows in rows.chunks(ROWS_MAX) {
                 let columns = self.format.columns(rows.iter().copied());
                 let rows = RecordBatch::try_new(changes::without(&self.schema), columns);

@@ -25,8 +25,8 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
-use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::Groups;
 use crate::operators::restored;
 use crate::plan::Aggregate;
@@ -51,7 +51,7 @@ pub struct SessionAggregate {
     spare: Vec<Box<dyn Accumulator>>,
     /// The last millisecond of the sessions that are over.
     watermark: EventTime,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     key_slots: Vec<u32>,
 }
@@ -278,7 +278,7 @@ impl Operator for SessionAggregate {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         let keys = self.open.keys_to_write(writer.is_base());
         let hash = |key: u32| self.groups.hash(key as usize);
         let mut keys: Vec<(u16, u32)> = keys.into_iter().map(|key| (key::group(hash(key)), key)).collect();
@@ -292,7 +292,7 @@ impl Operator for SessionAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.floors, part)?;
         restored::blocks(part, |reader| {
             while !reader.is_empty() {
                 self.get(reader)?;

@@ -21,8 +21,8 @@ use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::latest::Latest;
 use crate::operators::restored;
@@ -53,7 +53,7 @@ pub struct TopN {
     columns: Vec<usize>,
     panes: BTreeMap<Window, Pane>,
     watermark: EventTime,
-    floors: Option<Floors>,
+    floors: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -302,7 +302,7 @@ impl Operator for TopN {
             return latest.snapshot(writer);
         }
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
         for ((last, start), pane) in &mut self.panes {
             let changed = (0..)
                 .zip(&pane.changed)
@@ -331,7 +331,7 @@ impl Operator for TopN {
         if let Some(latest) = &mut self.latest {
             return latest.restore(part);
         }
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.floors, part)?;
         restored::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
             while !reader.is_empty() {

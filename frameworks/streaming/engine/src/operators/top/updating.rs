@@ -21,7 +21,7 @@ use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::expiry::{Expiry, GONE, UNKNOWN};
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::latest::Latest;
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -265,7 +265,7 @@ impl UpdatingTop {
         let mut read = Vec::new();
         while !reader.is_empty() {
             let row = reader.bytes().zip(reader.u32());
-            read.push(row.ok_or_else(broken)?);
+            read.push(row.ok_or_else(corrupt_state)?);
         }
         for read in read.chunks(ROWS_MAX) {
             let rows: Vec<&[u8]> = read.iter().map(|(row, _)| *row).collect();
@@ -436,10 +436,10 @@ impl Operator for UpdatingTop {
             let mut reader = Reader(block);
             if is_old {
                 // The window, of which there was one.
-                reader.take(16).ok_or_else(broken)?;
+                reader.take(16).ok_or_else(corrupt_state)?;
             }
             while !reader.is_empty() {
-                self.get(&mut reader, is_old).ok_or_else(broken)?;
+                self.get(&mut reader, is_old).ok_or_else(corrupt_state)?;
             }
         }
         Ok(())

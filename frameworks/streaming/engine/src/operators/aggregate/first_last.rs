@@ -10,7 +10,7 @@ use crate::operators::groups::RowFormat;
 use crate::plan::Function;
 use crate::state::codec::{Reader, put_bytes};
 
-/// The fields of ROWs of a time and a value. A missing time becomes one that loses against all others.
+/// Splits ROW(time, value) into its columns. A NULL time is replaced by one that loses every comparison.
 pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, &ArrayRef) {
     let rows = argument.as_struct();
     let missing = if last { i64::MIN } else { i64::MAX };
@@ -19,19 +19,19 @@ pub(super) fn times_and_values(argument: &ArrayRef, last: bool) -> (Int64Array, 
     (times, rows.column(1))
 }
 
-/// The value with the least or the greatest time; of equal times the first that came, or the last.
+/// The value with the least or the greatest time. Ties go to the first or the last arrival.
 #[derive(Debug)]
-pub(super) struct Pick {
+pub(super) struct FirstOrLast {
     last: bool,
-    /// Whether the argument is a ROW of the time and the value.
+    /// True if the argument is ROW(time, value).
     has_times: bool,
     format: RowFormat,
     values: Vec<Option<(i64, Box<[u8]>)>>,
 }
 
-impl Pick {
-    pub(super) fn new(function: Function, data_type: &DataType) -> Pick {
-        Pick {
+impl FirstOrLast {
+    pub(super) fn new(function: Function, data_type: &DataType) -> FirstOrLast {
+        FirstOrLast {
             last: matches!(function, Function::LastValue | Function::LastByTime),
             has_times: matches!(function, Function::FirstByTime | Function::LastByTime),
             format: RowFormat::new([(data_type.clone(), false)]),
@@ -49,7 +49,7 @@ impl Pick {
     }
 }
 
-impl Accumulator for Pick {
+impl Accumulator for FirstOrLast {
     any!();
 
     fn resize(&mut self, groups: usize) {
@@ -72,13 +72,13 @@ impl Accumulator for Pick {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        if let Some((time, value)) = &other::<Pick>(accumulator).values[from] {
+        if let Some((time, value)) = &other::<FirstOrLast>(accumulator).values[from] {
             self.take(slot, *time, value);
         }
     }
 
     fn finish(&self, slots: &[u32]) -> ArrayRef {
-        // A row of the format that stands for NULL begins with a byte of its own.
+        // The row format has its own encoding for NULL.
         let null = self.format.null();
         let values = slots.iter().map(|&slot| match &self.values[slot as usize] {
             Some((_, value)) => &**value,
@@ -109,18 +109,18 @@ impl Accumulator for Pick {
     }
 }
 
-/// The nth value that came.
+/// The nth value in arrival order.
 #[derive(Debug)]
-pub(super) struct Nth {
+pub(super) struct NthValue {
     n: usize,
     format: RowFormat,
     /// The first n values of each group.
     values: Vec<Vec<Box<[u8]>>>,
 }
 
-impl Nth {
-    pub(super) fn new(n: u32, data_type: &DataType) -> Nth {
-        Nth {
+impl NthValue {
+    pub(super) fn new(n: u32, data_type: &DataType) -> NthValue {
+        NthValue {
             n: n as usize,
             format: RowFormat::new([(data_type.clone(), false)]),
             values: Vec::new(),
@@ -134,7 +134,7 @@ impl Nth {
     }
 }
 
-impl Accumulator for Nth {
+impl Accumulator for NthValue {
     any!();
 
     fn resize(&mut self, groups: usize) {
@@ -148,7 +148,7 @@ impl Accumulator for Nth {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        for value in &other::<Nth>(accumulator).values[from] {
+        for value in &other::<NthValue>(accumulator).values[from] {
             self.take(slot, value);
         }
     }

@@ -1,24 +1,24 @@
-//! How far the watermark had come for the key groups that were taken over from other workers.
+//! Watermarks restored from a snapshot, by key group. They prevent windows from firing twice after a restore.
 
 use std::ops::Range;
 
 use crate::batch::{BEGINNING, EventTime};
 use crate::key::{self, KEY_GROUPS};
 use crate::operator::Fault;
-use crate::operators::restored::broken;
+use crate::operators::restored::corrupt_state;
 use crate::state::Part;
 use crate::state::codec::Reader;
 
-/// A watermark for each key group.
+/// The restored watermark of each key group: a floor for the operator's own watermark.
 #[derive(Debug)]
-pub(crate) struct Floors(Vec<EventTime>);
+pub(crate) struct RestoredWatermarks(Vec<EventTime>);
 
-impl Floors {
-    pub(crate) fn new() -> Floors {
-        Floors(vec![BEGINNING; KEY_GROUPS])
+impl RestoredWatermarks {
+    pub(crate) fn new() -> RestoredWatermarks {
+        RestoredWatermarks(vec![BEGINNING; KEY_GROUPS])
     }
 
-    /// The watermark that was known for the groups of a hash.
+    /// The restored watermark for the key with this hash.
     pub(crate) fn of(&self, hash: u64) -> EventTime {
         self.0[usize::from(key::group(hash))]
     }
@@ -27,9 +27,14 @@ impl Floors {
         self.0.iter().copied().max().unwrap_or(BEGINNING)
     }
 
-    /// Writes down how far the watermark has come for the key groups that a worker owns: as far as its own is, or further
-    /// where it has taken groups over.
-    pub(crate) fn put(floors: Option<&Floors>, owned: Range<usize>, watermark: EventTime, bytes: &mut Vec<u8>) {
+    /// Writes the watermark of each owned key group, run-length encoded: the maximum of `watermark` and the restored
+    /// one.
+    pub(crate) fn put(
+        floors: Option<&RestoredWatermarks>,
+        owned: Range<usize>,
+        watermark: EventTime,
+        bytes: &mut Vec<u8>,
+    ) {
         let reached: Vec<EventTime> = owned
             .clone()
             .map(|group| floors.map_or(watermark, |floors| floors.0[group].max(watermark)))
@@ -43,14 +48,14 @@ impl Floors {
         }
     }
 
-    /// Reads how far the watermark of another worker had come, where the common blocks of a part say nothing else.
-    pub(crate) fn take_over(floors: &mut Option<Floors>, part: &Part<'_>) -> Result<(), Fault> {
-        let floors = floors.get_or_insert_with(Floors::new);
+    /// Restores the watermarks from a part whose common blocks contain nothing else.
+    pub(crate) fn restore(floors: &mut Option<RestoredWatermarks>, part: &Part<'_>) -> Result<(), Fault> {
+        let floors = floors.get_or_insert_with(RestoredWatermarks::new);
         let mut blocks = part.common.iter();
-        blocks.try_for_each(|block| floors.get(block)).ok_or_else(broken)
+        blocks.try_for_each(|block| floors.get(block)).ok_or_else(corrupt_state)
     }
 
-    /// Reads what a worker wrote down.
+    /// Reads the block of one worker.
     pub(crate) fn get(&mut self, block: &[u8]) -> Option<()> {
         let mut reader = Reader(block);
         while !reader.is_empty() {
