@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use crate::calls::Leading;
-use crate::calls::pending::Pending;
+use crate::allocation::offers::Offer;
+use crate::allocation::quota::usage;
+use crate::allocation::{agent_usage, inverse_offers, optimistic, revocable};
+use crate::calls::LeaderState;
+use crate::calls::pending_calls::Pending;
 use crate::cluster::frameworks::StreamState;
-use crate::ground::agent::Phase;
-use crate::market::offers::Offer;
-use crate::market::quota::usage;
-use crate::market::{in_use, inverse_offers, optimistic, revocable};
 use crate::master::Master;
+use crate::state::agent::Phase;
 
 /// So many pairs of claims and agents are asked about.
 const EXPLAINED_MAX: usize = 500;
@@ -22,21 +22,21 @@ const EXPLAINED_MAX: usize = 500;
 /// A sentence about the first thing that does not hold.
 pub fn check(master: &Master) -> Result<(), String> {
     owned(master)?;
-    let Some(leading) = &master.leading else { return Ok(()) };
-    limited(leading)?;
-    conserved(leading)?;
-    exclusive(leading)?;
-    within_limits(master, leading)?;
-    explained(leading)?;
-    optimistic::check(leading)?;
-    revocable::check(leading)?;
-    inverse_offers::check(leading)?;
-    tasks_known_once(leading)?;
-    durable(master, leading)?;
-    laid_out(master, leading)?;
-    streams(leading)?;
-    leading.gangs.check(leading)?;
-    leading.allocator().check()
+    let Some(leader) = &master.leader else { return Ok(()) };
+    limited(leader)?;
+    conserved(leader)?;
+    exclusive(leader)?;
+    within_limits(master, leader)?;
+    explained(leader)?;
+    optimistic::check(leader)?;
+    revocable::check(leader)?;
+    inverse_offers::check(leader)?;
+    tasks_known_once(leader)?;
+    durable(master, leader)?;
+    laid_out(master, leader)?;
+    streams(leader)?;
+    leader.gangs.check(leader)?;
+    leader.allocator().check()
 }
 
 /// What frameworks keep adds up, and no framework keeps anything once it is removed.
@@ -49,27 +49,27 @@ fn owned(master: &Master) -> Result<(), String> {
 }
 
 /// What is on its way adds up, and whatever comes of it has room.
-fn limited(leading: &Leading) -> Result<(), String> {
-    let writes = leading.pending.values().filter_map(|pending| match pending {
+fn limited(leader: &LeaderState) -> Result<(), String> {
+    let writes = leader.pending.values().filter_map(|pending| match pending {
         Pending::Write(write) => Some(write.growth),
         _ => None,
     });
     let (count, growth) = writes.fold((0, 0), |(count, sum), growth| (count + 1, sum + growth));
-    let under_way = &leading.state.under_way;
+    let under_way = &leader.state.under_way;
     if (count, growth) != (under_way.len(), under_way.growth) {
         return Err(format!(
             "{count} writes on their way may add {growth} bytes, not {}",
             under_way.growth
         ));
     }
-    leading.state.check()
+    leader.state.check()
 }
 
 /// For every agent: offered + allocated + free = total, and what claims hold is the sum of that.
-fn conserved(leading: &Leading) -> Result<(), String> {
-    for (slot, agent) in leading.agents.iter() {
-        let (used, tangled) = in_use::count(leading, slot);
-        let own = &leading.in_use[slot];
+fn conserved(leader: &LeaderState) -> Result<(), String> {
+    for (slot, agent) in leader.agents.iter() {
+        let (used, tangled) = agent_usage::count(leader, slot);
+        let own = &leader.in_use[slot];
         if used != own.used {
             return Err(format!(
                 "agent {} counts {} as used instead of {used}",
@@ -79,8 +79,8 @@ fn conserved(leading: &Leading) -> Result<(), String> {
         if tangled && !own.tangled {
             return Err(format!("agent {} uses something twice unnoticed", agent.id));
         }
-        let expected = in_use::free(leading, slot);
-        let Some(free) = leading.allocator().free(slot) else {
+        let expected = agent_usage::free(leader, slot);
+        let Some(free) = leader.allocator().free(slot) else {
             if !used.is_empty() || matches!(agent.phase, Phase::Attached(_)) {
                 return Err(format!("agent {} is not known to the allocator", agent.id));
             }
@@ -98,45 +98,49 @@ fn conserved(leading: &Leading) -> Result<(), String> {
             ));
         }
     }
-    for (slot, claim) in leading.claims.iter() {
-        let mut held = crate::market::allocator::Quantities::default();
-        for (_, task) in leading.tasks.iter().filter(|(_, task)| task.claim == slot && task.held) {
+    for (slot, framework_role) in leader.framework_roles.iter() {
+        let mut held = crate::allocation::allocator::Quantities::default();
+        for (_, task) in leader
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.framework_role == slot && task.held)
+        {
             held.add(&task.resources);
         }
-        let executors = leading.agents.iter().flat_map(|(_, agent)| agent.executors.values());
-        for executor in executors.filter(|executor| executor.claim == Some(slot)) {
+        let executors = leader.agents.iter().flat_map(|(_, agent)| agent.executors.values());
+        for executor in executors.filter(|executor| executor.framework_role == Some(slot)) {
             held.add(&executor.resources);
         }
-        for offer in leading.offers.values().filter(|offer| offer.claim == slot) {
+        for offer in leader.offers.values().filter(|offer| offer.framework_role == slot) {
             held.add(&offer.resources);
         }
-        for parked in leading.parked.values() {
-            if parked.owner.is_some_and(|(_, claim)| claim == slot) {
+        for parked in leader.parked.values() {
+            if parked.owner.is_some_and(|(_, framework_role)| framework_role == slot) {
                 held.add(&parked.resources);
             }
         }
-        held.add(&revocable::promised(leading, slot));
-        if held != leading.allocator().held(slot) {
-            return Err(format!("what role {} holds is miscounted", claim.role));
+        held.add(&revocable::promised(leader, slot));
+        if held != leader.allocator().held(slot) {
+            return Err(format!("what role {} holds is miscounted", framework_role.role));
         }
     }
     Ok(())
 }
 
 /// No role is offered anything of which it has more than its limit.
-fn within_limits(master: &Master, leading: &Leading) -> Result<(), String> {
+fn within_limits(master: &Master, leader: &LeaderState) -> Result<(), String> {
     for quota in master.registry.roles.quotas() {
-        let consumed = leading.allocator().consumed(&quota.role);
+        let consumed = leader.allocator().consumed(&quota.role);
         for (resource, limit) in &quota.limits {
             if consumed.get(resource).thousandths() <= *limit {
                 continue;
             }
             let counts = |offer: &&Offer| {
                 let mut entries = offer.resources.iter();
-                usage::is_within(&leading.claims[offer.claim].role, &quota.role)
+                usage::is_within(&leader.framework_roles[offer.framework_role].role, &quota.role)
                     && entries.any(|entry| entry.name() == resource && usage::is_plain(entry))
             };
-            if leading.offers.values().find(counts).is_some() {
+            if leader.offers.values().find(counts).is_some() {
                 return Err(format!("role {} is offered {resource} beyond its limit", quota.role));
             }
         }
@@ -145,13 +149,13 @@ fn within_limits(master: &Master, leading: &Leading) -> Result<(), String> {
 }
 
 /// There is a reason for everything that is not offered. Not looked for in clusters that are too large for that.
-fn explained(leading: &Leading) -> Result<(), String> {
-    if leading.claims.iter().count() * leading.agents.iter().count() > EXPLAINED_MAX {
+fn explained(leader: &LeaderState) -> Result<(), String> {
+    if leader.framework_roles.iter().count() * leader.agents.iter().count() > EXPLAINED_MAX {
         return Ok(());
     }
-    for (claim, state) in leading.claims.iter() {
-        for (agent, at) in leading.agents.iter() {
-            if let Ok(resources) = leading.allocator().verdict(claim, agent) {
+    for (framework_role, state) in leader.framework_roles.iter() {
+        for (agent, at) in leader.agents.iter() {
+            if let Ok(resources) = leader.allocator().verdict(framework_role, agent) {
                 return Err(format!(
                     "{resources} of agent {} could be offered to {}",
                     at.id, state.role
@@ -163,12 +167,12 @@ fn explained(leading: &Leading) -> Result<(), String> {
 }
 
 /// An offer is in the lists of its agent and framework and in no other, and both are there to answer it.
-fn exclusive(leading: &Leading) -> Result<(), String> {
-    for (number, offer) in &leading.offers {
-        let framework = &leading.frameworks[offer.framework];
-        let agent = &leading.agents[offer.agent];
-        let listed = leading.in_use[offer.agent].offers.contains(number);
-        if !listed || !leading.bidders[offer.framework].offers.contains(number) {
+fn exclusive(leader: &LeaderState) -> Result<(), String> {
+    for (number, offer) in &leader.offers {
+        let framework = &leader.frameworks[offer.framework];
+        let agent = &leader.agents[offer.agent];
+        let listed = leader.in_use[offer.agent].offers.contains(number);
+        if !listed || !leader.bidders[offer.framework].offers.contains(number) {
             return Err(format!("{number:?} is not listed with its agent and framework"));
         }
         if framework.stream().is_none() {
@@ -178,17 +182,17 @@ fn exclusive(leading: &Leading) -> Result<(), String> {
             return Err(format!("{number:?} is open, but agent {} is away", agent.id));
         }
     }
-    let by_agent: usize = leading
+    let by_agent: usize = leader
         .agents
         .iter()
-        .map(|(slot, _)| leading.in_use[slot].offers.len())
+        .map(|(slot, _)| leader.in_use[slot].offers.len())
         .sum();
-    let by_framework: usize = leading
+    let by_framework: usize = leader
         .frameworks
         .iter()
-        .map(|(slot, _)| leading.bidders[slot].offers.len())
+        .map(|(slot, _)| leader.bidders[slot].offers.len())
         .sum();
-    if by_agent != leading.offers.len() || by_framework != leading.offers.len() {
+    if by_agent != leader.offers.len() || by_framework != leader.offers.len() {
         return Err("an ended offer is still listed".to_owned());
     }
     Ok(())
@@ -196,22 +200,22 @@ fn exclusive(leading: &Leading) -> Result<(), String> {
 
 /// A task is listed once with its framework and once with its agent; an ended one holds nothing. Nothing is left of a task
 /// on an agent that is not counted on.
-fn tasks_known_once(leading: &Leading) -> Result<(), String> {
-    for (slot, task) in leading.tasks.iter() {
+fn tasks_known_once(leader: &LeaderState) -> Result<(), String> {
+    for (slot, task) in leader.tasks.iter() {
         let id = &task.record.id();
-        if leading.frameworks[task.framework].tasks.get(id) != Some(slot) {
+        if leader.frameworks[task.framework].tasks.get(id) != Some(slot) {
             return Err(format!("task {id} is not listed with its framework"));
         }
-        if !leading.agents[task.agent].tasks.contains(&slot) {
+        if !leader.agents[task.agent].tasks.contains(&slot) {
             return Err(format!("task {id} is not listed with its agent"));
         }
-        let unreachable = matches!(leading.agents[task.agent].phase, Phase::Unreachable { .. });
+        let unreachable = matches!(leader.agents[task.agent].phase, Phase::Unreachable { .. });
         let holds = !task.state().is_terminal() && !unreachable;
         if task.held && !holds {
             return Err(format!("task {id} holds resources as {:?}", task.state()));
         }
     }
-    for (_, agent) in leading.agents.iter() {
+    for (_, agent) in leader.agents.iter() {
         if (!agent.orphans.is_empty() || !agent.executors.is_empty())
             && matches!(agent.phase, Phase::Unreachable { .. } | Phase::Recovered)
         {
@@ -221,9 +225,9 @@ fn tasks_known_once(leading: &Leading) -> Result<(), String> {
             ));
         }
     }
-    let tasks = leading.tasks.iter().count();
-    let by_agent: usize = leading.agents.iter().map(|(_, agent)| agent.tasks.len()).sum();
-    let by_framework: usize = leading
+    let tasks = leader.tasks.iter().count();
+    let by_agent: usize = leader.agents.iter().map(|(_, agent)| agent.tasks.len()).sum();
+    let by_framework: usize = leader
         .frameworks
         .iter()
         .map(|(_, framework)| framework.tasks.len())
@@ -235,8 +239,8 @@ fn tasks_known_once(leading: &Leading) -> Result<(), String> {
 }
 
 /// Every agent and framework that is spoken of is in the registry, and no change of it is there that it does not show.
-fn durable(master: &Master, leading: &Leading) -> Result<(), String> {
-    for (_, agent) in leading.agents.iter() {
+fn durable(master: &Master, leader: &LeaderState) -> Result<(), String> {
+    for (_, agent) in leader.agents.iter() {
         let Some(known) = master.registry.agents.get(&agent.id) else {
             return Err(format!("agent {} is not in the registry", agent.id));
         };
@@ -245,7 +249,7 @@ fn durable(master: &Master, leading: &Leading) -> Result<(), String> {
             return Err(format!("agent {} is unreachable in one place only", agent.id));
         }
     }
-    for (_, framework) in leading.frameworks.iter() {
+    for (_, framework) in leader.frameworks.iter() {
         let Some(known) = master.registry.frameworks.get(&framework.id) else {
             return Err(format!("framework {} is not in the registry", framework.id));
         };
@@ -253,14 +257,14 @@ fn durable(master: &Master, leading: &Leading) -> Result<(), String> {
             return Err(format!("framework {} is connected, but has a deadline", framework.id));
         }
     }
-    if leading.agents.iter().count() != master.registry.agents.len() {
+    if leader.agents.iter().count() != master.registry.agents.len() {
         return Err("an agent of the registry is not known".to_owned());
     }
-    if leading.frameworks.iter().count() != master.registry.frameworks.len() {
+    if leader.frameworks.iter().count() != master.registry.frameworks.len() {
         return Err("a framework of the registry is not known".to_owned());
     }
-    let listed = leading.agent_ids.values();
-    if listed.len() != leading.agents.iter().count() {
+    let listed = leader.agent_ids.values();
+    if listed.len() != leader.agents.iter().count() {
         return Err("an agent has no id, or two".to_owned());
     }
     Ok(())
@@ -268,8 +272,8 @@ fn durable(master: &Master, leading: &Leading) -> Result<(), String> {
 
 /// What the leader knows of reservations and volumes is what the registry has; each volume is there once, and what is held
 /// for operations is listed with its agent.
-fn laid_out(master: &Master, leading: &Leading) -> Result<(), String> {
-    for (_, agent) in leading.agents.iter() {
+fn laid_out(master: &Master, leader: &LeaderState) -> Result<(), String> {
+    for (_, agent) in leader.agents.iter() {
         let known = master.registry.agents.get(&agent.id);
         let layout = known.and_then(|known| known.layout.clone()).unwrap_or_default();
         if layout != agent.layout {
@@ -293,37 +297,37 @@ fn laid_out(master: &Master, leading: &Leading) -> Result<(), String> {
             ));
         }
     }
-    let listed: usize = leading
+    let listed: usize = leader
         .agents
         .iter()
-        .map(|(slot, _)| leading.in_use[slot].parked.len())
+        .map(|(slot, _)| leader.in_use[slot].parked.len())
         .sum();
-    if listed != leading.parked.len() {
+    if listed != leader.parked.len() {
         return Err("what is held for an operation is not listed with its agent".to_owned());
     }
     Ok(())
 }
 
 /// Streams and connections lead to who has them.
-fn streams(leading: &Leading) -> Result<(), String> {
-    for (stream, state) in &leading.streams {
+fn streams(leader: &LeaderState) -> Result<(), String> {
+    for (stream, state) in &leader.streams {
         if let StreamState::Open(slot) = state
-            && leading.frameworks.get(*slot).and_then(|framework| framework.stream()) != Some(*stream)
+            && leader.frameworks.get(*slot).and_then(|framework| framework.stream()) != Some(*stream)
         {
             return Err(format!("stream {stream} leads to a framework that does not have it"));
         }
     }
-    for (_, framework) in leading.frameworks.iter() {
+    for (_, framework) in leader.frameworks.iter() {
         if framework
             .stream()
-            .is_some_and(|stream| !leading.streams.contains_key(&stream))
+            .is_some_and(|stream| !leader.streams.contains_key(&stream))
         {
             return Err(format!("the stream of framework {} is forgotten", framework.id));
         }
     }
-    for (connection, slot) in leading.connections.sorted() {
+    for (connection, slot) in leader.connections.sorted() {
         if let Some(slot) = slot
-            && leading.agents.get(*slot).and_then(|agent| agent.connection()) != Some(*connection)
+            && leader.agents.get(*slot).and_then(|agent| agent.connection()) != Some(*connection)
         {
             return Err(format!(
                 "connection {connection} leads to an agent that does not have it"

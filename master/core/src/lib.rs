@@ -9,8 +9,8 @@
 //!
 //! | folder | what it holds |
 //! |---|---|
-//! | `ground` | the registry, settings, ids, time, plain records |
-//! | `market` | who is offered what |
+//! | `base` | the registry, settings, ids, time, plain records |
+//! | `allocation` | who is offered what |
 //! | `cluster` | the life cycles of agents, frameworks, tasks and executors |
 //! | `calls` | the calls of schedulers and operators, and who may make them |
 //!
@@ -21,30 +21,32 @@
 
 /// Who may make which call.
 pub mod access {
-    pub use crate::calls::access::{
-        ALL, METHODS, Need, Powers, Refusal, WITHOUT_CREDENTIAL, agent_operator, covers, executor, method,
-        operator_need, permit, right_name, scheduler_need, user_of,
+    pub use crate::calls::authorization::{
+        ALL, METHODS, Permissions, Refusal, RequiredPermission, WITHOUT_CREDENTIAL, agent_operator, covers, executor,
+        method, operator_need, permit, right_name, scheduler_need, user_of,
     };
 }
+mod allocation;
 mod calls;
 mod cluster;
-pub mod figures;
-mod ground;
 pub mod invariants;
-mod market;
 mod master;
+pub mod metrics;
+mod state;
 #[cfg(test)]
 mod tests;
 
+pub use allocation::allocator;
 pub use calls::view;
-pub use ground::caller::{Caller, TaskScope};
-#[cfg(feature = "planted-bugs")]
-pub use ground::config::PlantedBug;
-pub use ground::config::{Config, LEVEL};
-pub use ground::effect::{Answer, Effect, Effects};
-pub use ground::input::{ConnectionId, Dialect, Input, ProposalId, ReadId, RequestId, StreamId};
-pub use ground::registry::{Access, Image, OWNED_PREFIX, REMOVED_MEMBERS_MAX, WEIGHT_DEFAULT, is_forgotten, spend};
-pub use ground::time::Timestamp;
-pub use market::allocator;
 pub use master::Master;
 pub use proffer_proto::Rejection;
+pub use state::caller::{Caller, TaskScope};
+#[cfg(feature = "planted-bugs")]
+pub use state::config::PlantedBug;
+pub use state::config::{Config, LEVEL};
+pub use state::effect::{Answer, Effect, Effects};
+pub use state::input::{ConnectionId, Dialect, Input, ProposalId, ReadId, RequestId, StreamId};
+pub use state::registry::{
+    Access, OWNED_PREFIX, REMOVED_MEMBERS_MAX, RegistrySnapshot, WEIGHT_DEFAULT, is_forgotten, spend,
+};
+pub use state::time::Timestamp;

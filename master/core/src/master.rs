@@ -9,23 +9,24 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::FrameworkId;
 
+use crate::allocation::{self, Allocation, evacuation, gangs, offer_hoarding, offers, quota, revocable};
 use crate::calls::view::{Known, View};
 use crate::calls::{
-    Leading, access, agent, ask, operator, pending, publish, revocation, scheduler, state, subscribers,
+    LeaderState, agent_messages, authorization, credential_revocation, framework_state, operator, operator_events,
+    pending_calls, publish, request_forwarding, scheduler,
 };
 use crate::cluster::frameworks::{self, StreamState};
-use crate::cluster::{Cluster, agents, drain, maintenance, proposals, resend};
-use crate::ground::caller::Caller;
-use crate::ground::config::{Config, PlantedBug};
-use crate::ground::effect::{Answer, Effect, Effects};
-use crate::ground::history::History;
-use crate::ground::input::{Input, ProposalId};
-use crate::ground::registry::{Access, Image, Registry};
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
-use crate::ground::{Counters, Ground};
-use crate::market::{self, Market, gangs, hoarding, leaving, offers, quota, revocable};
+use crate::cluster::{Cluster, agents, drain, maintenance, proposals, update_replay};
+use crate::state::caller::Caller;
+use crate::state::config::{Config, PlantedBug};
+use crate::state::effect::{Answer, Effect, Effects};
+use crate::state::event_history::History;
+use crate::state::input::{Input, ProposalId};
+use crate::state::registry::{Access, Registry, RegistrySnapshot};
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
+use crate::state::{BaseState, Counters};
 
 /// A master's state machine.
 #[derive(Debug)]
@@ -41,7 +42,7 @@ pub struct Master {
     /// How often this core has asked whether it leads.
     asked: u64,
     /// Everything that only a leader knows; `None` on followers.
-    pub(crate) leading: Option<Box<Leading>>,
+    pub(crate) leading: Option<Box<LeaderState>>,
 }
 
 impl Master {
@@ -82,7 +83,7 @@ impl Master {
     }
 
     /// The whole registry, for a snapshot. Costs next to nothing, however large it is.
-    pub fn image(&self) -> Image {
+    pub fn image(&self) -> RegistrySnapshot {
         self.registry.image()
     }
 
@@ -169,17 +170,17 @@ impl Master {
             },
         }
         if let Some((leading, mut step)) = self.parts(effects) {
-            pending::go_on(leading, &mut step);
-            ask::review(leading, &mut step);
+            pending_calls::go_on(leading, &mut step);
+            request_forwarding::review(leading, &mut step);
             drain::review(leading, &mut step);
-            market::review(leading, &mut step);
-            subscribers::tell(leading, &mut step);
+            allocation::review(leading, &mut step);
+            operator_events::tell(leading, &mut step);
             arm(leading, &mut step);
         }
     }
 
     /// The parts that handlers work on; `None` on followers.
-    fn parts<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut Leading, Step<'a>)> {
+    fn parts<'a>(&'a mut self, effects: &'a mut Effects) -> Option<(&'a mut LeaderState, Step<'a>)> {
         let leading = self.leading.as_deref_mut()?;
         let step = Step {
             config: &self.config,
@@ -207,17 +208,17 @@ impl Master {
         let Some((leading, mut step)) = self.parts(effects) else {
             return;
         };
-        state::applied(leading, &mut step, index, change, &applied);
+        framework_state::applied(leading, &mut step, index, change, &applied);
         match &change.body {
-            Some(Body::SetAccess(_)) => revocation::review(leading, &mut step, &[]),
-            Some(Body::SetPrincipals(set)) => revocation::review(leading, &mut step, &set.removed),
+            Some(Body::SetAccess(_)) => credential_revocation::review(leading, &mut step, &[]),
+            Some(Body::SetPrincipals(set)) => credential_revocation::review(leading, &mut step, &set.removed),
             _ => {}
         }
         if let Some(pending) = proposal.and_then(|id| leading.pending.remove(&id)) {
-            pending::committed(leading, &mut step, pending, (index, &applied));
+            pending_calls::committed(leading, &mut step, pending, (index, &applied));
         } else if let Some(proposal) = proposal.and_then(|id| leading.proposals.remove(&id)) {
             proposals::committed(leading, &mut step, proposal);
-        } else if !state::is_apart(change) {
+        } else if !framework_state::is_apart(change) {
             self.start_over(effects);
         }
     }
@@ -233,8 +234,8 @@ impl Master {
     /// Ids are made from the incarnation and how many were made in it.
     fn become_leader(&mut self, incarnation: String, made: Counters, effects: &mut Effects) {
         self.lost_leadership(effects);
-        let market = Market::new(Ground::new(incarnation, made, self.now), &self.config);
-        self.leading = Some(Box::new(Leading::new(Cluster::new(market))));
+        let allocation = Allocation::new(BaseState::new(incarnation, made, self.now), &self.config);
+        self.leading = Some(Box::new(LeaderState::new(Cluster::new(allocation))));
         if let Some((leading, mut step)) = self.parts(effects) {
             agents::recover(leading, &mut step);
             quota::recover(leading, &mut step);
@@ -246,7 +247,7 @@ impl Master {
     /// Forgets what only a leader knows, and sends everyone to the new one.
     fn lost_leadership(&mut self, effects: &mut Effects) {
         let Some(leading) = self.leading.take() else { return };
-        for request in pending::waiting(&leading) {
+        for request in pending_calls::waiting(&leading) {
             effects.answer(request, Answer::NotLeader);
         }
         for connection in leading.connections.sorted().into_keys().copied() {
@@ -263,15 +264,15 @@ impl Master {
 }
 
 /// Sets the driver's timer if something is due before it.
-fn arm(leading: &mut Leading, step: &mut Step<'_>) {
-    market::set_timers(leading, step);
+fn arm(leading: &mut LeaderState, step: &mut Step<'_>) {
+    allocation::set_timers(leading, step);
     if let Some(at) = leading.timers.arm() {
         step.effects.push(Effect::Wake { at });
     }
 }
 
 /// Does all that is due.
-fn tick(leading: &mut Leading, step: &mut Step<'_>) {
+fn tick(leading: &mut LeaderState, step: &mut Step<'_>) {
     leading.timers.tick(step.now);
     while let Some(timer) = leading.timers.pop_due(step.now) {
         match timer {
@@ -281,24 +282,24 @@ fn tick(leading: &mut Leading, step: &mut Step<'_>) {
             Timer::Heartbeat(framework) => frameworks::heartbeat(leading, step, framework),
             Timer::FrameworkAway(framework) => frameworks::away_too_long(leading, step, framework),
             Timer::Offers => offers::expire(leading, step),
-            Timer::Trust(framework) => hoarding::try_again(leading, step, framework),
+            Timer::Trust(framework) => offer_hoarding::try_again(leading, step, framework),
             Timer::Gang(gang) => gangs::deadline(leading, step, gang),
             Timer::GangLook => gangs::look_everywhere(leading),
             Timer::Revocable => revocable::look(leading),
             Timer::Recall(agent) => revocable::due(leading, step, agent),
-            Timer::InverseOffer(agent, framework) => leaving::expired(leading, agent, framework),
+            Timer::InverseOffer(agent, framework) => evacuation::expired(leading, agent, framework),
             Timer::Filters => offers::end_refusals(leading, step.now),
             Timer::Subjects(framework) => publish::expire(leading, step, framework),
-            Timer::Asks => ask::expire(leading, step),
+            Timer::Asks => request_forwarding::expire(leading, step),
         }
     }
 }
 
-fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
+fn handle(leading: &mut LeaderState, step: &mut Step<'_>, input: Input) {
     match input {
         Input::ProposalDropped { proposal } => {
             if let Some(pending) = leading.pending.remove(&proposal) {
-                pending::dropped(leading, step, pending);
+                pending_calls::dropped(leading, step, pending);
             } else if let Some(proposal) = leading.proposals.remove(&proposal) {
                 proposals::dropped(leading, step, proposal);
             }
@@ -312,7 +313,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
             let from = agents::Origin { address, credential };
             agents::register(leading, step, connection, *register, from);
         }
-        Input::AgentMessage { connection, message } => agent::message(leading, step, connection, *message),
+        Input::AgentMessage { connection, message } => agent_messages::message(leading, step, connection, *message),
         Input::AgentDisconnected { connection } => agents::disconnected(leading, step, connection),
         Input::Subscribe {
             request,
@@ -320,7 +321,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
             dialect,
             caller,
             mut call,
-        } => match access::subscribe(leading, step, &caller, &mut call) {
+        } => match authorization::subscribe(leading, step, &caller, &mut call) {
             Ok(()) => frameworks::subscribe(leading, step, request, (stream, dialect, caller), *call),
             Err(refusal) => step.effects.answer(request, refusal),
         },
@@ -330,27 +331,27 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
         Input::Behind { stream } => frameworks::set_behind(leading, stream, true),
         Input::Continue { stream } => {
             frameworks::set_behind(leading, stream, false);
-            resend::go_on(leading, step, stream);
+            update_replay::go_on(leading, step, stream);
         }
         Input::Operator { request, caller, call } => operator::call(leading, step, request, &caller, *call),
         Input::OperatorSubscribe {
             request,
             caller,
             stream,
-        } => subscribers::subscribe(leading, step, request, &caller, stream),
-        Input::OperatorLeft { stream } => subscribers::left(leading, stream),
-        Input::Access { request, caller, call } => access::call(leading, step, request, &caller, *call),
-        Input::State { request, caller, call } => state::call(leading, step, request, &caller, *call),
+        } => operator_events::subscribe(leading, step, request, &caller, stream),
+        Input::OperatorLeft { stream } => operator_events::left(leading, stream),
+        Input::Access { request, caller, call } => authorization::call(leading, step, request, &caller, *call),
+        Input::State { request, caller, call } => framework_state::call(leading, step, request, &caller, *call),
         Input::Watch {
             request,
             caller,
             stream,
             watch,
-        } => state::watch(leading, step, request, (&caller, stream), *watch),
+        } => framework_state::watch(leading, step, request, (&caller, stream), *watch),
         Input::Resumed => leading.resumed(step.now),
-        Input::WatchEnded { stream } => state::ended(leading, stream),
-        Input::Readable { read } => state::readable(leading, step, read),
-        Input::Unreadable { read } => state::unreadable(leading, step, read),
+        Input::WatchEnded { stream } => framework_state::ended(leading, stream),
+        Input::Readable { read } => framework_state::readable(leading, step, read),
+        Input::Unreadable { read } => framework_state::unreadable(leading, step, read),
         Input::Probe => leading.offer_clock.advance(step.config),
         Input::Tick => tick(leading, step),
         Input::Committed { .. } | Input::BecameLeader { .. } | Input::LostLeadership | Input::ClockSet => {}
@@ -361,7 +362,7 @@ fn handle(leading: &mut Leading, step: &mut Step<'_>, input: Input) {
 fn refuse(registry: &Registry, input: Input, effects: &mut Effects) {
     match input {
         Input::Access { request, caller, call } => {
-            let answer = access::call_anywhere(registry, &caller, &call);
+            let answer = authorization::call_anywhere(registry, &caller, &call);
             effects.answer(request, answer.unwrap_or(Answer::NotLeader));
         }
         Input::AgentRegister { connection, .. } => effects.push(Effect::CloseAgent { connection }),

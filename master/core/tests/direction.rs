@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// From the lowest to the highest. What lies beside the folders (`master.rs`) stands above all.
-const FOLDERS: [&str; 4] = ["ground", "market", "cluster", "calls"];
+const FOLDERS: [&str; 4] = ["state", "allocation", "cluster", "calls"];
 
 #[test]
 fn no_import_runs_upwards() {
@@ -34,7 +34,7 @@ fn no_import_runs_upwards() {
 fn imports_are_found_wherever_they_stand() {
     let text = r##"
         //! A link to [`crate::calls::nothing`].
-        use crate::{ground::time::Timestamp, market::{self, offers::{Offer, Made}}};
+        use crate::{state::time::Timestamp, allocation::{self, offers::{Offer, Made}}};
         use super::super::super::cluster::agents as known;
         fn shown() -> &'static str {
             let quote = '"'; // crate::calls::nothing
@@ -44,16 +44,16 @@ fn imports_are_found_wherever_they_stand() {
         }
         mod tests { use super::*; mod more { use super::super::super::super::lend; } }
     "##;
-    let found = imports("market/offers/wire.rs", text);
+    let found = imports("allocation/offers/wire.rs", text);
     let found: Vec<String> = found.iter().map(|path| path.join("::")).collect();
     let expected = [
         "calls::kill",
         "cluster::agents",
-        "ground::time",
-        "market",
-        "market::gangs",
-        "market::lend",
-        "market::offers",
+        "state::time",
+        "allocation",
+        "allocation::gangs",
+        "allocation::lend",
+        "allocation::offers",
     ];
     assert_eq!(found, expected);
 }

@@ -1,7 +1,7 @@
 //! One member of the raft group, as a state machine without I/O.
 //!
 //! [`Member`] owns the `RawNode` of raft-rs. Ticks, messages, proposals and finished writes go in. [`Outcome`]s come
-//! out of [`Member::drive`], in the order in which they must be carried out. Time is counted in ticks, and chance comes
+//! out of [`Member::ready`], in the order in which they must be carried out. Time is counted in ticks, and chance comes
 //! from a seed, so a run can be replayed.
 //!
 //! The disk is asynchronous. The member hands out a [`Write`] and goes on. What depends on it follows when
@@ -17,31 +17,31 @@
 //!   no election.
 //! - Nothing waits for a write that need not be synced.
 
-mod chance;
-mod change;
-mod check;
 mod config;
-mod contacts;
-mod disk;
-mod drive;
-mod group;
+mod election_timeout;
+mod last_contact;
 mod logger;
 mod member;
-mod memory;
-mod outcome;
+mod membership;
+mod membership_change;
+mod memory_storage;
+mod message_validation;
+mod output;
+mod pending_writes;
 mod proposals;
 mod reads;
+mod ready;
+mod recovery;
 mod snapshot;
-mod start;
 mod status;
 mod wire;
 
 #[cfg(feature = "planted-bugs")]
 pub use config::PlantedBug;
 pub use config::Settings;
-pub use group::{GroupChange, GroupRefusal};
 pub use member::{Error, Member, Start};
-pub use outcome::{Outcome, Write};
+pub use membership::{GroupChange, GroupRefusal};
+pub use output::{Outcome, Write};
 pub use snapshot::{Mark, Position, bootstrap, position};
 pub use status::{Progress, Role, Status};
 pub use wire::{Refusal, decode, encode};

@@ -6,20 +6,20 @@
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{RawNode, SnapshotStatus, StateRole, Storage as _};
 
-use crate::change::Change;
-use crate::check::{self, Verdict};
 use crate::config::Settings;
-use crate::contacts::Contacts;
-use crate::disk::Disk;
-use crate::group::{GroupChange, GroupRefusal};
-use crate::memory::Memory;
-use crate::outcome::Outcome;
+use crate::last_contact::Contacts;
+use crate::membership::{GroupChange, GroupRefusal};
+use crate::membership_change::Change;
+use crate::memory_storage::Memory;
+use crate::message_validation::{self, Verdict};
+use crate::output::Outcome;
+use crate::pending_writes::Disk;
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::snapshot::{Mark, Position};
 use crate::status::Status;
 use crate::wire::Refusal;
-use crate::{chance, logger, start, status};
+use crate::{election_timeout, logger, recovery, status};
 
 /// A member is unreachable after so many election timeouts without a message: two seconds by default.
 const CONTACT_TIMEOUTS: usize = 4;
@@ -74,7 +74,7 @@ pub struct Member {
     pub(crate) reads: Reads,
     pub(crate) contacts: Contacts,
     pub(crate) change: Option<Change>,
-    /// What is told by the next [`Member::drive`] before anything else.
+    /// What is told by the next [`Member::ready`] before anything else.
     pub(crate) outbox: Vec<Outcome>,
     pub(crate) applied: u64,
     /// How many bytes of entries were told since the last snapshot.
@@ -108,13 +108,13 @@ impl std::fmt::Debug for Member {
 
 impl Member {
     /// Continues where the member stopped; everything after the snapshot that is committed is told again. Nothing is told
-    /// before the first [`Member::drive`]. A member that is alone in its group stands for election at once.
+    /// before the first [`Member::ready`]. A member that is alone in its group stands for election at once.
     ///
     /// # Errors
     /// What it starts from does not fit together.
     pub fn start(start: Start, settings: Settings) -> Result<Self, Error> {
         #[allow(unused_mut)]
-        let mut memory = start::memory(start, &settings)?;
+        let mut memory = recovery::memory(start, &settings)?;
         #[cfg(feature = "planted-bugs")]
         {
             memory.hands_out_any = settings.plants(crate::config::PlantedBug::SnapshotIgnored);
@@ -179,7 +179,7 @@ impl Member {
         if self.removed {
             return Err(Refusal::Removed);
         }
-        match check::judge(&self.node.raft, &message)? {
+        match message_validation::judge(&self.node.raft, &message)? {
             Verdict::Taken => {}
             Verdict::Ignored => return Ok(()),
             Verdict::Lost { known } => {
@@ -434,7 +434,7 @@ impl Member {
             ..
         } = self.settings;
         let raft = &mut self.node.raft;
-        let ticks = chance::election_timeout(seed, id, raft.term, election_ticks);
+        let ticks = election_timeout::election_timeout(seed, id, raft.term, election_ticks);
         raft.set_randomized_election_timeout(ticks);
     }
 }

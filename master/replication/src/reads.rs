@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use crate::outcome::Outcome;
+use crate::output::Outcome;
 
 /// Reads on their way.
 #[derive(Debug, Default)]

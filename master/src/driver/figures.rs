@@ -1,6 +1,6 @@
 //! Numbers about this master and, where it leads, about the cluster.
 
-use proffer_master_core::figures::{Figures as Cluster, Uncounted};
+use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;
 
 use super::{Driver, Stream};
@@ -29,11 +29,11 @@ pub struct Waiting {
     pub operators: u64,
 }
 
-impl Figures<Uncounted> {
+impl Figures<PendingMetrics> {
     /// Counts agents and tasks, which takes too long for the driver.
     pub fn count(self) -> Figures {
         Figures {
-            cluster: self.cluster.map(Uncounted::count),
+            cluster: self.cluster.map(PendingMetrics::count),
             masters: self.masters,
             waiting: self.waiting,
         }
@@ -41,7 +41,7 @@ impl Figures<Uncounted> {
 }
 
 impl Driver {
-    pub(super) fn figures(&self) -> Figures<Uncounted> {
+    pub(super) fn figures(&self) -> Figures<PendingMetrics> {
         let mut waiting = Waiting::default();
         for outbox in self.agents.values() {
             waiting.agents += outbox.waiting() as u64;
@@ -54,7 +54,7 @@ impl Driver {
             }
         }
         Figures {
-            cluster: self.master.figures(self.clock.now()),
+            cluster: self.master.metrics(self.clock.now()),
             masters: self.masters_list(),
             waiting,
         }

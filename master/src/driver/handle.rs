@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proffer_http::metrics::Histogram;
-use proffer_master_core::figures::Uncounted;
+use proffer_master_core::metrics::PendingMetrics;
 use proffer_master_core::view::View;
-use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, Image, StreamId};
+use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, RegistrySnapshot, StreamId};
 use proffer_proto::{access, link, masters, raft, registry, state, v1};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
@@ -166,7 +166,7 @@ pub enum Request {
     /// Somebody watches whether the cluster is well.
     Figures {
         /// The answer.
-        reply: oneshot::Sender<Figures<Uncounted>>,
+        reply: oneshot::Sender<Figures<PendingMetrics>>,
     },
     /// An operator wants everything that the masters keep.
     Backup {
@@ -208,7 +208,7 @@ pub struct Kept {
     /// The last change that is in it, and the leader's term.
     pub position: Position,
     /// The registry.
-    pub image: Image,
+    pub image: RegistrySnapshot,
 }
 
 /// What an operator asks of the group of masters.

@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use proffer_master_core::Image;
+use proffer_master_core::RegistrySnapshot;
 use tokio::sync::Notify;
 
 use super::log_entry;
@@ -42,7 +42,7 @@ enum Job {
     /// What there is, is thrown away; the registry as of the index takes its place.
     Rebuild {
         index: u64,
-        registry: Box<Image>,
+        registry: Box<RegistrySnapshot>,
     },
     /// What there is, is thrown away.
     Discard,
@@ -154,7 +154,7 @@ impl Keeper {
     }
 
     /// Makes the registry anew.
-    pub(super) fn rebuild(&mut self, index: u64, registry: Image) {
+    pub(super) fn rebuild(&mut self, index: u64, registry: RegistrySnapshot) {
         let registry = Box::new(registry);
         self.gathered.clear();
         self.gathered_bytes = 0;
@@ -299,7 +299,7 @@ impl Worker {
         self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    fn rebuild(&mut self, index: u64, registry: &Image) {
+    fn rebuild(&mut self, index: u64, registry: &RegistrySnapshot) {
         // sled must have let go of the files before they are opened again.
         self.registry = None;
         self.unflushed = Some(Instant::now());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::{io, thread};
 
-use proffer_master_core::Image;
+use proffer_master_core::RegistrySnapshot;
 use proffer_proto::compiled::Compiled as _;
 use proffer_replication::Mark;
 use tokio::sync::Notify;
@@ -123,7 +123,7 @@ impl Driver {
 }
 
 /// Encodes an image on a thread of its own, and rings when it is done.
-fn encode_apart(image: Image, bell: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
+fn encode_apart(image: RegistrySnapshot, bell: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
     let (sender, encoded) = channel();
     thread::Builder::new().name("encode".to_owned()).spawn(move || {
         let _fatal = fatal::OnPanic(fatal::end_process);
@@ -137,7 +137,7 @@ fn encode_apart(image: Image, bell: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>
 }
 
 /// The registry as it stands in a snapshot.
-pub(crate) fn encode(image: &Image) -> Vec<u8> {
+pub(crate) fn encode(image: &RegistrySnapshot) -> Vec<u8> {
     let mut data = Vec::with_capacity(image.state_bytes() as usize);
     for piece in image.pieces() {
         data.extend_from_slice(&piece.encoded());

@@ -16,7 +16,7 @@ use proffer_http::Refusal;
 use proffer_http::guard::is_grpc;
 use proffer_identity::{Authority, Token};
 use proffer_master_core::Caller;
-use proffer_master_core::access::{self, METHODS, Need, Powers, WITHOUT_CREDENTIAL, method, permit};
+use proffer_master_core::access::{self, METHODS, Permissions, RequiredPermission, WITHOUT_CREDENTIAL, method, permit};
 use proffer_proto::access::Right;
 use proffer_proto::metadata::CLUSTER;
 use serde_json::json;
@@ -60,7 +60,7 @@ pub(super) fn caller(extensions: &Extensions) -> Caller {
 }
 
 /// Checks a call that the core does not see.
-pub(super) fn check(handle: &Handle, caller: &Caller, need: Need) -> Result<(), Refusal> {
+pub(super) fn check(handle: &Handle, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
     permit(&handle.access(), caller, need).map_err(|refusal| match refusal {
         access::Refusal::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
         access::Refusal::Forbidden(why) => Refusal::new(StatusCode::FORBIDDEN, why),
@@ -96,7 +96,7 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
     if owner.caller.is_unknown() && known.is_closed() && !is_machine {
         return match method(request.uri().path()) {
             // The token to join with is in the call. Until it is looked at, nobody is told whose cluster this is.
-            Some(Need::Nothing) => {
+            Some(RequiredPermission::Nothing) => {
                 request.headers_mut().remove(CLUSTER);
                 let mut response = next.run(request).await;
                 response.headers_mut().remove(CLUSTER);
@@ -150,8 +150,11 @@ fn called(path: &str) -> Option<&'static str> {
         return (!is_known).then_some("requests over HTTP");
     };
     match need {
-        Need::Master => Some("a master without the cluster's key"),
-        Need::Agent | Need::Run | Need::Stream | Need::Nothing => None,
+        RequiredPermission::Master => Some("a master without the cluster's key"),
+        RequiredPermission::Agent
+        | RequiredPermission::Run
+        | RequiredPermission::Stream
+        | RequiredPermission::Nothing => None,
         _ => Some(name.trim_start_matches("/proffer.api.v1.")),
     }
 }
@@ -160,15 +163,15 @@ fn called(path: &str) -> Option<&'static str> {
 fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusal> {
     let below = path.strip_prefix("/master").unwrap_or(path);
     let need = match method(path) {
-        Some(Need::Master | Need::Agent) => return check_no_machine(handle, caller),
+        Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_no_machine(handle, caller),
         // Only a caller who may run frameworks has a stream.
-        Some(Need::Stream) => Need::Run,
+        Some(RequiredPermission::Stream) => RequiredPermission::Run,
         Some(need) => need,
-        None if is_of_load_balancers(path) || below.starts_with("/api/") => Need::Nothing,
-        None if matches!(below, "/metrics" | "/metrics/snapshot") => Need::Figures,
-        None if matches!(below, "/version" | "/redirect" | "/openapi.json") => Need::Known,
-        None if login::is_open(path) => Need::Nothing,
-        None => Need::Some(Right::List),
+        None if is_of_load_balancers(path) || below.starts_with("/api/") => RequiredPermission::Nothing,
+        None if matches!(below, "/metrics" | "/metrics/snapshot") => RequiredPermission::Figures,
+        None if matches!(below, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
+        None if login::is_open(path) => RequiredPermission::Nothing,
+        None => RequiredPermission::Some(Right::List),
     };
     check(handle, caller, need)
 }
@@ -176,8 +179,8 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
 /// Machines show certificates. Whoever may do everything could make one; others cannot speak as a machine.
 fn check_no_machine(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
     let known = handle.access();
-    match Powers::of(&known, caller) {
-        Powers::All => Ok(()),
+    match Permissions::of(&known, caller) {
+        Permissions::All => Ok(()),
         _ => {
             let name = caller.name();
             let why = format!("only machines of the cluster make this call, and {name} is none");

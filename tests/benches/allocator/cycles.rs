@@ -4,7 +4,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use proffer_master_core::Timestamp;
-use proffer_master_core::allocator::{AgentSlot, ClaimSlot, Decision, Description, Hierarchical, Quota, Slot, Wishes};
+use proffer_master_core::allocator::{
+    AgentDescription, AgentSlot, Decision, FrameworkRoleSlot, HierarchicalAllocator, OfferPreferences, Quota, Slot,
+};
 use proffer_proto::resources::{Ranges, Resources, Scalar};
 
 const TOTAL: &str = "cpus:24;mem:4096;disk:4096;ports:[31000-32000]";
@@ -14,7 +16,7 @@ const FRAGMENTS: u64 = 16;
 
 /// A cluster as the allocator sees it.
 pub(crate) struct Cluster {
-    pub(crate) allocator: Hierarchical,
+    pub(crate) allocator: HierarchicalAllocator,
     pub(crate) agents: u32,
     pub(crate) claims: u32,
     decisions: Vec<Decision>,
@@ -24,8 +26,8 @@ fn agent(index: u32) -> AgentSlot {
     AgentSlot::from_index(index)
 }
 
-fn claim(index: u32) -> ClaimSlot {
-    ClaimSlot::from_index(index)
+fn claim(index: u32) -> FrameworkRoleSlot {
+    FrameworkRoleSlot::from_index(index)
 }
 
 /// What is in use of an agent.
@@ -39,25 +41,25 @@ impl Cluster {
     /// Agents that are half used, of which all else is free; claims are active.
     pub(crate) fn new(agents: u32, claims: u32, role: impl Fn(u32) -> String) -> Self {
         let mut cluster = Cluster {
-            allocator: Hierarchical::default(),
+            allocator: HierarchicalAllocator::default(),
             agents,
             claims,
             decisions: Vec::new(),
         };
         for index in 0..claims {
-            cluster.put_claim(index, role(index));
+            cluster.put_framework_role(index, role(index));
         }
         cluster.put_agents(true);
         cluster
     }
 
-    pub(crate) fn put_claim(&mut self, index: u32, role: String) {
-        let wishes = Wishes {
+    pub(crate) fn put_framework_role(&mut self, index: u32, role: String) {
+        let preferences = OfferPreferences {
             role,
-            ..Wishes::default()
+            ..OfferPreferences::default()
         };
-        self.allocator.put_claim(claim(index), wishes);
-        self.allocator.set_claim_active(claim(index), true);
+        self.allocator.put_framework_role(claim(index), preferences);
+        self.allocator.set_framework_role_active(claim(index), true);
     }
 
     pub(crate) fn put_agents(&mut self, half_used: bool) {
@@ -65,7 +67,7 @@ impl Cluster {
         let used = if half_used { used() } else { Resources::new() };
         let free = total.checked_sub(&used).expect("a part");
         for index in 0..self.agents {
-            let description = Description {
+            let description = AgentDescription {
                 total: &total,
                 hostname: "host",
                 attributes: &[],
@@ -99,7 +101,7 @@ impl Cluster {
     /// All that was decided is given back.
     pub(crate) fn give_back(&mut self) {
         for decision in self.decisions.drain(..) {
-            self.allocator.credit(decision.claim, &decision.resources);
+            self.allocator.credit(decision.framework_role, &decision.resources);
             self.allocator.set_free(decision.agent, decision.resources);
         }
     }
@@ -146,7 +148,7 @@ impl Cluster {
         let spent = began.elapsed();
         assert_eq!(self.decisions.len(), 1, "one agent is offered");
         for decision in self.decisions.drain(..) {
-            self.allocator.credit(decision.claim, &decision.resources);
+            self.allocator.credit(decision.framework_role, &decision.resources);
         }
         self.allocator.charge(by, &task);
         self.allocator.set_free(on, free);

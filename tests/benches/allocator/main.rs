@@ -137,7 +137,7 @@ fn quota(count: u32) {
         cluster.decide();
         let began = Instant::now();
         for index in 1..=count {
-            cluster.put_claim(index, own(index));
+            cluster.put_framework_role(index, own(index));
             cluster.decide();
         }
         adding = adding.min(began.elapsed());

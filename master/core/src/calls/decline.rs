@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use proffer_proto::{Rejection, v1};
 
-use crate::calls::Leading;
-use crate::ground::effect::Answer;
-use crate::ground::fault::Fault;
-use crate::ground::input::RequestId;
-use crate::ground::numbers::OfferNumber;
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::market::offers::{self, Found};
-use crate::market::{hoarding, optimistic, revocable};
+use crate::allocation::offers::{self, Found};
+use crate::allocation::{offer_hoarding, optimistic, revocable};
+use crate::calls::LeaderState;
+use crate::state::call_error::Fault;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
 
 /// `Filters.refuse_seconds` where none is given, or a negative one.
 const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
@@ -21,27 +21,27 @@ const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A scheduler's DECLINE. An offer that has ended meanwhile is no fault of the caller.
 pub(crate) fn decline(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
     call: &v1::scheduler::call::Decline,
 ) {
-    match check_decline(leading, slot, call) {
+    match check_decline(leader, slot, call) {
         Ok((refusal, open)) => {
             step.effects.answer(request, Answer::Accepted);
             // Even who refuses for no time at all is not asked again at once: it would decline again, without end.
             let until = step.now.plus(refusal.max(step.config.decline_pause));
             for number in open {
-                if let Some(offer) = offers::take(leading, number) {
-                    offers::give_back(leading, &offer);
-                    hoarding::answered(leading, step, number, &offer);
-                    revocable::answered(leading, step, offer.claim, offer.agent, false);
-                    offers::refuse(leading, (offer.claim, offer.agent), offer.resources, until);
+                if let Some(offer) = offers::take(leader, number) {
+                    offers::give_back(leader, &offer);
+                    offer_hoarding::answered(leader, step, number, &offer);
+                    revocable::answered(leader, step, offer.framework_role, offer.agent, false);
+                    offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
                 }
             }
             for id in &call.offer_ids {
-                optimistic::decline(leading, slot, id, until);
+                optimistic::decline(leader, slot, id, until);
             }
         }
         Err(fault) => step.effects.answer(request, fault.within("decline").into()),
@@ -49,19 +49,19 @@ pub(crate) fn decline(
 }
 
 fn check_decline(
-    leading: &Leading,
+    leader: &LeaderState,
     slot: FrameworkSlot,
     call: &v1::scheduler::call::Decline,
 ) -> Result<(Duration, Vec<OfferNumber>), Fault> {
     let refusal = refusal(call.filters.as_ref())?;
-    let is_lenient = leading.frameworks[slot].speaks_mesos();
+    let is_lenient = leader.frameworks[slot].speaks_mesos();
     if call.offer_ids.is_empty() {
         let rejection = Rejection::new("offer_ids", "is empty", "the ids of one or more offers");
         return Err(Fault::Pointless(rejection));
     }
     let mut open = Vec::new();
     for (index, id) in call.offer_ids.iter().enumerate() {
-        match offers::find(leading, slot, id) {
+        match offers::find(leader, slot, id) {
             Found::Open(number) => open.push(number),
             Found::Stale => {}
             Found::Unknown if is_lenient => {}

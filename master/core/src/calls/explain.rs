@@ -12,57 +12,63 @@ use proffer_proto::v1::master::call::Explain;
 use proffer_proto::v1::master::response::explain::reason::Kind;
 use proffer_proto::v1::master::response::{self, explain};
 
-use crate::calls::Leading;
+use crate::allocation::allocator::Reason;
+use crate::allocation::offers::Offer;
+use crate::allocation::{gangs, optimistic, revocable};
+use crate::calls::LeaderState;
 use crate::calls::view::Filter;
 use crate::cluster::frameworks;
-use crate::ground::agent::{Agent, Phase};
-use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::market::allocator::Reason;
-use crate::market::offers::Offer;
-use crate::market::{gangs, optimistic, revocable};
+use crate::state::agent::{Agent, Phase};
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
 
 /// So many times an agent is judged for a claim in one call, before claims are left out: a master has other things to do.
 const JUDGEMENTS_MAX: usize = 500_000;
 
 /// Answers the call.
 pub(crate) fn explain(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &Step<'_>,
     filter: Filter<'_>,
     call: &Explain,
 ) -> Result<response::Explain, Rejection> {
-    let mut claims = named(leading, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
-    let omitted = leave_out(&mut claims, leading.agents.iter().count());
-    let explained = |claim| {
-        let mut claim = claim_of(leading, claim, step.now);
-        filter.explanation(&mut claim);
-        claim
+    let mut framework_roles = named(leader, step, filter, call).map_err(|rejection| rejection.within("explain"))?;
+    let omitted = leave_out(&mut framework_roles, leader.agents.iter().count());
+    let explained = |framework_role| {
+        let mut framework_role = framework_role_of(leader, framework_role, step.now);
+        filter.explanation(&mut framework_role);
+        framework_role
     };
     Ok(response::Explain {
-        claims: claims.into_iter().map(explained).collect(),
+        framework_roles: framework_roles.into_iter().map(explained).collect(),
         omitted,
     })
 }
 
 /// Leaves claims out that would take too long with so many agents, and counts them.
-fn leave_out<T>(claims: &mut Vec<T>, agents: usize) -> Option<u32> {
+fn leave_out<T>(framework_roles: &mut Vec<T>, agents: usize) -> Option<u32> {
     let most = (JUDGEMENTS_MAX / agents.max(1)).max(1);
-    let omitted = claims.len().saturating_sub(most);
-    claims.truncate(most);
+    let omitted = framework_roles.len().saturating_sub(most);
+    framework_roles.truncate(most);
     (omitted > 0).then(|| u32::try_from(omitted).unwrap_or(u32::MAX))
 }
 
 /// The visible claims that a call is about.
-fn named(leading: &Leading, step: &Step<'_>, filter: Filter<'_>, call: &Explain) -> Result<Vec<ClaimSlot>, Rejection> {
+fn named(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    filter: Filter<'_>,
+    call: &Explain,
+) -> Result<Vec<FrameworkRoleSlot>, Rejection> {
     let of_framework = |slot: FrameworkSlot| {
-        let framework = &leading.frameworks[slot];
-        let claims = framework.claims.iter();
-        claims.filter_map(move |(role, claim)| filter.shows_role(&framework.id, role).then_some(*claim))
+        let framework = &leader.frameworks[slot];
+        let framework_roles = framework.framework_roles.iter();
+        framework_roles
+            .filter_map(move |(role, framework_role)| filter.shows_role(&framework.id, role).then_some(*framework_role))
     };
-    let claims: Vec<ClaimSlot> = match &call.framework_id {
-        Some(id) => match frameworks::find(leading, step, id)? {
+    let framework_roles: Vec<FrameworkRoleSlot> = match &call.framework_id {
+        Some(id) => match frameworks::find(leader, step, id)? {
             slot if filter.shows_id(id) => of_framework(slot).collect(),
             _ => return Err(frameworks::unknown(id)),
         },
@@ -70,16 +76,18 @@ fn named(leading: &Leading, step: &Step<'_>, filter: Filter<'_>, call: &Explain)
             let accepted = "`framework_id`, `role`, or both";
             return Err(Rejection::new("", "names nothing to explain", accepted));
         }
-        None => leading
+        None => leader
             .frameworks
             .iter()
             .flat_map(|(slot, _)| of_framework(slot))
             .collect(),
     };
-    let Some(role) = &call.role else { return Ok(claims) };
-    let of_role = |claim: &ClaimSlot| leading.claims[*claim].role == *role;
-    let claims: Vec<ClaimSlot> = claims.into_iter().filter(of_role).collect();
-    if claims.is_empty() {
+    let Some(role) = &call.role else {
+        return Ok(framework_roles);
+    };
+    let of_role = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].role == *role;
+    let framework_roles: Vec<FrameworkRoleSlot> = framework_roles.into_iter().filter(of_role).collect();
+    if framework_roles.is_empty() {
         let problem = format!("is {role:?}, which no such framework has");
         return Err(Rejection::new(
             "role",
@@ -87,53 +95,53 @@ fn named(leading: &Leading, step: &Step<'_>, filter: Filter<'_>, call: &Explain)
             "a role of a framework; GET_ROLES lists them",
         ));
     }
-    Ok(claims)
+    Ok(framework_roles)
 }
 
-fn claim_of(leading: &Leading, slot: ClaimSlot, now: Timestamp) -> explain::Claim {
-    let claim = &leading.claims[slot];
-    let framework = &leading.frameworks[claim.framework];
+fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timestamp) -> explain::FrameworkRole {
+    let framework_role = &leader.framework_roles[slot];
+    let framework = &leader.frameworks[framework_role.framework];
     let (mut allocated, mut offered) = (Resources::new(), Resources::new());
-    for offer in leading.bidders[claim.framework]
+    for offer in leader.bidders[framework_role.framework]
         .offers
         .iter()
-        .map(|number| &leading.offers[number])
+        .map(|number| &leader.offers[number])
     {
-        if offer.claim == slot {
+        if offer.framework_role == slot {
             offered += &offer.resources;
         }
     }
-    let held = leading.parked.values();
-    for parked in held.filter(|parked| parked.owner.is_some_and(|(_, claim)| claim == slot)) {
+    let held = leader.parked.values();
+    for parked in held.filter(|parked| parked.owner.is_some_and(|(_, framework_role)| framework_role == slot)) {
         offered += &parked.resources;
     }
-    for task in framework.tasks.iter().map(|task| &leading.tasks[task]) {
-        if task.held && task.claim == slot {
+    for task in framework.tasks.iter().map(|task| &leader.tasks[task]) {
+        if task.held && task.framework_role == slot {
             allocated += &task.resources;
         }
     }
-    for (_, agent) in leading.agents.iter() {
+    for (_, agent) in leader.agents.iter() {
         let executors = agent.executors.values();
-        for executor in executors.filter(|executor| executor.claim == Some(slot)) {
+        for executor in executors.filter(|executor| executor.framework_role == Some(slot)) {
             allocated += &executor.resources;
         }
     }
     let mut reasons: BTreeMap<Key, Found> = BTreeMap::new();
-    for (agent, _) in leading.agents.iter() {
-        let (key, detail) = judge(leading, slot, agent);
-        reasons.entry(key).or_default().count(leading, agent, detail, now);
+    for (agent, _) in leader.agents.iter() {
+        let (key, detail) = judge(leader, slot, agent);
+        reasons.entry(key).or_default().count(leader, agent, detail, now);
     }
-    explain::Claim {
+    explain::FrameworkRole {
         framework_id: framework.id.clone(),
         framework_name: framework.info.name.clone(),
-        role: claim.role.clone(),
+        role: framework_role.role.clone(),
         allocated: allocated.to_wire(),
         offered: offered.to_wire(),
         reasons: reasons
             .into_iter()
-            .map(|(key, found)| found.into_wire(leading, key))
+            .map(|(key, found)| found.into_wire(leader, key))
             .collect(),
-        last_until: leading.bidders[claim.framework]
+        last_until: leader.bidders[framework_role.framework]
             .trust
             .last_until()
             .map(Timestamp::to_wire),
@@ -153,21 +161,21 @@ struct Detail {
     holders: Vec<Holder>,
 }
 
-fn judge(leading: &Leading, slot: ClaimSlot, at: AgentSlot) -> (Key, Detail) {
-    let agent = &leading.agents[at];
-    let role = &leading.claims[slot].role;
-    let free = leading.allocator().free(at).cloned().unwrap_or_default();
+fn judge(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, Detail) {
+    let agent = &leader.agents[at];
+    let role = &leader.framework_roles[slot].role;
+    let free = leader.allocator().free(at).cloned().unwrap_or_default();
     let mut detail = Detail {
         resources: free.available_to(role),
         ..Detail::default()
     };
-    let kind = match leading.allocator().verdict(slot, at) {
+    let kind = match leader.allocator().verdict(slot, at) {
         Ok(resources) => {
             detail.resources = resources;
             Kind::Pending
         }
         Err(Reason::AgentInactive) => why_agent(agent),
-        Err(Reason::ClaimInactive) => why_claim(leading, slot),
+        Err(Reason::FrameworkRoleInactive) => why_framework_role(leader, slot),
         Err(Reason::Limit { role, resource }) => {
             return ((Kind::Limit as i32, Some((role, resource))), detail);
         }
@@ -179,39 +187,39 @@ fn judge(leading: &Leading, slot: ClaimSlot, at: AgentSlot) -> (Key, Detail) {
         Err(Reason::Region) => Kind::Region,
         Err(Reason::Constraints) => Kind::Constraints,
         Err(Reason::Headroom) => Kind::Guarantees,
-        Err(reason) => held(leading, slot, at, &reason, &mut detail),
+        Err(reason) => held(leader, slot, at, &reason, &mut detail),
     };
     ((kind as i32, None), detail)
 }
 
 /// What is free is not enough: the rest may be in offers, or held for gangs.
-fn held(leading: &Leading, slot: ClaimSlot, at: AgentSlot, reason: &Reason, detail: &mut Detail) -> Kind {
-    let offers: Vec<&Offer> = leading.in_use[at]
+fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &Reason, detail: &mut Detail) -> Kind {
+    let offers: Vec<&Offer> = leader.in_use[at]
         .offers
         .iter()
-        .map(|number| &leading.offers[number])
+        .map(|number| &leader.offers[number])
         .collect();
-    if offers.iter().any(|offer| offer.claim == slot) || optimistic::is_shown(leading, slot, at) {
+    if offers.iter().any(|offer| offer.framework_role == slot) || optimistic::is_shown(leader, slot, at) {
         return Kind::Offered;
     }
-    let role = &leading.claims[slot].role;
+    let role = &leader.framework_roles[slot].role;
     let open = |offer: &&Offer| !offer.resources.available_to(role).is_empty();
     let holders = offers.into_iter().filter(open);
     let holders: Vec<Holder> = holders.map(Holder::of).collect();
-    let of_gangs = gangs::holders(leading, at)
+    let of_gangs = gangs::holders(leader, at)
         .into_iter()
-        .map(|(claim, resources)| Holder {
-            claim,
+        .map(|(framework_role, resources)| Holder {
+            framework_role,
             resources,
             since: None,
             patient_until: None,
             deadline: None,
         });
     let of_gangs: Vec<Holder> = of_gangs.collect();
-    let loans = revocable::loans_on(leading, at);
-    let behind = leading.in_use[at].backing.available_to(role);
-    let lent = |(claim, _): (ClaimSlot, Resources)| Holder {
-        claim,
+    let loans = revocable::loans_on(leader, at);
+    let behind = leader.in_use[at].backing.available_to(role);
+    let lent = |(framework_role, _): (FrameworkRoleSlot, Resources)| Holder {
+        framework_role,
         resources: behind.clone(),
         since: None,
         patient_until: None,
@@ -229,7 +237,7 @@ fn held(leading: &Leading, slot: ClaimSlot, at: AgentSlot, reason: &Reason, deta
         for holder in &holders {
             with_them += holder.resources.available_to(role);
         }
-        if !holders.is_empty() && leading.allocator().suffices(slot, &with_them) {
+        if !holders.is_empty() && leader.allocator().suffices(slot, &with_them) {
             detail.resources = with_them;
             detail.until = loans.until.filter(|_| kind == Kind::Lent);
             detail.holders = holders;
@@ -247,7 +255,7 @@ fn held(leading: &Leading, slot: ClaimSlot, at: AgentSlot, reason: &Reason, deta
     match reason {
         Reason::NothingFree => Kind::InUse,
         Reason::Reserved => Kind::Reserved,
-        Reason::NoShapeFits if leading.allocator().is_content(slot) => Kind::DemandMet,
+        Reason::NoShapeFits if leader.allocator().is_content(slot) => Kind::DemandMet,
         Reason::NoShapeFits => Kind::Demand,
         _ => Kind::TooSmall,
     }
@@ -264,16 +272,16 @@ fn why_agent(agent: &Agent) -> Kind {
     }
 }
 
-fn why_claim(leading: &Leading, slot: ClaimSlot) -> Kind {
-    let claim = &leading.claims[slot];
-    let framework = &leading.frameworks[claim.framework];
+fn why_framework_role(leader: &LeaderState, slot: FrameworkRoleSlot) -> Kind {
+    let framework_role = &leader.framework_roles[slot];
+    let framework = &leader.frameworks[framework_role.framework];
     if framework.removing {
         Kind::FrameworkEnding
     } else if framework.stream().is_none() {
         Kind::FrameworkAway
-    } else if !claim.subscribed {
+    } else if !framework_role.subscribed {
         Kind::RoleLeft
-    } else if !claim.suppressed && framework.is_behind {
+    } else if !framework_role.suppressed && framework.is_behind {
         Kind::FrameworkBehind
     } else {
         Kind::Suppressed
@@ -282,7 +290,7 @@ fn why_claim(leading: &Leading, slot: ClaimSlot) -> Kind {
 
 /// Who holds something on an agent: by an offer, or for gangs.
 struct Holder {
-    claim: ClaimSlot,
+    framework_role: FrameworkRoleSlot,
     resources: Resources,
     since: Option<Timestamp>,
     patient_until: Option<Timestamp>,
@@ -292,7 +300,7 @@ struct Holder {
 impl Holder {
     fn of(offer: &Offer) -> Self {
         Holder {
-            claim: offer.claim,
+            framework_role: offer.framework_role,
             resources: offer.resources.clone(),
             since: Some(offer.made),
             patient_until: offer.patient_until,
@@ -308,7 +316,7 @@ struct Found {
     largest: Resources,
     largest_agent: Option<AgentSlot>,
     until: Option<Timestamp>,
-    holders: BTreeMap<ClaimSlot, Holding>,
+    holders: BTreeMap<FrameworkRoleSlot, Holding>,
 }
 
 /// What of it is in the offers of one claim.
@@ -336,29 +344,32 @@ fn earlier(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp
 }
 
 impl Found {
-    fn count(&mut self, leading: &Leading, agent: AgentSlot, detail: Detail, now: Timestamp) {
+    fn count(&mut self, leader: &LeaderState, agent: AgentSlot, detail: Detail, now: Timestamp) {
         self.agents += 1;
         if !detail.resources.is_empty()
-            && leading.allocator().share(&detail.resources) > leading.allocator().share(&self.largest)
+            && leader.allocator().share(&detail.resources) > leader.allocator().share(&self.largest)
         {
             self.largest = detail.resources;
             self.largest_agent = Some(agent);
         }
         self.until = earlier(self.until, detail.until);
         for holder in &detail.holders {
-            self.holders.entry(holder.claim).or_default().count(holder, now);
+            self.holders
+                .entry(holder.framework_role)
+                .or_default()
+                .count(holder, now);
         }
     }
 
-    fn into_wire(self, leading: &Leading, (kind, limit): Key) -> explain::Reason {
+    fn into_wire(self, leader: &LeaderState, (kind, limit): Key) -> explain::Reason {
         let (role, resource) = limit.unzip();
-        let holder = |(claim, holding): (ClaimSlot, Holding)| {
-            let claim = &leading.claims[claim];
-            let framework = &leading.frameworks[claim.framework];
+        let holder = |(framework_role, holding): (FrameworkRoleSlot, Holding)| {
+            let framework_role = &leader.framework_roles[framework_role];
+            let framework = &leader.frameworks[framework_role.framework];
             explain::Holder {
                 framework_id: framework.id.clone(),
                 framework_name: framework.info.name.clone(),
-                role: claim.role.clone(),
+                role: framework_role.role.clone(),
                 offers: holding.offers,
                 resources: holding.resources.to_wire(),
                 since: holding.since.map(Timestamp::to_wire),
@@ -369,7 +380,7 @@ impl Found {
             kind,
             agents: self.agents,
             largest: self.largest.to_wire(),
-            largest_agent_id: self.largest_agent.map(|agent| leading.agents[agent].id.clone()),
+            largest_agent_id: self.largest_agent.map(|agent| leader.agents[agent].id.clone()),
             until: self.until.map(Timestamp::to_wire),
             role,
             resource,
@@ -384,13 +395,13 @@ mod tests {
 
     #[test]
     fn beyond_500_000_pairs_claims_are_only_counted() {
-        for (claims, agents, left, omitted) in [
+        for (framework_roles, agents, left, omitted) in [
             (500, 1_000, 500, None),
             (501, 1_000, 500, Some(1)),
             (2, 600_000, 1, Some(1)),
             (3, 0, 3, None),
         ] {
-            let mut all = vec![(); claims];
+            let mut all = vec![(); framework_roles];
             assert_eq!((leave_out(&mut all, agents), all.len()), (omitted, left));
         }
     }

@@ -4,30 +4,31 @@ use proffer_proto::Rejection;
 use proffer_proto::v1::scheduler::call::Kill;
 use proffer_proto::v1::{self, KillPolicy};
 
-use crate::calls::Leading;
+use crate::allocation::{gangs, held_resources};
+use crate::calls::LeaderState;
 use crate::calls::accept::validate;
-use crate::cluster::{frameworks, history, proposals, reconcile};
-use crate::ground::agent::Phase;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::send;
-use crate::ground::slots::{FrameworkSlot, TaskSlot};
-use crate::ground::step::Step;
-use crate::market::{gangs, parked};
+use crate::cluster::{event_recording, frameworks, proposals, reconcile};
+use crate::state::agent::Phase;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::send;
+use crate::state::slots::{FrameworkSlot, TaskSlot};
+use crate::state::step::Step;
 
 /// A scheduler's KILL. A task that waits for an operation is not launched any more; one that is not known is answered as if the scheduler had asked for its state.
-pub(crate) fn kill(leading: &mut Leading, step: &mut Step<'_>, slot: FrameworkSlot, request: RequestId, call: Kill) {
+pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, request: RequestId, call: Kill) {
     if let Err(rejection) = check(call.kill_policy.as_ref()) {
         return step.effects.answer(request, Answer::Rejected(rejection.within("kill")));
     }
-    let Some(task) = leading.frameworks[slot].tasks.get(&call.task_id) else {
+    let Some(task) = leader.frameworks[slot].tasks.get(&call.task_id) else {
         step.effects.answer(request, Answer::Accepted);
-        if parked::kill(leading, step, slot, &call.task_id) || gangs::withdraw(leading, step, slot, &call.task_id) {
+        if held_resources::kill(leader, step, slot, &call.task_id) || gangs::withdraw(leader, step, slot, &call.task_id)
+        {
             return;
         }
-        return reconcile::one(leading, step, slot, &call.task_id, call.agent_id.as_ref());
+        return reconcile::one(leader, step, slot, &call.task_id, call.agent_id.as_ref());
     };
-    let agent = &leading.agents[leading.tasks[task].agent];
+    let agent = &leader.agents[leader.tasks[task].agent];
     if let Some(named) = call.agent_id.filter(|named| *named != agent.id) {
         let problem = format!("is {:?}, but the task is on another agent", named.value);
         let rejection = Rejection::new("kill.agent_id", problem, format!("{:?}, or none", agent.id.value));
@@ -35,29 +36,29 @@ pub(crate) fn kill(leading: &mut Leading, step: &mut Step<'_>, slot: FrameworkSl
     }
     step.effects.answer(request, Answer::Accepted);
     let is_unreachable = matches!(agent.phase, Phase::Unreachable { .. });
-    if leading.tasks[task].state().is_terminal() {
-        return reconcile::one(leading, step, slot, &call.task_id, None);
+    if leader.tasks[task].state().is_terminal() {
+        return reconcile::one(leader, step, slot, &call.task_id, None);
     }
-    send::kill(leading, step, task, call.kill_policy);
+    send::kill(leader, step, task, call.kill_policy);
     if is_unreachable {
         // The kill waits for the agent, and the scheduler need not.
-        reconcile::one(leading, step, slot, &call.task_id, None);
+        reconcile::one(leader, step, slot, &call.task_id, None);
     }
 }
 
 /// An operator's KILL_TASK.
 pub(crate) fn by_operator(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     request: RequestId,
     call: v1::master::call::KillTask,
 ) {
-    match find(leading, step, &call) {
+    match find(leader, step, &call) {
         Ok(task) => {
             step.effects.answer(request, Answer::Accepted);
-            send::kill(leading, step, task, call.kill_policy);
-            let event = history::killed(leading, step, task);
-            proposals::note(leading, step, event);
+            send::kill(leader, step, task, call.kill_policy);
+            let event = event_recording::killed(leader, step, task);
+            proposals::note(leader, step, event);
         }
         Err(rejection) => {
             let rejection = rejection.within("kill_task");
@@ -66,11 +67,11 @@ pub(crate) fn by_operator(
     }
 }
 
-fn find(leading: &Leading, step: &Step<'_>, call: &v1::master::call::KillTask) -> Result<TaskSlot, Rejection> {
+fn find(leader: &LeaderState, step: &Step<'_>, call: &v1::master::call::KillTask) -> Result<TaskSlot, Rejection> {
     check(call.kill_policy.as_ref())?;
-    let framework = frameworks::find(leading, step, &call.framework_id)?;
-    match leading.frameworks[framework].tasks.get(&call.task_id) {
-        Some(task) if !leading.tasks[task].state().is_terminal() => Ok(task),
+    let framework = frameworks::find(leader, step, &call.framework_id)?;
+    match leader.frameworks[framework].tasks.get(&call.task_id) {
+        Some(task) if !leader.tasks[task].state().is_terminal() => Ok(task),
         _ => Err(unknown(&call.task_id)),
     }
 }

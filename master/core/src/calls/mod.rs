@@ -1,41 +1,41 @@
 //! The calls of schedulers and operators, and the messages of agents. Each is checked here and handed on.
 
 pub(crate) mod accept;
-pub(crate) mod access;
-pub(crate) mod agent;
-pub(crate) mod ask;
+pub(crate) mod agent_messages;
+pub(crate) mod authorization;
+pub(crate) mod credential_revocation;
 pub(crate) mod decline;
 pub(crate) mod explain;
+pub(crate) mod framework_state;
 pub(crate) mod kill;
 pub(crate) mod operations;
 pub(crate) mod operator;
-pub(crate) mod pending;
+pub(crate) mod operator_events;
+pub(crate) mod pending_calls;
 pub(crate) mod publish;
-pub(crate) mod report;
-pub(crate) mod request;
-pub(crate) mod revocation;
+pub(crate) mod report_event;
+pub(crate) mod request_forwarding;
+pub(crate) mod resource_request;
 pub(crate) mod roles;
 pub(crate) mod scheduler;
-pub(crate) mod state;
-pub(crate) mod subscribers;
 pub mod view;
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use crate::cluster::Cluster;
-use crate::ground::input::ProposalId;
-use access::Access;
-use ask::Asks;
-use pending::Pending;
+use crate::state::input::ProposalId;
+use authorization::Access;
+use framework_state::State;
+use operator_events::Subscribers;
+use pending_calls::Pending;
+use request_forwarding::Asks;
 use roles::Roles;
-use state::State;
-use subscribers::Subscribers;
 
 /// What a leader knows beside the registry: the cluster, and the calls that wait for something. Built from the registry at the
 /// election, and from what agents and schedulers then say.
 #[derive(Debug)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) cluster: Cluster,
     /// What calls proposed.
     pub(crate) pending: BTreeMap<ProposalId, Pending>,
@@ -46,7 +46,7 @@ pub(crate) struct Leading {
     pub(crate) asks: Asks,
 }
 
-impl Deref for Leading {
+impl Deref for LeaderState {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
@@ -54,15 +54,15 @@ impl Deref for Leading {
     }
 }
 
-impl DerefMut for Leading {
+impl DerefMut for LeaderState {
     fn deref_mut(&mut self) -> &mut Cluster {
         &mut self.cluster
     }
 }
 
-impl Leading {
+impl LeaderState {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        Leading {
+        LeaderState {
             cluster,
             pending: BTreeMap::new(),
             roles: Roles::default(),

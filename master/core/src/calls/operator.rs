@@ -5,27 +5,27 @@ use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::{Call, Response, response};
 
 use crate::calls::view::{self, Filter, Known, View, Visibility};
-use crate::calls::{Leading, access, ask, explain, kill, operations, roles};
+use crate::calls::{LeaderState, authorization, explain, kill, operations, request_forwarding, roles};
 use crate::cluster::drain::{self, Order};
 use crate::cluster::proposals::Removal;
 use crate::cluster::{agents, frameworks, maintenance};
-use crate::ground::caller::Caller;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::step::Step;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::step::Step;
 
 /// Any operator call.
-pub(crate) fn call(leading: &mut Leading, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
-    if let Err(refusal) = access::operator(leading, step, caller, &call) {
+pub(crate) fn call(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, caller: &Caller, call: Call) {
+    if let Err(refusal) = authorization::operator(leader, step, caller, &call) {
         return step.effects.answer(request, refusal);
     }
-    if let Err(rejection) = dispatch(leading, step, request, caller, call) {
+    if let Err(rejection) = dispatch(leader, step, request, caller, call) {
         step.effects.answer(request, Answer::Rejected(rejection));
     }
 }
 
 fn dispatch(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     request: RequestId,
     caller: &Caller,
@@ -39,72 +39,72 @@ fn dispatch(
         return Err(Rejection::new("type", problem, "a type of the operator API"));
     };
     if let Some((agent, order)) = operations::order(&call, request)? {
-        order.give(leading, step, &agent);
+        order.give(leader, step, &agent);
         return Ok(());
     }
     match kind {
         Type::Teardown => {
             let payload = call.teardown.ok_or_else(|| Rejection::missing("teardown"))?;
-            let slot = frameworks::find(leading, step, &payload.framework_id);
+            let slot = frameworks::find(leader, step, &payload.framework_id);
             let slot = slot.map_err(|rejection| rejection.within("teardown"))?;
-            frameworks::remove(leading, step, slot, Removal::Operator(request));
+            frameworks::remove(leader, step, slot, Removal::Operator(request));
             return Ok(());
         }
         Type::MarkAgentGone => {
             let payload = call
                 .mark_agent_gone
                 .ok_or_else(|| Rejection::missing("mark_agent_gone"))?;
-            agents::mark_gone(leading, step, &payload.agent_id, Some(request));
+            agents::mark_gone(leader, step, &payload.agent_id, Some(request));
             return Ok(());
         }
         Type::DrainAgent => {
             let payload = call.drain_agent.ok_or_else(|| Rejection::missing("drain_agent"))?;
             let config = drain::config(&payload).map_err(|rejection| rejection.within("drain_agent"))?;
-            drain::order(leading, step, &payload.agent_id, Order::Drain(config), request);
+            drain::order(leader, step, &payload.agent_id, Order::Drain(config), request);
             return Ok(());
         }
         Type::DeactivateAgent => {
             let payload = call
                 .deactivate_agent
                 .ok_or_else(|| Rejection::missing("deactivate_agent"))?;
-            drain::order(leading, step, &payload.agent_id, Order::Deactivate, request);
+            drain::order(leader, step, &payload.agent_id, Order::Deactivate, request);
             return Ok(());
         }
         Type::ReactivateAgent => {
             let payload = call
                 .reactivate_agent
                 .ok_or_else(|| Rejection::missing("reactivate_agent"))?;
-            drain::order(leading, step, &payload.agent_id, Order::Reactivate, request);
+            drain::order(leader, step, &payload.agent_id, Order::Reactivate, request);
             return Ok(());
         }
         Type::KillTask => {
             let payload = call.kill_task.ok_or_else(|| Rejection::missing("kill_task"))?;
-            kill::by_operator(leading, step, request, payload);
+            kill::by_operator(leader, step, request, payload);
             return Ok(());
         }
         Type::Ask => {
             let payload = call.ask.ok_or_else(|| Rejection::missing("ask"))?;
-            let asked = ask::ask(leading, step, request, caller, payload);
+            let asked = request_forwarding::ask(leader, step, request, caller, payload);
             return asked.map_err(|rejection| rejection.within("ask"));
         }
         Type::UpdateMaintenanceSchedule => {
             let payload = call.update_maintenance_schedule;
             let payload = payload.ok_or_else(|| Rejection::missing("update_maintenance_schedule"))?;
-            maintenance::order(leading, step, maintenance::Order::Update(payload.schedule), request);
+            maintenance::order(leader, step, maintenance::Order::Update(payload.schedule), request);
             return Ok(());
         }
         Type::StartMaintenance => {
             let payload = call
                 .start_maintenance
                 .ok_or_else(|| Rejection::missing("start_maintenance"))?;
-            maintenance::order(leading, step, maintenance::Order::Start(payload.machines), request);
+            maintenance::order(leader, step, maintenance::Order::Start(payload.machines), request);
             return Ok(());
         }
         Type::StopMaintenance => {
             let payload = call
                 .stop_maintenance
                 .ok_or_else(|| Rejection::missing("stop_maintenance"))?;
-            maintenance::order(leading, step, maintenance::Order::Stop(payload.machines), request);
+            maintenance::order(leader, step, maintenance::Order::Stop(payload.machines), request);
             return Ok(());
         }
         _ => {}
@@ -114,21 +114,21 @@ fn dispatch(
         let payload = call.explain.ok_or_else(|| Rejection::missing("explain"))?;
         let filter = Filter {
             visibility: &visibility,
-            market: leading,
+            allocation: leader,
             registry: &step.registry.image(),
             access: &step.registry.access,
         };
         let response = Response {
             r#type: Some(response::Type::Explain as i32),
-            explain: Some(explain::explain(leading, step, filter, &payload)?),
-            incomplete: view::incomplete(leading),
+            explain: Some(explain::explain(leader, step, filter, &payload)?),
+            incomplete: view::incomplete(leader),
             ..Response::default()
         };
         step.effects.answer(request, Answer::Response(Box::new(response)));
         return Ok(());
     }
     if let Some(order) = order_about_roles(kind, &call)? {
-        roles::order(leading, step, order, request);
+        roles::order(leader, step, order, request);
         return Ok(());
     }
     let known = Known {
@@ -137,7 +137,7 @@ fn dispatch(
         history: step.history,
         now: step.now,
     };
-    let view = View::new(leading, &known).with_visibility(visibility);
+    let view = View::new(leader, &known).with_visibility(visibility);
     let response = match kind {
         // To wait for the next event is the transport's task.
         Type::GetEvents => Response {

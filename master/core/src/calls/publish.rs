@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use proffer_proto::Rejection;
-use proffer_proto::access::Right;
+use proffer_proto::authorization::Right;
 use proffer_proto::v1::scheduler::Subject;
 use proffer_proto::v1::scheduler::call::Publish;
 use prost::Message as _;
 
-use crate::calls::Leading;
-use crate::calls::access::Powers;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::ground::subjects::KEPT;
-use crate::ground::timers::Timer;
+use crate::calls::LeaderState;
+use crate::calls::authorization::Permissions;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::timers::Timer;
+use crate::state::workloads::KEPT;
 
 const KIND_BYTES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 255;
@@ -24,16 +24,16 @@ const FRAMEWORK_BYTES_MAX: usize = 16 << 20;
 
 /// A scheduler's PUBLISH.
 pub(crate) fn publish(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
     call: Publish,
 ) -> Result<(), Rejection> {
     for (index, subject) in call.subjects.iter().enumerate() {
-        check(leading, step, slot, subject).map_err(|rejection| rejection.at(index).within("subjects"))?;
+        check(leader, step, slot, subject).map_err(|rejection| rejection.at(index).within("subjects"))?;
     }
-    let framework = &mut leading.frameworks[slot];
+    let framework = &mut leader.frameworks[slot];
     framework.takes_requests |= call.takes_requests();
     let subjects = Arc::make_mut(&mut framework.subjects);
     for name in &call.removed {
@@ -48,24 +48,24 @@ pub(crate) fn publish(
         }
         subjects.put(subject, step.now);
     }
-    if leading.timers.at(Timer::Subjects(slot)).is_none() {
-        leading.timers.set(Timer::Subjects(slot), step.now.plus(KEPT));
+    if leader.timers.at(Timer::Subjects(slot)).is_none() {
+        leader.timers.set(Timer::Subjects(slot), step.now.plus(KEPT));
     }
     step.effects.answer(request, Answer::Accepted);
     Ok(())
 }
 
 /// Forgets what a scheduler has not published again for long.
-pub(crate) fn expire(leading: &mut Leading, step: &Step<'_>, slot: FrameworkSlot) {
-    let Some(framework) = leading.frameworks.get_mut(slot) else {
+pub(crate) fn expire(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkSlot) {
+    let Some(framework) = leader.frameworks.get_mut(slot) else {
         return;
     };
     if let Some(next) = Arc::make_mut(&mut framework.subjects).expire(step.now) {
-        leading.timers.set(Timer::Subjects(slot), next);
+        leader.timers.set(Timer::Subjects(slot), next);
     }
 }
 
-fn check(leading: &Leading, step: &Step<'_>, slot: FrameworkSlot, subject: &Subject) -> Result<(), Rejection> {
+fn check(leader: &LeaderState, step: &Step<'_>, slot: FrameworkSlot, subject: &Subject) -> Result<(), Rejection> {
     let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     if subject.kind.is_empty() || subject.kind.len() > KIND_BYTES_MAX || !is_word(&subject.kind) {
         let problem = format!("is {:?}", subject.kind.chars().take(KIND_BYTES_MAX).collect::<String>());
@@ -81,14 +81,14 @@ fn check(leading: &Leading, step: &Step<'_>, slot: FrameworkSlot, subject: &Subj
         let problem = format!("has {bytes} bytes");
         return Err(Rejection::new("", problem, format!("up to {SUBJECT_BYTES_MAX}")));
     }
-    let framework = &leading.frameworks[slot];
+    let framework = &leader.frameworks[slot];
     let Some(role) = subject.role.as_deref() else {
         return Ok(());
     };
     // A role may be on its way into the framework's description.
     let caller = framework.caller.as_ref();
-    let may_have = caller.is_some_and(|caller| Powers::of(&step.registry.access, caller).may(Right::Run, role));
-    if framework.claims.contains_key(role) || may_have {
+    let may_have = caller.is_some_and(|caller| Permissions::of(&step.registry.access, caller).may(Right::Run, role));
+    if framework.framework_roles.contains_key(role) || may_have {
         return Ok(());
     }
     Err(Rejection::new(

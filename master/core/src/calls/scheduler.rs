@@ -4,28 +4,30 @@ use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::{Message, Shutdown, Type};
 use proffer_proto::{Rejection, link, v1};
 
-use crate::calls::{Leading, accept, access, ask, decline, kill, publish, report, request};
+use crate::allocation::{framework_roles, inverse_offers};
+use crate::calls::{
+    LeaderState, accept, authorization, decline, kill, publish, report_event, request_forwarding, resource_request,
+};
 use crate::cluster::proposals::Removal;
-use crate::cluster::{frameworks, operation_status, reconcile, updates};
-use crate::ground::config::PlantedBug;
-use crate::ground::effect::Answer;
-use crate::ground::fault::Fault;
-use crate::ground::input::{ConnectionId, RequestId, StreamId};
-use crate::ground::slots::{ClaimSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::market::{claims, inverse_offers};
+use crate::cluster::{frameworks, operation_status, reconcile, status_updates};
+use crate::state::call_error::Fault;
+use crate::state::config::PlantedBug;
+use crate::state::effect::Answer;
+use crate::state::input::{ConnectionId, RequestId, StreamId};
+use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
 
 /// Any call but SUBSCRIBE.
 pub(crate) fn call(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     request: RequestId,
     stream: Option<StreamId>,
     call: Call,
 ) {
-    match caller(leading, step, stream, &call) {
+    match caller(leader, step, stream, &call) {
         Ok(slot) => {
-            if let Err(fault) = dispatch(leading, step, slot, request, call) {
+            if let Err(fault) = dispatch(leader, step, slot, request, call) {
                 let answer = match step.config.plants(PlantedBug::NonsenseAccepted) {
                     true => Answer::Accepted,
                     false => fault.into(),
@@ -38,12 +40,17 @@ pub(crate) fn call(
 }
 
 /// The framework whose scheduler calls.
-fn caller(leading: &Leading, step: &Step<'_>, stream: Option<StreamId>, call: &Call) -> Result<FrameworkSlot, Answer> {
+fn caller(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    stream: Option<StreamId>,
+    call: &Call,
+) -> Result<FrameworkSlot, Answer> {
     let Some(id) = &call.framework_id else {
         return Err(Answer::Rejected(Rejection::missing("framework_id")));
     };
-    let slot = frameworks::find(leading, step, id).map_err(Answer::Rejected)?;
-    let Some(current) = leading.frameworks[slot].stream() else {
+    let slot = frameworks::find(leader, step, id).map_err(Answer::Rejected)?;
+    let Some(current) = leader.frameworks[slot].stream() else {
         return Err(Answer::NotSubscribed("the framework is not subscribed".to_owned()));
     };
     if stream != Some(current) {
@@ -57,7 +64,7 @@ fn caller(leading: &Leading, step: &Step<'_>, stream: Option<StreamId>, call: &C
 
 /// Handlers answer by themselves, except where this returns an error.
 fn dispatch(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
@@ -72,66 +79,66 @@ fn dispatch(
     };
     let missing = |field: &str| Rejection::missing(field);
     match kind {
-        Type::Teardown => frameworks::remove(leading, step, slot, Removal::Teardown(request)),
+        Type::Teardown => frameworks::remove(leader, step, slot, Removal::Teardown(request)),
         Type::Accept => {
             let payload = call.accept.ok_or_else(|| missing("accept"))?;
-            accept::accept(leading, step, slot, request, payload);
+            accept::accept(leader, step, slot, request, payload);
         }
         Type::Decline => {
             let payload = call.decline.ok_or_else(|| missing("decline"))?;
-            decline::decline(leading, step, slot, request, &payload);
+            decline::decline(leader, step, slot, request, &payload);
         }
         Type::Revive => {
             let roles = call.revive.map(|revive| revive.roles).unwrap_or_default();
-            let claims = claims(leading, slot, &roles).map_err(|fault| fault.within("revive"))?;
+            let framework_roles = framework_roles(leader, slot, &roles).map_err(|fault| fault.within("revive"))?;
             step.effects.answer(request, Answer::Accepted);
-            suppress(leading, slot, &claims, false);
+            suppress(leader, slot, &framework_roles, false);
         }
         Type::Suppress => {
             let roles = call.suppress.map(|suppress| suppress.roles).unwrap_or_default();
-            let claims = claims(leading, slot, &roles).map_err(|fault| fault.within("suppress"))?;
+            let framework_roles = framework_roles(leader, slot, &roles).map_err(|fault| fault.within("suppress"))?;
             step.effects.answer(request, Answer::Accepted);
-            suppress(leading, slot, &claims, true);
+            suppress(leader, slot, &framework_roles, true);
         }
         Type::Kill => {
             let payload = call.kill.ok_or_else(|| missing("kill"))?;
-            kill::kill(leading, step, slot, request, payload);
+            kill::kill(leader, step, slot, request, payload);
         }
         Type::Acknowledge => {
             let payload = call.acknowledge.ok_or_else(|| missing("acknowledge"))?;
-            updates::acknowledge(leading, step, slot, request, payload);
+            status_updates::acknowledge(leader, step, slot, request, payload);
         }
         Type::Reconcile => {
             let payload = call.reconcile.ok_or_else(|| missing("reconcile"))?;
-            reconcile::reconcile(leading, step, slot, request, payload);
+            reconcile::reconcile(leader, step, slot, request, payload);
         }
         Type::Message => {
             let payload = call.message.ok_or_else(|| missing("message"))?;
-            message(leading, step, slot, request, payload).map_err(|fault| fault.within("message"))?;
+            message(leader, step, slot, request, payload).map_err(|fault| fault.within("message"))?;
         }
         Type::Shutdown => {
             let payload = call.shutdown.ok_or_else(|| missing("shutdown"))?;
-            shutdown(leading, step, slot, request, payload).map_err(|fault| fault.within("shutdown"))?;
+            shutdown(leader, step, slot, request, payload).map_err(|fault| fault.within("shutdown"))?;
         }
         // A hint that Mesos takes note of, and no more.
-        Type::Request if leading.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
+        Type::Request if leader.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
         Type::Request => {
             let payload = call.request.ok_or_else(|| missing("request"))?;
-            request::request(leading, step, slot, request, &payload)
+            resource_request::request(leader, step, slot, request, &payload)
                 .map_err(|rejection| rejection.within("request"))?;
         }
         Type::UpdateFramework => {
             let mut payload = call.update_framework.ok_or_else(|| missing("update_framework"))?;
-            let framework = &leading.frameworks[slot];
+            let framework = &leader.frameworks[slot];
             // SUBSCRIBE has filled in the default, which the scheduler does not know.
             if payload.framework_info.user.is_empty() {
                 payload.framework_info.user.clone_from(&framework.info.user);
             }
             if let Some(caller) = &framework.caller {
-                let described = access::describe(step, caller, &mut payload.framework_info);
+                let described = authorization::describe(step, caller, &mut payload.framework_info);
                 described.map_err(|rejection| rejection.within("update_framework"))?;
             }
-            frameworks::update(leading, step, slot, request, *payload);
+            frameworks::update(leader, step, slot, request, *payload);
         }
         Type::Subscribe => {
             let accepted = "another call; SUBSCRIBE opens a stream of its own";
@@ -145,7 +152,7 @@ fn dispatch(
                 .accept_inverse_offers
                 .ok_or_else(|| missing("accept_inverse_offers"))?;
             answer_inverse(
-                leading,
+                leader,
                 step,
                 slot,
                 request,
@@ -160,7 +167,7 @@ fn dispatch(
                 .decline_inverse_offers
                 .ok_or_else(|| missing("decline_inverse_offers"))?;
             answer_inverse(
-                leading,
+                leader,
                 step,
                 slot,
                 request,
@@ -173,27 +180,28 @@ fn dispatch(
         Type::AcknowledgeOperationStatus => {
             let field = "acknowledge_operation_status";
             let payload = call.acknowledge_operation_status.ok_or_else(|| missing(field))?;
-            operation_status::acknowledge(leading, step, slot, request, payload)
+            operation_status::acknowledge(leader, step, slot, request, payload)
                 .map_err(|rejection| rejection.within(field))?;
         }
         Type::ReconcileOperations => {
             let payload = call.reconcile_operations;
             let payload = payload.ok_or_else(|| missing("reconcile_operations"))?;
             step.effects.answer(request, Answer::Accepted);
-            operation_status::reconcile(leading, step, slot, &payload);
+            operation_status::reconcile(leader, step, slot, &payload);
         }
         Type::Report => {
             let payload = call.report.ok_or_else(|| missing("report"))?;
-            report::report(leading, step, slot, request, payload).map_err(|rejection| rejection.within("report"))?;
+            report_event::report(leader, step, slot, request, payload)
+                .map_err(|rejection| rejection.within("report"))?;
         }
         Type::Publish => {
             let payload = call.publish.ok_or_else(|| missing("publish"))?;
-            let published = publish::publish(leading, step, slot, request, payload);
+            let published = publish::publish(leader, step, slot, request, payload);
             published.map_err(|rejection| rejection.within("publish"))?;
         }
         Type::Answer => {
             let payload = call.answer.ok_or_else(|| missing("answer"))?;
-            let answered = ask::answer(leading, step, slot, request, payload);
+            let answered = request_forwarding::answer(leader, step, slot, request, payload);
             answered.map_err(|rejection| rejection.within("answer"))?;
         }
     }
@@ -201,7 +209,7 @@ fn dispatch(
 }
 
 fn answer_inverse(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
@@ -210,20 +218,28 @@ fn answer_inverse(
     filters: Option<&v1::Filters>,
 ) -> Result<(), Fault> {
     let refusal = decline::refusal(filters)?;
-    inverse_offers::answer(leading, step, slot, request, ids, accepted, refusal)
+    inverse_offers::answer(leader, step, slot, request, ids, accepted, refusal)
 }
 
 /// The claims of the roles that are named; all where none is.
-fn claims(leading: &Leading, slot: FrameworkSlot, roles: &[String]) -> Result<Vec<ClaimSlot>, Fault> {
-    let framework = &leading.frameworks[slot];
-    let subscribed = |claim: &ClaimSlot| leading.claims[*claim].subscribed;
+fn framework_roles(
+    leader: &LeaderState,
+    slot: FrameworkSlot,
+    roles: &[String],
+) -> Result<Vec<FrameworkRoleSlot>, Fault> {
+    let framework = &leader.frameworks[slot];
+    let subscribed = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].subscribed;
     if roles.is_empty() {
-        return Ok(framework.claims.values().copied().filter(subscribed).collect());
+        return Ok(framework.framework_roles.values().copied().filter(subscribed).collect());
     }
-    let mut claims = Vec::new();
+    let mut framework_roles = Vec::new();
     for (index, role) in roles.iter().enumerate() {
-        match framework.claims.get(role).filter(|claim| subscribed(claim)) {
-            Some(claim) => claims.push(*claim),
+        match framework
+            .framework_roles
+            .get(role)
+            .filter(|framework_role| subscribed(framework_role))
+        {
+            Some(framework_role) => framework_roles.push(*framework_role),
             None => {
                 let problem = format!("is {role:?}, which is no role of the framework");
                 let field = format!("roles[{index}]");
@@ -232,23 +248,23 @@ fn claims(leading: &Leading, slot: FrameworkSlot, roles: &[String]) -> Result<Ve
             }
         }
     }
-    Ok(claims)
+    Ok(framework_roles)
 }
 
-fn suppress(leading: &mut Leading, slot: FrameworkSlot, claims: &[ClaimSlot], suppressed: bool) {
-    for claim in claims {
-        leading.claims[*claim].suppressed = suppressed;
+fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[FrameworkRoleSlot], suppressed: bool) {
+    for framework_role in framework_roles {
+        leader.framework_roles[*framework_role].suppressed = suppressed;
         if !suppressed {
-            claims::revive(leading, *claim);
+            framework_roles::revive(leader, *framework_role);
         }
     }
-    claims::refresh(leading, slot);
+    framework_roles::refresh(leader, slot);
 }
 
 /// The stream of an agent that a call names; `None` while the agent is away.
-fn connection_of(leading: &Leading, id: &v1::AgentId) -> Result<Option<ConnectionId>, Fault> {
-    match leading.agent_ids.get(id) {
-        Some(agent) => Ok(leading.agents[*agent].connection()),
+fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, Fault> {
+    match leader.agent_ids.get(id) {
+        Some(agent) => Ok(leader.agents[*agent].connection()),
         None => {
             let problem = format!("is {:?}, which names no agent", id.value);
             let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
@@ -258,17 +274,17 @@ fn connection_of(leading: &Leading, id: &v1::AgentId) -> Result<Option<Connectio
 }
 
 fn message(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
     call: Message,
 ) -> Result<(), Fault> {
-    let connection = connection_of(leading, &call.agent_id)?;
+    let connection = connection_of(leader, &call.agent_id)?;
     step.effects.answer(request, Answer::Accepted);
     if let Some(connection) = connection {
         let message = link::FrameworkMessage {
-            framework_id: leading.frameworks[slot].id.clone(),
+            framework_id: leader.frameworks[slot].id.clone(),
             executor_id: call.executor_id,
             data: call.data,
         };
@@ -279,17 +295,17 @@ fn message(
 }
 
 fn shutdown(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
     call: Shutdown,
 ) -> Result<(), Fault> {
-    let connection = connection_of(leading, &call.agent_id)?;
+    let connection = connection_of(leader, &call.agent_id)?;
     step.effects.answer(request, Answer::Accepted);
     if let Some(connection) = connection {
         let shutdown = link::ShutdownExecutor {
-            framework_id: leading.frameworks[slot].id.clone(),
+            framework_id: leader.frameworks[slot].id.clone(),
             executor_id: call.executor_id,
         };
         step.effects

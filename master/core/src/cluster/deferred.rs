@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use proffer_proto::v1;
 use proffer_proto::v1::offer::Operation;
 
-use crate::cluster::acceptance::Acceptance;
 use crate::cluster::agents::Registration;
 use crate::cluster::drain;
-use crate::ground::input::{ConnectionId, RequestId};
-use crate::ground::numbers::ParkedNumber;
+use crate::cluster::pending_accept::Acceptance;
+use crate::state::input::{ConnectionId, RequestId};
+use crate::state::sequence_numbers::ParkedNumber;
 
 /// One thing that waits.
 #[derive(Debug)]

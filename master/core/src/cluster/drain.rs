@@ -16,17 +16,17 @@ use proffer_proto::v1::master::call::DrainAgent;
 use proffer_proto::v1::{self, DrainConfig, DrainState};
 use proffer_proto::{Rejection, registry as wire};
 
+use crate::allocation;
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, RETRY, propose};
 use crate::cluster::{Cluster, agents};
-use crate::ground::effect::Answer;
-use crate::ground::input::{ConnectionId, RequestId};
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
-use crate::ground::{executor, level};
-use crate::market;
+use crate::state::effect::Answer;
+use crate::state::input::{ConnectionId, RequestId};
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
+use crate::state::{executor, feature_level};
 
 /// What an operator asks for.
 #[derive(Debug, Clone, PartialEq)]
@@ -59,7 +59,7 @@ pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
 
 /// An operator's order about one agent.
 pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, order: Order, request: RequestId) {
-    if let Err(why) = level::check(step, "agents are drained and deactivated") {
+    if let Err(why) = feature_level::check(step, "agents are drained and deactivated") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     let Some(&slot) = cluster.agent_ids.get(id) else {
@@ -133,9 +133,9 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
         agent.standing = known.standing.unwrap_or_default();
     }
     if !agent.is_offered() {
-        market::agent_left(cluster, step, slot);
+        allocation::agent_left(cluster, step, slot);
     } else if agent.connection().is_some() {
-        market::agent_came_back(cluster, slot);
+        allocation::agent_came_back(cluster, slot);
         cluster.gangs.touch(slot);
     }
     resume(cluster, step, slot);
@@ -160,7 +160,7 @@ pub(crate) fn try_again(cluster: &mut Cluster, slot: AgentSlot) {
 
 /// Ends what runs on an agent that is being drained: from now on, or again after the agent or the master was away.
 pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    let agent = &cluster.market.ground.agents[slot];
+    let agent = &cluster.allocation.base.agents[slot];
     let Some(drain) = agent.standing.drain else {
         cluster.draining.remove(&slot);
         return;

@@ -9,28 +9,28 @@ use std::collections::BTreeSet;
 use proffer_proto::resources::Resources;
 use proffer_proto::{link, v1};
 
+use crate::allocation::{Allocation, agent_usage, framework_roles, task_resources};
 use crate::cluster::Cluster;
-use crate::ground::agent::Agent;
-use crate::ground::executor::{Executor, Key};
-use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::ground::{events, send};
-use crate::market::{Market, claims, holding, in_use};
+use crate::state::agent::Agent;
+use crate::state::executor::{Executor, Key};
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::{scheduler_events, send};
 
 /// The first task of an executor is launched on an agent. Its resources are no longer the offer's.
 pub(crate) fn launch(
     cluster: &mut Cluster,
     agent: AgentSlot,
-    claim: ClaimSlot,
+    framework_role: FrameworkRoleSlot,
     framework: v1::FrameworkId,
     info: v1::ExecutorInfo,
 ) {
     let resources = Resources::from_wire(&info.resources).unwrap_or_default().unallocate();
-    let role = cluster.claims[claim].role.clone();
+    let role = cluster.framework_roles[framework_role].role.clone();
     let key = (framework, info.executor_id.clone());
     let executor = Executor {
         info,
-        claim: Some(claim),
+        framework_role: Some(framework_role),
         role,
         resources,
     };
@@ -38,7 +38,7 @@ pub(crate) fn launch(
 }
 
 fn insert(cluster: &mut Cluster, agent: AgentSlot, key: Key, executor: Executor) {
-    in_use::hold_for(cluster, agent, executor.claim, &executor.resources);
+    agent_usage::hold_for(cluster, agent, executor.framework_role, &executor.resources);
     cluster.agents[agent].executors.insert(key, executor);
 }
 
@@ -46,7 +46,7 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     let Some(executor) = cluster.agents[agent].executors.remove(key) else {
         return;
     };
-    in_use::unhold_for(cluster, agent, executor.claim, &executor.resources);
+    agent_usage::unhold_for(cluster, agent, executor.framework_role, &executor.resources);
 }
 
 /// Its agent says that an executor has ended.
@@ -54,7 +54,7 @@ pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlo
     let key = (exited.framework_id, exited.executor_id);
     remove(cluster, agent, &key);
     let (framework_id, executor_id) = key;
-    let event = events::failure(cluster.agents[agent].id.clone(), Some((executor_id, exited.status)));
+    let event = scheduler_events::failure(cluster.agents[agent].id.clone(), Some((executor_id, exited.status)));
     if let Some(framework) = cluster.framework_ids.get(&framework_id) {
         send::event(cluster, step, *framework, event);
     }
@@ -74,15 +74,15 @@ pub(crate) fn relist(
         };
         let resources = Resources::from_wire(&info.resources).unwrap_or_default();
         let framework = cluster.framework_ids.get(&framework_id).copied();
-        let allocated = holding::allocation_role(&resources);
+        let allocated = task_resources::allocation_role(&resources);
         let role = match framework {
-            Some(framework) => holding::role_of(cluster, framework, allocated),
+            Some(framework) => task_resources::role_of(cluster, framework, allocated),
             None => {
                 unknown.insert(framework_id.clone());
                 allocated.unwrap_or_else(|| proffer_proto::roles::ANY.to_owned())
             }
         };
-        let claim = framework.map(|framework| claims::claim(cluster, framework, &role));
+        let framework_role = framework.map(|framework| framework_roles::framework_role(cluster, framework, &role));
         let key = (framework_id, info.executor_id.clone());
         if cluster.agents[agent].executors.contains_key(&key) {
             continue;
@@ -90,7 +90,7 @@ pub(crate) fn relist(
         let resources = resources.unallocate();
         let executor = Executor {
             info,
-            claim,
+            framework_role,
             role,
             resources,
         };
@@ -108,8 +108,8 @@ pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
 }
 
 /// The executors of a framework, on whatever agents.
-pub(crate) fn of<'a>(market: &'a Market, framework: &'a v1::FrameworkId) -> impl Iterator<Item = &'a Executor> {
-    let all = market.agents.iter().flat_map(|(_, agent)| agent.executors.iter());
+pub(crate) fn of<'a>(allocation: &'a Allocation, framework: &'a v1::FrameworkId) -> impl Iterator<Item = &'a Executor> {
+    let all = allocation.agents.iter().flat_map(|(_, agent)| agent.executors.iter());
     all.filter(move |((of, _), _)| of == framework)
         .map(|(_, executor)| executor)
 }
@@ -132,9 +132,9 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
     for agent in agents {
         let executors = cluster.agents[agent].executors.iter_mut();
         let own = executors.filter(|((framework, _), _)| *framework == id);
-        let held = own.filter_map(|(_, executor)| Some((executor.claim.take()?, executor.resources.clone())));
-        for (claim, resources) in held.collect::<Vec<_>>() {
-            claims::disown(cluster, claim, &resources);
+        let held = own.filter_map(|(_, executor)| Some((executor.framework_role.take()?, executor.resources.clone())));
+        for (framework_role, resources) in held.collect::<Vec<_>>() {
+            framework_roles::disown(cluster, framework_role, &resources);
         }
     }
 }

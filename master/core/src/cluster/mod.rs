@@ -1,21 +1,21 @@
 //! The life cycles of agents, frameworks, tasks and executors.
 
-pub(crate) mod acceptance;
 pub(crate) mod agents;
 pub(crate) mod deferred;
 pub(crate) mod drain;
+pub(crate) mod event_recording;
 pub(crate) mod executors;
 pub(crate) mod frameworks;
-pub(crate) mod history;
-pub(crate) mod layout;
 pub(crate) mod maintenance;
 pub(crate) mod operation_status;
 pub(crate) mod orphans;
+pub(crate) mod pending_accept;
 pub(crate) mod proposals;
 pub(crate) mod reconcile;
-pub(crate) mod resend;
+pub(crate) mod resource_layout;
+pub(crate) mod status_updates;
 pub(crate) mod tasks;
-pub(crate) mod updates;
+pub(crate) mod update_replay;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
@@ -23,17 +23,17 @@ use std::time::Duration;
 
 use proffer_proto::v1;
 
-use crate::ground::input::{ProposalId, StreamId};
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::time::Timestamp;
-use crate::market::Market;
+use crate::allocation::Allocation;
+use crate::state::input::{ProposalId, StreamId};
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::time::Timestamp;
 use agents::Attendance;
 use deferred::{Continuation, Deferred, Queues};
 use drain::Draining;
 use frameworks::StreamState;
 use maintenance::Maintenance;
 use proposals::Proposal;
-use resend::Resending;
+use update_replay::Resending;
 
 /// The time that a live agent or scheduler needs to find a leader again.
 const RECONNECT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ const RECONNECT: Duration = Duration::from_secs(10);
 /// cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub(crate) market: Market,
+    pub(crate) allocation: Allocation,
     /// The ids of agents whose admission is proposed.
     admitting: BTreeSet<v1::AgentId>,
     pub(crate) streams: BTreeMap<StreamId, StreamState>,
@@ -64,23 +64,23 @@ pub(crate) struct Cluster {
 }
 
 impl Deref for Cluster {
-    type Target = Market;
+    type Target = Allocation;
 
-    fn deref(&self) -> &Market {
-        &self.market
+    fn deref(&self) -> &Allocation {
+        &self.allocation
     }
 }
 
 impl DerefMut for Cluster {
-    fn deref_mut(&mut self) -> &mut Market {
-        &mut self.market
+    fn deref_mut(&mut self) -> &mut Allocation {
+        &mut self.allocation
     }
 }
 
 impl Cluster {
-    pub(crate) fn new(market: Market) -> Self {
+    pub(crate) fn new(allocation: Allocation) -> Self {
         Cluster {
-            market,
+            allocation,
             admitting: BTreeSet::new(),
             streams: BTreeMap::new(),
             proposals: BTreeMap::new(),

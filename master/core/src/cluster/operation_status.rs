@@ -10,16 +10,16 @@ use proffer_proto::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOp
 use proffer_proto::v1::{self, OperationState, OperationStatus};
 use proffer_proto::{Rejection, link, registry as wire};
 
+use crate::allocation::Allocation;
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::cluster::{Cluster, agents, layout};
-use crate::ground::agent::{Agent, Phase};
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::ground::{events, send};
-use crate::market::Market;
+use crate::cluster::{Cluster, agents, resource_layout};
+use crate::state::agent::{Agent, Phase};
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::{scheduler_events, send};
 
 /// How many bytes a uuid has.
 const UUID_BYTES: usize = 16;
@@ -40,7 +40,7 @@ pub(crate) fn undone(
         message: Some(message),
         ..of(id, state, agent_id)
     };
-    send::event(cluster, step, framework, events::operation(status));
+    send::event(cluster, step, framework, scheduler_events::operation(status));
 }
 
 /// Names the final status of an operation: the same on every leader, and another one for every operation.
@@ -119,7 +119,7 @@ fn volumes(operation: &Operation) -> Vec<(String, String)> {
     list.extend(operation.grow_volume.iter().map(|part| part.volume.clone()));
     list.extend(operation.shrink_volume.iter().map(|part| part.volume.clone()));
     let resources = proffer_proto::resources::Resources::from_wire(&list).unwrap_or_default();
-    resources.iter().filter_map(layout::volume_name).collect()
+    resources.iter().filter_map(resource_layout::volume_name).collect()
 }
 
 /// An agent has done with a layout what it could.
@@ -141,7 +141,7 @@ pub(crate) fn applied(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
 
 fn tell(cluster: &Cluster, step: &mut Step<'_>, operation: &wire::Operation, status: OperationStatus) {
     if let Some(framework) = cluster.framework_ids.get(&operation.framework_id) {
-        send::event(cluster, step, *framework, events::operation(status));
+        send::event(cluster, step, *framework, scheduler_events::operation(status));
     }
 }
 
@@ -206,15 +206,15 @@ pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     }
     let known = agent.layout.operations.iter().any(|operation| operation.uuid == uuid);
     if known {
-        let layout = layout::without(agent, step, &uuid);
-        let change = layout::change(cluster, slot, layout);
+        let layout = resource_layout::without(agent, step, &uuid);
+        let change = resource_layout::change(cluster, slot, layout);
         propose(cluster, step, change, Proposal::Forget(slot));
     }
 }
 
 /// The registry has forgotten an operation.
 pub(crate) fn forgotten(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
-    layout::take(cluster, step, slot);
+    resource_layout::take(cluster, step, slot);
     agents::settled(cluster, step, slot);
 }
 
@@ -267,7 +267,7 @@ pub(crate) fn reconcile(cluster: &Cluster, step: &mut Step<'_>, framework: Frame
         }
     }
     for status in statuses {
-        send::event(cluster, step, framework, events::operation(status));
+        send::event(cluster, step, framework, scheduler_events::operation(status));
     }
 }
 
@@ -281,7 +281,7 @@ pub(crate) fn is_used(cluster: &Cluster, framework: FrameworkSlot, id: &v1::Oper
 }
 
 /// All operations, for operators.
-pub(crate) fn list(market: &Market) -> Vec<v1::Operation> {
+pub(crate) fn list(allocation: &Allocation) -> Vec<v1::Operation> {
     let of_agent = |agent: &Agent| -> Vec<v1::Operation> {
         let operations = agent.layout.operations.iter();
         operations
@@ -300,5 +300,9 @@ pub(crate) fn list(market: &Market) -> Vec<v1::Operation> {
             })
             .collect()
     };
-    market.agents.iter().flat_map(|(_, agent)| of_agent(agent)).collect()
+    allocation
+        .agents
+        .iter()
+        .flat_map(|(_, agent)| of_agent(agent))
+        .collect()
 }

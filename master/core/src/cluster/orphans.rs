@@ -10,19 +10,19 @@ use proffer_proto::link::{self, master_message};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
+use crate::allocation::{agent_usage, framework_roles, task_resources};
 use crate::cluster::Cluster;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::task::{Orphan, Task};
-use crate::market::{claims, holding, in_use};
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::task::{Orphan, Task};
 
 /// The framework of a task is removed. What the task held on its agent stays in use.
 pub(crate) fn leave(cluster: &mut Cluster, task: Task) {
     if !task.held {
         return;
     }
-    claims::disown(cluster, task.claim, &task.resources);
-    let role = cluster.claims[task.claim].role.clone();
+    framework_roles::disown(cluster, task.framework_role, &task.resources);
+    let role = cluster.framework_roles[task.framework_role].role.clone();
     let orphan = Orphan {
         resources: task.resources,
         role,
@@ -37,20 +37,20 @@ pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
         return;
     }
     let resources = Resources::from_wire(&task.resources).unwrap_or_default();
-    let role = holding::allocation_role(&resources).unwrap_or_else(|| proffer_proto::roles::ANY.to_owned());
+    let role = task_resources::allocation_role(&resources).unwrap_or_else(|| proffer_proto::roles::ANY.to_owned());
     let resources = resources.unallocate();
     let key = (task.framework_id, task.task_id);
     if cluster.agents[agent].orphans.contains_key(&key) {
         return;
     }
-    in_use::hold(cluster, agent, &resources);
+    agent_usage::hold(cluster, agent, &resources);
     cluster.agents[agent].orphans.insert(key, Orphan { resources, role });
 }
 
 /// Forgets the orphans of an agent: it lists its tasks anew, or is not counted on any more.
 pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
     for orphan in std::mem::take(&mut cluster.agents[agent].orphans).into_values() {
-        in_use::unhold(cluster, agent, &orphan.resources);
+        agent_usage::unhold(cluster, agent, &orphan.resources);
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn update(
         if last || !known {
             state.orphans.remove(&key);
         }
-        in_use::unhold(cluster, agent, &resources);
+        agent_usage::unhold(cluster, agent, &resources);
     }
     if let (true, Some(connection), Some(uuid)) = (known, connection, update.status.uuid) {
         let (framework_id, task_id) = key;

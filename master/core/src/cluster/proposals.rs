@@ -12,11 +12,11 @@ use proffer_proto::{registry as wire, v1};
 use crate::cluster::agents::{self, Registration};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::frameworks::{self, Subscription, Update};
-use crate::cluster::{Cluster, drain, history, maintenance, operation_status};
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::step::Step;
+use crate::cluster::{Cluster, drain, event_recording, maintenance, operation_status};
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::step::Step;
 
 /// When something that could not be proposed is proposed again.
 pub(crate) const RETRY: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ impl Removal {
 
 /// Proposes a change.
 pub(crate) fn propose(cluster: &mut Cluster, step: &mut Step<'_>, body: Body, proposal: Proposal) {
-    let event = history::event_of(cluster, step, &body, &proposal);
+    let event = event_recording::event_of(cluster, step, &body, &proposal);
     let id = step.propose(body, event);
     cluster.proposals.insert(id, proposal);
 }

@@ -13,22 +13,22 @@
 //! | unknown | unknown, or not named | TASK_UNKNOWN |
 //!
 //! A framework that is not PARTITION_AWARE hears TASK_LOST for each of the last four. How many are told at once, see
-//! [`crate::cluster::resend`].
+//! [`crate::cluster::update_replay`].
 
 use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
-use crate::cluster::{Cluster, resend, tasks};
-use crate::ground::agent::Phase;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
-use crate::ground::step::Step;
-use crate::ground::task::Task;
-use crate::ground::task_record::{self, Record};
-use crate::ground::{events, send};
-use crate::market::{gangs, parked};
+use crate::allocation::{gangs, held_resources};
+use crate::cluster::{Cluster, tasks, update_replay};
+use crate::state::agent::Phase;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::state::step::Step;
+use crate::state::task::Task;
+use crate::state::task_record::{self, Record};
+use crate::state::{scheduler_events, send};
 
 /// A scheduler's RECONCILE: of the tasks it names, or of all that have not ended.
 pub(crate) fn reconcile(
@@ -38,18 +38,18 @@ pub(crate) fn reconcile(
     request: RequestId,
     call: Reconcile,
 ) {
-    if let Err(why) = resend::has_room(cluster, slot, call.tasks.len()) {
+    if let Err(why) = update_replay::has_room(cluster, slot, call.tasks.len()) {
         return step.effects.answer(request, Answer::Exhausted(why));
     }
     step.effects.answer(request, Answer::Accepted);
     if call.tasks.is_empty() {
-        for (task, agent) in parked::waiting(cluster, slot) {
+        for (task, agent) in held_resources::waiting(cluster, slot) {
             let status = waiting(cluster, step, task, agent);
-            send::event(cluster, step, slot, events::update(status));
+            send::event(cluster, step, slot, scheduler_events::update(status));
         }
-        resend::all(cluster, step, slot);
+        update_replay::all(cluster, step, slot);
     } else {
-        resend::named(cluster, step, slot, call.tasks);
+        update_replay::named(cluster, step, slot, call.tasks);
     }
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn open(cluster: &Cluster, step: &mut Step<'_>, slot: FrameworkSlot, 
     let aware = cluster.frameworks[slot].partition_aware();
     if !state.is_terminal() && (aware || state != TaskState::TaskUnreachable) {
         let status = known(cluster, step, task);
-        send::event(cluster, step, slot, events::update(status));
+        send::event(cluster, step, slot, scheduler_events::update(status));
     }
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn named(
         Some(known(cluster, step, task))
     } else if let Some(ended) = framework.completed.get(task_id) {
         Some(of_record(step, ended, ended.state()))
-    } else if let Some((task, agent)) = parked::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
+    } else if let Some((task, agent)) = held_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
         Some(waiting(cluster, step, task, agent))
     } else if let Some(waiting) = gangs::status(cluster, step, slot, task_id) {
         Some(waiting)
@@ -105,7 +105,7 @@ pub(crate) fn named(
         unknown(cluster, step, slot, task_id, agent_id, recovering)
     };
     if let Some(status) = status {
-        send::event(cluster, step, slot, events::update(status));
+        send::event(cluster, step, slot, scheduler_events::update(status));
     }
 }
 
@@ -126,7 +126,7 @@ fn known(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> TaskStatus {
 fn of_record(step: &Step<'_>, record: &Record, state: TaskState) -> TaskStatus {
     let mut task = record.task();
     let reason = Some(Reason::Reconciliation);
-    let status = events::by_master(step.now, &task.task_id, state, reason, "the latest state of the task");
+    let status = scheduler_events::by_master(step.now, &task.task_id, state, reason, "the latest state of the task");
     let mut status = TaskStatus {
         agent_id: Some(task.agent_id),
         executor_id: task.executor_id,

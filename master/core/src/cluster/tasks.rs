@@ -12,12 +12,12 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 use prost::Message as _;
 
+use crate::allocation::{framework_roles, gangs, task_resources};
 use crate::cluster::{Cluster, orphans};
-use crate::ground::slots::{AgentSlot, FrameworkSlot, TaskSlot};
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::{events, send, task_record};
-use crate::market::{claims, gangs, holding};
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::{scheduler_events, send, task_record};
 
 /// How tasks end that no agent will tell of.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) struct End {
 
 /// Forgets a task; it is remembered for people among the ended ones.
 pub(crate) fn complete(cluster: &mut Cluster, step: &Step<'_>, slot: TaskSlot) {
-    holding::release(cluster, slot);
+    task_resources::release(cluster, slot);
     let Some(task) = cluster.tasks.remove(slot) else { return };
     *cluster.made.ended_tasks.entry(task.state()).or_default() += 1;
     cluster.agents[task.agent].tasks.remove(&slot);
@@ -54,18 +54,18 @@ pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) 
 
 /// Ends a task that no agent will tell of, and says so.
 fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: End) {
-    let ground = &mut cluster.ground;
-    let task = &mut ground.tasks[slot];
+    let base = &mut cluster.base;
+    let task = &mut base.tasks[slot];
     let (framework, agent) = (task.framework, task.agent);
     let ended = task.state().is_terminal();
-    let state = ground.frameworks[framework].hears(end.state);
+    let state = base.frameworks[framework].hears(end.state);
     task.advance(state);
     if !ended {
-        let mut status = events::by_master(step.now, &task.record.id(), state, Some(end.reason), end.message);
-        status.agent_id = Some(ground.agents[agent].id.clone());
+        let mut status = scheduler_events::by_master(step.now, &task.record.id(), state, Some(end.reason), end.message);
+        status.agent_id = Some(base.agents[agent].id.clone());
         task.record.describe(&mut status);
-        ground.record(slot, &status);
-        send::event(cluster, step, framework, events::update(status));
+        base.record(slot, &status);
+        send::event(cluster, step, framework, scheduler_events::update(status));
         gangs::advanced(cluster, step, slot);
     }
     complete(cluster, step, slot);
@@ -81,7 +81,7 @@ pub(crate) fn end_all(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSl
 /// The registry knows that an agent is unreachable: its tasks are, and hold nothing.
 pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, since: Timestamp) {
     for slot in cluster.agents[agent].tasks.clone() {
-        holding::release(cluster, slot);
+        task_resources::release(cluster, slot);
         let task = &mut cluster.tasks[slot];
         if task.state().is_terminal() {
             continue;
@@ -91,7 +91,7 @@ pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agen
         let mut status = unreachable_status(cluster, step.now, slot, since);
         status.reason = Some(Reason::AgentRemoved as i32);
         cluster.record(slot, &status);
-        send::event(cluster, step, framework, events::update(status));
+        send::event(cluster, step, framework, scheduler_events::update(status));
         gangs::advanced(cluster, step, slot);
     }
 }
@@ -152,7 +152,7 @@ pub(crate) fn relist(
             }
         }
     }
-    holding::hold(cluster, agent, &held);
+    task_resources::hold(cluster, agent, &held);
     for id in shut_down {
         send::shut_down_framework(cluster, step, agent, &id);
     }
@@ -181,7 +181,7 @@ fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: 
     task.reported = true;
     task.record.tell(wire.status_update_state, wire.status_update_uuid);
     if task.state().is_terminal() {
-        holding::release(cluster, slot);
+        task_resources::release(cluster, slot);
         return;
     }
     if was_unreachable {
@@ -191,25 +191,34 @@ fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, mut wire: 
 
 /// Tells a framework that a task's agent is back, with what the agent listed of the task.
 fn tell_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, listed: TaskStatus) {
-    let ground = &mut cluster.ground;
-    let task = &mut ground.tasks[slot];
+    let base = &mut cluster.base;
+    let task = &mut base.tasks[slot];
     let reason = Some(Reason::AgentReregistered);
-    let mut status = events::by_master(step.now, &task.record.id(), task.state(), reason, "the agent is back");
-    status.agent_id = Some(ground.agents[task.agent].id.clone());
+    let mut status =
+        scheduler_events::by_master(step.now, &task.record.id(), task.state(), reason, "the agent is back");
+    status.agent_id = Some(base.agents[task.agent].id.clone());
     task_record::complete(&mut status, listed);
     task.record.describe(&mut status);
     let framework = task.framework;
-    ground.record(slot, &status);
-    send::event(cluster, step, framework, events::update(status));
+    base.record(slot, &status);
+    send::event(cluster, step, framework, scheduler_events::update(status));
 }
 
 /// The agent listed a task that this master did not know: it is a new leader.
 fn adopt(cluster: &mut Cluster, framework: FrameworkSlot, agent: AgentSlot, mut wire: v1::Task) -> TaskSlot {
     let resources = Resources::from_wire(&wire.resources).unwrap_or_default();
-    let role = holding::role_of(cluster, framework, holding::allocation_role(&resources));
-    let claim = claims::claim(cluster, framework, &role);
+    let role = task_resources::role_of(cluster, framework, task_resources::allocation_role(&resources));
+    let framework_role = framework_roles::framework_role(cluster, framework, &role);
     wire.agent_id = cluster.agents[agent].id.clone();
-    holding::insert(cluster, framework, agent, claim, resources.unallocate(), wire, true)
+    task_resources::insert(
+        cluster,
+        framework,
+        agent,
+        framework_role,
+        resources.unallocate(),
+        wire,
+        true,
+    )
 }
 
 /// The same task id is known on another agent, or ended with the agent's former id: what is listed here has to go.
@@ -228,15 +237,15 @@ fn kill_orphan(cluster: &Cluster, step: &mut Step<'_>, agent: AgentSlot, wire: &
 
 /// Kills what was to be killed while the agent was away.
 fn send_kills(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot) {
-    let ground = &mut cluster.ground;
-    let Some(connection) = ground.agents[agent].connection() else {
+    let base = &mut cluster.base;
+    let Some(connection) = base.agents[agent].connection() else {
         return;
     };
-    for slot in &ground.agents[agent].tasks {
-        let task = &mut ground.tasks[*slot];
+    for slot in &base.agents[agent].tasks {
+        let task = &mut base.tasks[*slot];
         if let Some(kill_policy) = task.kill.take() {
             let kill = link::Kill {
-                framework_id: ground.frameworks[task.framework].id.clone(),
+                framework_id: base.frameworks[task.framework].id.clone(),
                 task_id: task.record.id(),
                 kill_policy: *kill_policy,
                 drain: None,
@@ -252,6 +261,6 @@ pub(crate) fn send_pending(cluster: &Cluster, step: &mut Step<'_>, slot: TaskSlo
     let task = &cluster.tasks[slot];
     if let Some(status) = &task.pending {
         let status = TaskStatus::decode(&status[..]).expect("what was encoded here can be decoded");
-        send::event(cluster, step, task.framework, events::update(status));
+        send::event(cluster, step, task.framework, scheduler_events::update(status));
     }
 }

@@ -318,7 +318,7 @@ impl World {
             return Vec::new();
         };
         let id = self.id(framework);
-        let of = |offer: &crate::market::offers::Offer| leading.frameworks[offer.framework].id.value == id;
+        let of = |offer: &crate::allocation::offers::Offer| leading.frameworks[offer.framework].id.value == id;
         let offers = leading.offers.iter().filter(|(_, offer)| of(offer));
         offers
             .map(|(number, offer)| {
@@ -336,7 +336,7 @@ impl World {
         let number: u64 = offer.strip_prefix('o')?.parse().ok()?;
         let mut offers = leading.offers.iter();
         let (_, offer) = offers.find(|(known, _)| known.0 == number)?;
-        Some(&leading.claims[offer.claim].role)
+        Some(&leading.framework_roles[offer.framework_role].role)
     }
 
     /// A persistent volume that an open offer holds, and its size.

@@ -14,7 +14,7 @@ use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_proto::v1::{self, TaskState};
 
-use crate::ground::effect::Answer;
+use crate::state::effect::Answer;
 use crate::view::List;
 use crate::{Caller, Config, ConnectionId, Dialect, Effect, Effects, Input, Master, RequestId, StreamId, Timestamp};
 

@@ -240,12 +240,12 @@ impl World {
             Body::ShutdownExecutor(shutdown) => format!("shut down executor {}", shutdown.executor_id),
             Body::Access(access) => {
                 let mode = if access.closed { "closed" } else { "open" };
-                let figures = access
-                    .figures
+                let metrics = access
+                    .metrics
                     .iter()
                     .map(|token| format!(" figures for {}", token.principal));
                 let removed = access.removed.iter().map(|name| format!(" without {name}"));
-                format!("access {mode}{}", figures.chain(removed).collect::<String>())
+                format!("access {mode}{}", metrics.chain(removed).collect::<String>())
             }
             Body::Ping(ping) => format!("ping {}", ping.sequence),
             Body::UpdateFramework(update) => format!("update {}", update.framework.name),
@@ -586,14 +586,18 @@ impl World {
                 amounts_text(&usage.reserved),
             ));
         }
-        for claim in response.explain.clone().unwrap_or_default().claims {
-            let reasons: Vec<String> = claim.reasons.iter().map(|reason| self.reason(reason)).collect();
-            let last = claim.last_until.map(|until| until.nanoseconds / 1_000_000);
+        for framework_role in response.explain.clone().unwrap_or_default().framework_roles {
+            let reasons: Vec<String> = framework_role
+                .reasons
+                .iter()
+                .map(|reason| self.reason(reason))
+                .collect();
+            let last = framework_role.last_until.map(|until| until.nanoseconds / 1_000_000);
             let last = last.map(|until| format!(" (last until {until}ms)"));
             parts.push(format!(
                 "{} {}{}: {}",
-                claim.framework_name,
-                claim.role,
+                framework_role.framework_name,
+                framework_role.role,
                 last.unwrap_or_default(),
                 reasons.join(", ")
             ));

@@ -50,7 +50,7 @@ fn p2_a_run_is_repeated_exactly_by_its_seed() {
 
 #[test]
 fn p2_election_timeouts_differ_between_members_and_terms_and_stay_in_range() {
-    let draw = |id, term| crate::chance::election_timeout(9, id, term, 10);
+    let draw = |id, term| crate::election_timeout::election_timeout(9, id, term, 10);
     let drawn: Vec<usize> = (1..100).flat_map(|term| [draw(1, term), draw(2, term)]).collect();
     assert!(drawn.iter().all(|ticks| (10..20).contains(ticks)));
     for ticks in 10..20 {

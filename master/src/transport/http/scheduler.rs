@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use proffer_http::{Encoding, body};
-use proffer_master_core::access::{Need, WITHOUT_CREDENTIAL};
+use proffer_master_core::access::{RequiredPermission, WITHOUT_CREDENTIAL};
 use proffer_master_core::{Answer, Dialect};
 use proffer_proto::Rejection;
 use proffer_proto::v1::FrameworkId;
@@ -46,7 +46,12 @@ impl Api {
             let allow = [(header::ALLOW, "POST")];
             return Err((StatusCode::METHOD_NOT_ALLOWED, allow, text).into_response());
         }
-        identify::check(&self.handle, &identify::caller(&head.extensions), Need::Run).map_err(refused)?;
+        identify::check(
+            &self.handle,
+            &identify::caller(&head.extensions),
+            RequiredPermission::Run,
+        )
+        .map_err(refused)?;
         let encoding = Encoding::of_body(&head.headers).map_err(refused)?;
         let call: Call = encoding.decode(body.map_err(refused)?).map_err(refused)?;
         if call.r#type() == Type::Subscribe {

@@ -24,7 +24,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri, header};
-use proffer_master_core::access::Powers;
+use proffer_master_core::access::Permissions;
 use proffer_pages::reader::Reader;
 use proffer_pages::site::Theme;
 use proffer_proto::access::Grants;
@@ -140,10 +140,10 @@ impl Site {
                 caller.name().to_owned()
             },
             only_reads: self.context.about.pages_only_show,
-            grants: match Powers::of(&self.context.handle.access(), caller) {
-                Powers::All => None,
-                Powers::Of(principal) => Some(principal.grants.clone()),
-                Powers::Task(_) | Powers::None => Some(Grants::default()),
+            grants: match Permissions::of(&self.context.handle.access(), caller) {
+                Permissions::All => None,
+                Permissions::Of(principal) => Some(principal.grants.clone()),
+                Permissions::Task(_) | Permissions::None => Some(Grants::default()),
             },
         }
     }

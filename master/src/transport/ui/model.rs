@@ -76,7 +76,7 @@ impl TaskSource for TasksOf {
             tasks: agent.active_tasks(),
         });
         on_agents.chain(self.0.frameworks().flat_map(|framework| {
-            framework.claims().map(move |claim| Active::OfFramework {
+            framework.framework_roles().map(move |claim| Active::OfFramework {
                 framework_id: &framework.id().value,
                 role: claim.role(),
                 tasks: claim.active_tasks(),

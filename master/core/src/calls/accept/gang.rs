@@ -9,14 +9,14 @@ use proffer_proto::v1::{self, value};
 use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
-use crate::calls::{Leading, access, decline};
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::numbers::OfferNumber;
-use crate::ground::slots::{ClaimSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::market::gangs::{self, Arrival, Shape};
-use crate::market::offers::{self, Found};
+use crate::allocation::gangs::{self, Arrival, Shape};
+use crate::allocation::offers::{self, Found};
+use crate::calls::{LeaderState, authorization, decline};
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
 
 /// A gang has no more members.
 const MEMBERS_MAX: usize = 10_000;
@@ -25,7 +25,7 @@ const WAITING_MAX: usize = 64;
 
 /// A scheduler's ACCEPT with a gang, which `call` is without. `redeemed` are offers that were made of what was shown to several.
 pub(super) fn accept(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     framework: FrameworkSlot,
     request: RequestId,
@@ -33,13 +33,13 @@ pub(super) fn accept(
     gang: &accept::Gang,
     redeemed: Vec<OfferNumber>,
 ) {
-    match check(leading, step, framework, call, gang) {
+    match check(leader, step, framework, call, gang) {
         Ok(arrival) => {
             step.effects.answer(request, Answer::Accepted);
-            gangs::arrive(leading, step, arrival);
+            gangs::arrive(leader, step, arrival);
         }
         Err(rejection) => {
-            offers::give_all_back(leading, redeemed);
+            offers::give_all_back(leader, redeemed);
             let rejection = rejection.within("accept");
             step.effects.answer(request, Answer::Rejected(rejection));
         }
@@ -47,7 +47,7 @@ pub(super) fn accept(
 }
 
 fn check(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &Step<'_>,
     framework: FrameworkSlot,
     accept: &Accept,
@@ -58,17 +58,17 @@ fn check(
         let accepted = "either `operations` or `gang`";
         return Err(Rejection::new("operations", "are set beside `gang`", accepted));
     }
-    let offers = open_offers(leading, framework, accept)?;
+    let offers = open_offers(leader, framework, accept)?;
     let within = |rejection: Rejection| rejection.within("gang");
-    name(leading, framework, gang).map_err(within)?;
-    let claim = claim(leading, framework, &offers, gang).map_err(within)?;
+    name(leader, framework, gang).map_err(within)?;
+    let framework_role = framework_role(leader, framework, &offers, gang).map_err(within)?;
     let minimum = minimum(gang).map_err(within)?;
     let max_wait = max_wait(step, gang).map_err(within)?;
-    let members = members(leading, step, framework, claim, gang).map_err(within)?;
+    let members = members(leader, step, framework, framework_role, gang).map_err(within)?;
     Ok(Arrival {
         id: gang.id.clone(),
         framework,
-        claim,
+        framework_role,
         offers,
         members,
         minimum,
@@ -78,11 +78,11 @@ fn check(
     })
 }
 
-fn open_offers(leading: &Leading, framework: FrameworkSlot, accept: &Accept) -> Result<Vec<OfferNumber>, Rejection> {
+fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) -> Result<Vec<OfferNumber>, Rejection> {
     let mut open = Vec::new();
     for (index, id) in accept.offer_ids.iter().enumerate() {
         let field = || format!("offer_ids[{index}]");
-        match offers::find(leading, framework, id) {
+        match offers::find(leader, framework, id) {
             Found::Open(number) if open.contains(&number) => {
                 let problem = format!("is {:?} again", id.value);
                 return Err(Rejection::new(field(), problem, "each offer once"));
@@ -92,7 +92,7 @@ fn open_offers(leading: &Leading, framework: FrameworkSlot, accept: &Accept) -> 
             Found::Unknown => return Err(decline::unknown(index, id)),
         }
         let Some(number) = open.last() else { continue };
-        let (first, offer) = (&leading.offers[&open[0]], &leading.offers[number]);
+        let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
         if offer.loan.is_some() {
             let accepted = "offers of what is free; what is lent is for tasks that end soon";
             return Err(Rejection::new(
@@ -101,7 +101,7 @@ fn open_offers(leading: &Leading, framework: FrameworkSlot, accept: &Accept) -> 
                 accepted,
             ));
         }
-        if first.claim != offer.claim {
+        if first.framework_role != offer.framework_role {
             let accepted = "offers to one role";
             return Err(Rejection::new(
                 field(),
@@ -113,10 +113,10 @@ fn open_offers(leading: &Leading, framework: FrameworkSlot, accept: &Accept) -> 
     Ok(open)
 }
 
-fn name(leading: &Leading, framework: FrameworkSlot, gang: &accept::Gang) -> Result<(), Rejection> {
+fn name(leader: &LeaderState, framework: FrameworkSlot, gang: &accept::Gang) -> Result<(), Rejection> {
     ids::check_chosen(&gang.id, "id")?;
-    let waiting = leading.gangs.of(framework);
-    let mut names = waiting.iter().map(|number| &leading.gangs.waiting[number].id);
+    let waiting = leader.gangs.of(framework);
+    let mut names = waiting.iter().map(|number| &leader.gangs.waiting[number].id);
     if names.any(|id| *id == gang.id) {
         let problem = format!("is {:?}, the id of a gang of the framework that waits", gang.id);
         return Err(Rejection::new("id", problem, "another id"));
@@ -133,22 +133,27 @@ fn name(leading: &Leading, framework: FrameworkSlot, gang: &accept::Gang) -> Res
 }
 
 /// The role of the gang: that of its offers, the one it names, or the only one that the framework has.
-fn claim(
-    leading: &Leading,
+fn framework_role(
+    leader: &LeaderState,
     framework: FrameworkSlot,
     offers: &[OfferNumber],
     gang: &accept::Gang,
-) -> Result<ClaimSlot, Rejection> {
-    let claims = &leading.frameworks[framework].claims;
-    let subscribed = claims.iter().filter(|(_, claim)| leading.claims[**claim].subscribed);
-    let subscribed: BTreeMap<&String, &ClaimSlot> = subscribed.collect();
-    let offered = offers.first().map(|number| leading.offers[number].claim);
+) -> Result<FrameworkRoleSlot, Rejection> {
+    let framework_roles = &leader.frameworks[framework].framework_roles;
+    let subscribed = framework_roles
+        .iter()
+        .filter(|(_, framework_role)| leader.framework_roles[**framework_role].subscribed);
+    let subscribed: BTreeMap<&String, &FrameworkRoleSlot> = subscribed.collect();
+    let offered = offers.first().map(|number| leader.offers[number].framework_role);
     match (offered, &gang.role) {
-        (Some(claim), Some(role)) if leading.claims[claim].role != *role => {
-            let problem = format!("is {role:?}, but the offers are to {:?}", leading.claims[claim].role);
+        (Some(framework_role), Some(role)) if leader.framework_roles[framework_role].role != *role => {
+            let problem = format!(
+                "is {role:?}, but the offers are to {:?}",
+                leader.framework_roles[framework_role].role
+            );
             Err(Rejection::new("role", problem, "the role of the offers, or none"))
         }
-        (Some(claim), _) => Ok(claim),
+        (Some(framework_role), _) => Ok(framework_role),
         (None, Some(role)) => subscribed.get(role).copied().copied().ok_or_else(|| {
             let problem = format!("is {role:?}, which is no role of the framework");
             Rejection::new("role", problem, "a role of the framework")
@@ -192,10 +197,10 @@ fn max_wait(step: &Step<'_>, gang: &accept::Gang) -> Result<Duration, Rejection>
 }
 
 fn members(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &Step<'_>,
     framework: FrameworkSlot,
-    claim: ClaimSlot,
+    framework_role: FrameworkRoleSlot,
     gang: &accept::Gang,
 ) -> Result<Vec<(v1::TaskInfo, Shape)>, Rejection> {
     let mut seen = BTreeMap::new();
@@ -211,9 +216,9 @@ fn members(
             )));
         }
         let mut info = info.clone();
-        access::run_as(leading, step, framework, &mut info).map_err(at)?;
-        access::secrets::of_task(step, &leading.claims[claim].role, &mut info).map_err(at)?;
-        let shape = shape(leading, framework, claim, &mut info).map_err(at)?;
+        authorization::run_as(leader, step, framework, &mut info).map_err(at)?;
+        authorization::secrets::of_task(step, &leader.framework_roles[framework_role].role, &mut info).map_err(at)?;
+        let shape = shape(leader, framework, framework_role, &mut info).map_err(at)?;
         list.push((info, shape));
     }
     Ok(list)
@@ -221,15 +226,15 @@ fn members(
 
 /// What a member needs; ports that it leaves open are taken out of its description.
 fn shape(
-    leading: &Leading,
+    leader: &LeaderState,
     framework: FrameworkSlot,
-    claim: ClaimSlot,
+    framework_role: FrameworkRoleSlot,
     info: &mut v1::TaskInfo,
 ) -> Result<Shape, Rejection> {
     let ports = take_ports(info)?;
     let agent = match info.agent_id.value.as_str() {
         "" => None,
-        id => match leading.agent_ids.get(&info.agent_id) {
+        id => match leader.agent_ids.get(&info.agent_id) {
             Some(agent) => Some(*agent),
             None => {
                 let problem = format!("is {id:?}, which names no agent");
@@ -243,7 +248,7 @@ fn shape(
     };
     Ok(Shape {
         agent,
-        resources: check_member(leading, framework, &leading.claims[claim].role, info)?,
+        resources: check_member(leader, framework, &leader.framework_roles[framework_role].role, info)?,
         ports,
     })
 }

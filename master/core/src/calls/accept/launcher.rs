@@ -8,14 +8,14 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
 use proffer_proto::{Rejection, link};
 
-use super::{executor, health_checks, size, validate};
-use crate::calls::{Leading, access};
+use super::{executor, health_checks, size_limits, validate};
+use crate::allocation::gangs;
+use crate::allocation::launch::Launcher;
+use crate::calls::{LeaderState, authorization};
 use crate::cluster::executors;
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::ground::{events, send};
-use crate::market::gangs;
-use crate::market::launch::Launcher;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::{scheduler_events, send};
 
 /// A task that may be launched, and what it takes from the offers.
 struct Fit {
@@ -30,7 +30,7 @@ impl Launcher {
     /// Launches each task that may be, one message to the agent for all of one executor that follow each other.
     pub(super) fn launch(
         &mut self,
-        leading: &mut Leading,
+        leader: &mut LeaderState,
         step: &mut Step<'_>,
         operation: usize,
         launch: operation::Launch,
@@ -38,38 +38,38 @@ impl Launcher {
         let mut batch = link::Launch::default();
         for (index, mut info) in launch.task_infos.into_iter().enumerate() {
             health_checks::infer_type(&mut info);
-            let may_run = access::run_as(leading, step, self.framework, &mut info)
-                .and_then(|()| access::secrets::of_task(step, &self.role, &mut info));
-            let fit = match may_run.and_then(|()| self.check(leading, &info)) {
+            let may_run = authorization::run_as(leader, step, self.framework, &mut info)
+                .and_then(|()| authorization::secrets::of_task(step, &self.role, &mut info));
+            let fit = match may_run.and_then(|()| self.check(leader, &info)) {
                 Ok(fit) => fit,
                 Err(rejection) => {
                     let field = format!("accept.operations[{operation}].launch.task_infos[{index}]");
                     let message = rejection.within(field).to_string();
-                    self.turn_away(leading, step, &info, Reason::TaskInvalid, &message);
+                    self.turn_away(leader, step, &info, Reason::TaskInvalid, &message);
                     continue;
                 }
             };
             let of = |executor: &Option<Box<v1::ExecutorInfo>>| executor.as_ref().map(|own| own.executor_id.clone());
             if of(&batch.executor) != of(&fit.executor) {
-                self.send(leading, step, std::mem::take(&mut batch));
+                self.send(leader, step, std::mem::take(&mut batch));
             }
             if let Some(info) = &fit.executor {
                 batch.start_executor = Some(batch.start_executor() || fit.executor_resources.is_some());
-                self.take_executor(leading, info, fit.executor_resources);
+                self.take_executor(leader, info, fit.executor_resources);
             }
             batch.executor = fit.executor;
             let executor_id = batch.executor.as_ref().map(|own| own.executor_id.clone());
             batch
                 .tasks
-                .push(self.launch_task(leading, info, fit.resources, executor_id));
+                .push(self.launch_task(leader, info, fit.resources, executor_id));
         }
-        self.send(leading, step, batch);
+        self.send(leader, step, batch);
     }
 
     /// Launches all tasks of a group on one executor, or none: then each is told why.
     pub(super) fn launch_group(
         &mut self,
-        leading: &mut Leading,
+        leader: &mut LeaderState,
         step: &mut Step<'_>,
         operation: usize,
         group: operation::LaunchGroup,
@@ -77,23 +77,23 @@ impl Launcher {
         let mut infos = group.task_group.tasks;
         infos.iter_mut().for_each(health_checks::infer_type);
         let mut executor = group.executor;
-        let may_run = self.may_run_group(leading, step, &mut executor, &mut infos);
-        let (info, own, each) = match may_run.and_then(|()| self.check_group(leading, executor, &infos)) {
+        let may_run = self.may_run_group(leader, step, &mut executor, &mut infos);
+        let (info, own, each) = match may_run.and_then(|()| self.check_group(leader, executor, &infos)) {
             Ok(checked) => checked,
             Err(rejection) => {
                 let field = format!("accept.operations[{operation}].launch_group");
                 let message = format!("the task group is refused: {}", rejection.within(field));
                 for info in &infos {
-                    self.turn_away(leading, step, info, Reason::TaskGroupInvalid, &message);
+                    self.turn_away(leader, step, info, Reason::TaskGroupInvalid, &message);
                 }
                 return;
             }
         };
         let start_executor = Some(own.is_some());
-        self.take_executor(leading, &info, own);
+        self.take_executor(leader, &info, own);
         let tasks = infos.into_iter().zip(each);
         let tasks = tasks
-            .map(|(task, resources)| self.launch_task(leading, task, resources, Some(info.executor_id.clone())))
+            .map(|(task, resources)| self.launch_task(leader, task, resources, Some(info.executor_id.clone())))
             .collect();
         let launch = link::Launch {
             executor: Some(Box::new(info)),
@@ -102,47 +102,47 @@ impl Launcher {
             start_executor,
             ..link::Launch::default()
         };
-        self.send(leading, step, launch);
+        self.send(leader, step, launch);
     }
 
     /// Checks the users and the secrets of a group.
     fn may_run_group(
         &self,
-        leading: &Leading,
+        leader: &LeaderState,
         step: &Step<'_>,
         executor: &mut v1::ExecutorInfo,
         infos: &mut [v1::TaskInfo],
     ) -> Result<(), Rejection> {
-        let of_executor = access::run_executor_as(leading, step, self.framework, executor)
-            .and_then(|()| access::secrets::of_executor(step, &self.role, executor));
+        let of_executor = authorization::run_executor_as(leader, step, self.framework, executor)
+            .and_then(|()| authorization::secrets::of_executor(step, &self.role, executor));
         of_executor.map_err(|rejection| rejection.within("executor"))?;
         for (index, info) in infos.iter_mut().enumerate() {
-            let may_run = access::run_as(leading, step, self.framework, info)
-                .and_then(|()| access::secrets::of_task(step, &self.role, info));
+            let may_run = authorization::run_as(leader, step, self.framework, info)
+                .and_then(|()| authorization::secrets::of_task(step, &self.role, info));
             may_run.map_err(|rejection| rejection.at(index).within("task_group.tasks"))?;
         }
         Ok(())
     }
 
-    fn target<'a>(&'a self, leading: &'a Leading) -> validate::Target<'a> {
+    fn target<'a>(&'a self, leader: &'a LeaderState) -> validate::Target<'a> {
         validate::Target {
-            agent: &leading.agents[self.agent].id,
+            agent: &leader.agents[self.agent].id,
             role: &self.role,
             left: &self.left,
         }
     }
 
     /// What a task of a LAUNCH takes.
-    fn check(&self, leading: &Leading, info: &v1::TaskInfo) -> Result<Fit, Rejection> {
-        let metadata = size::task(info)?;
-        check_new(leading, self.framework, info)?;
+    fn check(&self, leader: &LeaderState, info: &v1::TaskInfo) -> Result<Fit, Rejection> {
+        let metadata = size_limits::task(info)?;
+        check_new(leader, self.framework, info)?;
         if let Some((loan, now)) = self.loan {
             gangs::check_loan(loan, now, info)?;
         }
         validate::what_runs(info)?;
-        let resources = validate::task(info, &self.target(leading))?;
+        let resources = validate::task(info, &self.target(leader))?;
         let Some(own) = &info.executor else {
-            size::on_agent(leading, self.agent, metadata)?;
+            size_limits::on_agent(leader, self.agent, metadata)?;
             return Ok(Fit {
                 resources,
                 executor: None,
@@ -151,9 +151,12 @@ impl Launcher {
         };
         let within = |rejection: Rejection| rejection.within("executor");
         executor::of_task(own).map_err(within)?;
-        let (executor, new) = self.check_executor(leading, own).map_err(within)?;
-        let of_executor = new.as_ref().map_or(Ok(0), |_| size::executor(own)).map_err(within)?;
-        size::on_agent(leading, self.agent, metadata + of_executor)?;
+        let (executor, new) = self.check_executor(leader, own).map_err(within)?;
+        let of_executor = new
+            .as_ref()
+            .map_or(Ok(0), |_| size_limits::executor(own))
+            .map_err(within)?;
+        size_limits::on_agent(leader, self.agent, metadata + of_executor)?;
         if let Some(new) = &new {
             let mut both = resources.clone();
             both += new;
@@ -176,32 +179,32 @@ impl Launcher {
     /// The executor of a group as it is launched, what it takes where it is new, and what each task takes.
     fn check_group(
         &self,
-        leading: &Leading,
+        leader: &LeaderState,
         own: v1::ExecutorInfo,
         infos: &[v1::TaskInfo],
     ) -> Result<(v1::ExecutorInfo, Option<Resources>, Vec<Resources>), Rejection> {
         let within = |rejection: Rejection| rejection.within("executor");
-        let of_executor = size::executor(&own).map_err(within)?;
+        let of_executor = size_limits::executor(&own).map_err(within)?;
         executor::of_group(&own).map_err(within)?;
-        let (checked, new) = self.check_executor(leading, &own).map_err(within)?;
+        let (checked, new) = self.check_executor(leader, &own).map_err(within)?;
         let mut metadata = if new.is_some() { of_executor } else { 0 };
         let mut ids = BTreeMap::new();
         let (mut each, mut sum) = (Vec::new(), new.clone().unwrap_or_default());
         for (index, info) in infos.iter().enumerate() {
             let at = |rejection: Rejection| rejection.at(index).within("task_group.tasks");
-            metadata += size::task(info).map_err(at)?;
-            check_new(leading, self.framework, info).map_err(at)?;
+            metadata += size_limits::task(info).map_err(at)?;
+            check_new(leader, self.framework, info).map_err(at)?;
             if let Some(first) = ids.insert(&info.task_id, index) {
                 let problem = format!("is {:?}, like that of `tasks[{first}]`", info.task_id.value);
                 let rejection = Rejection::new("task_id", problem, "an id that is new within the group");
                 return Err(at(rejection));
             }
             executor::grouped_task(info, &own).map_err(at)?;
-            let resources = validate::task(info, &self.target(leading)).map_err(at)?;
+            let resources = validate::task(info, &self.target(leader)).map_err(at)?;
             sum += &resources;
             each.push(resources);
         }
-        size::on_agent(leading, self.agent, metadata).map_err(|rejection| rejection.within("task_group"))?;
+        size_limits::on_agent(leader, self.agent, metadata).map_err(|rejection| rejection.within("task_group"))?;
         if !self.left.contains(&sum) {
             let problem = format!("asks for {sum} with its executor, which is more than what is left of the offers");
             return Err(Rejection::new("task_group", problem, format!("at most {}", self.left)));
@@ -212,16 +215,16 @@ impl Launcher {
     /// The executor as it is launched, and what it takes from the offers where it is not there yet.
     fn check_executor(
         &self,
-        leading: &Leading,
+        leader: &LeaderState,
         own: &v1::ExecutorInfo,
     ) -> Result<(v1::ExecutorInfo, Option<Resources>), Rejection> {
-        let id = &leading.frameworks[self.framework].id;
+        let id = &leader.frameworks[self.framework].id;
         let resources = executor::check(own, id, &self.role)?;
         let mut info = own.clone();
         info.framework_id = Some(id.clone());
         info.resources = resources.clone().allocate(&self.role).to_wire();
         let key = (id.clone(), info.executor_id.clone());
-        match leading.agents[self.agent].executors.get(&key) {
+        match leader.agents[self.agent].executors.get(&key) {
             None => {
                 executor::fits(&resources, &self.left)?;
                 Ok((info, Some(resources)))
@@ -239,31 +242,31 @@ impl Launcher {
         }
     }
 
-    fn take_executor(&mut self, leading: &mut Leading, info: &v1::ExecutorInfo, new: Option<Resources>) {
+    fn take_executor(&mut self, leader: &mut LeaderState, info: &v1::ExecutorInfo, new: Option<Resources>) {
         if let Some(resources) = new {
             self.left = self.left.checked_sub(&resources).unwrap_or_default();
-            let framework = leading.frameworks[self.framework].id.clone();
-            executors::launch(leading, self.agent, self.claim, framework, info.clone());
+            let framework = leader.frameworks[self.framework].id.clone();
+            executors::launch(leader, self.agent, self.framework_role, framework, info.clone());
         }
     }
 
-    fn turn_away(&self, leading: &Leading, step: &mut Step<'_>, info: &v1::TaskInfo, reason: Reason, message: &str) {
+    fn turn_away(&self, leader: &LeaderState, step: &mut Step<'_>, info: &v1::TaskInfo, reason: Reason, message: &str) {
         let state = TaskState::TaskError;
-        let mut status = events::by_master(step.now, &info.task_id, state, Some(reason), message);
+        let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone());
-        send::event(leading, step, self.framework, events::update(status));
+        send::event(leader, step, self.framework, scheduler_events::update(status));
     }
 }
 
 /// What a member of a gang needs, which names no agent or its own.
 pub(super) fn check_member(
-    leading: &Leading,
+    leader: &LeaderState,
     framework: FrameworkSlot,
     role: &str,
     info: &v1::TaskInfo,
 ) -> Result<Resources, Rejection> {
-    size::member(info)?;
-    check_new(leading, framework, info)?;
+    size_limits::member(info)?;
+    check_new(leader, framework, info)?;
     if info.executor.is_some() {
         return Err(Rejection::new(
             "executor",
@@ -281,12 +284,12 @@ pub(super) fn check_member(
     validate::task(info, &target)
 }
 
-fn check_new(leading: &Leading, framework: FrameworkSlot, info: &v1::TaskInfo) -> Result<(), Rejection> {
-    let state = &leading.frameworks[framework];
+fn check_new(leader: &LeaderState, framework: FrameworkSlot, info: &v1::TaskInfo) -> Result<(), Rejection> {
+    let state = &leader.frameworks[framework];
     // Frameworks of Mesos may have one id for each of their places, and use it again when its task has ended.
     let known = state.tasks.contains(&info.task_id)
         || (!state.speaks_mesos() && state.completed.contains(&info.task_id))
-        || leading.gangs.with_member(framework, &info.task_id).is_some();
+        || leader.gangs.with_member(framework, &info.task_id).is_some();
     if known {
         let problem = format!("is {:?}, which the framework has used before", info.task_id.value);
         return Err(Rejection::new(

@@ -5,13 +5,13 @@
 //! are launched. A task group is launched whole or not at all.
 //!
 //! An operation that converts resources must be in the registry before the next one runs. The ACCEPT waits for that,
-//! and the rest of the offers is held meanwhile. For an ACCEPT with a gang see [`crate::market::gangs`].
+//! and the rest of the offers is held meanwhile. For an ACCEPT with a gang see [`crate::allocation::gangs`].
 
 mod executor;
 mod gang;
 mod health_checks;
 mod launcher;
-mod size;
+mod size_limits;
 pub(crate) mod validate;
 
 use std::collections::BTreeSet;
@@ -25,18 +25,18 @@ use proffer_proto::v1::scheduler::call::Accept;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{Rejection, ids};
 
-use crate::calls::{Leading, decline, operations};
-use crate::cluster::acceptance::{self, Acceptance};
+use crate::allocation::launch::Launcher;
+use crate::allocation::offers::{self, Found, Offer};
+use crate::allocation::{offer_hoarding, optimistic, revocable};
+use crate::calls::{LeaderState, decline, operations};
 use crate::cluster::operation_status;
-use crate::ground::effect::Answer;
-use crate::ground::fault::Fault;
-use crate::ground::input::RequestId;
-use crate::ground::numbers::OfferNumber;
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::market::launch::Launcher;
-use crate::market::offers::{self, Found, Offer};
-use crate::market::{hoarding, optimistic, revocable};
+use crate::cluster::pending_accept::{self, Acceptance};
+use crate::state::call_error::Fault;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
 
 const OPERATIONS: &str = "LAUNCH, LAUNCH_GROUP, RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME or SHRINK_VOLUME";
 
@@ -50,26 +50,26 @@ struct Checked {
 
 /// A scheduler's ACCEPT.
 pub(crate) fn accept(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     slot: FrameworkSlot,
     request: RequestId,
     mut call: Accept,
 ) {
-    if let Err(rejection) = size::of_accept(leading, step, slot, &mut call) {
+    if let Err(rejection) = size_limits::of_accept(leader, step, slot, &mut call) {
         return step.effects.answer(request, Answer::Rejected(rejection));
     }
-    let redeemed = optimistic::redeem(leading, step, slot, &mut call);
+    let redeemed = optimistic::redeem(leader, step, slot, &mut call);
     if let Some(gang) = call.gang.take() {
-        return gang::accept(leading, step, slot, request, &call, &gang, redeemed);
+        return gang::accept(leader, step, slot, request, &call, &gang, redeemed);
     }
-    if leading.frameworks[slot].speaks_mesos() {
-        drop_malformed(leading, step, slot, &mut call.operations);
+    if leader.frameworks[slot].speaks_mesos() {
+        drop_malformed(leader, step, slot, &mut call.operations);
     }
-    let checked = match check(leading, slot, &call) {
+    let checked = match check(leader, slot, &call) {
         Ok(checked) => checked,
         Err(fault) => {
-            offers::give_all_back(leading, redeemed);
+            offers::give_all_back(leader, redeemed);
             return step.effects.answer(request, fault.within("accept").into());
         }
     };
@@ -77,29 +77,29 @@ pub(crate) fn accept(
     let taken: Vec<Offer> = checked
         .offers
         .iter()
-        .filter_map(|number| offers::take(leading, *number))
+        .filter_map(|number| offers::take(leader, *number))
         .collect();
     for (number, offer) in checked.offers.iter().zip(&taken) {
-        offers::give_back(leading, offer);
-        hoarding::answered(leading, step, *number, offer);
+        offers::give_back(leader, offer);
+        offer_hoarding::answered(leader, step, *number, offer);
     }
     if let Some(stale) = checked.stale {
-        let conflict = optimistic::has_lost(leading, slot, &call.offer_ids);
+        let conflict = optimistic::has_lost(leader, slot, &call.offer_ids);
         let (reason, stale) = if conflict {
             let message = format!("{stale}: another framework accepted first what it was of");
             (Reason::OfferConflict, message)
         } else {
             (Reason::InvalidOffers, stale)
         };
-        acceptance::drop_tasks(leading, step, slot, &call.operations, reason, &stale);
+        pending_accept::drop_tasks(leader, step, slot, &call.operations, reason, &stale);
         for operation in &call.operations {
             let state = OperationState::OperationDropped;
-            operation_status::undone(leading, step, slot, None, operation, state, stale.clone());
+            operation_status::undone(leader, step, slot, None, operation, state, stale.clone());
         }
         let until = step.now.plus(checked.refusal);
         // Who lost is offered what there is at once.
         for offer in taken.into_iter().filter(|_| !conflict) {
-            offers::refuse(leading, (offer.claim, offer.agent), offer.resources, until);
+            offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
         }
         return;
     }
@@ -110,31 +110,31 @@ pub(crate) fn accept(
     let acceptance = Acceptance {
         launcher: Launcher {
             loan: first.loan.map(|loan| (loan, step.now)),
-            ..Launcher::new(leading, slot, first.agent, first.claim, left)
+            ..Launcher::new(leader, slot, first.agent, first.framework_role, left)
         },
         refusal: checked.refusal,
         operations: call.operations.into_iter().enumerate().collect(),
         offered,
     };
-    go_on(leading, step, Box::new(acceptance));
+    go_on(leader, step, Box::new(acceptance));
 }
 
 /// Carries out what is left of an ACCEPT, whose resources are free, up to what has to wait.
-pub(crate) fn go_on(leading: &mut Leading, step: &mut Step<'_>, mut acceptance: Box<Acceptance>) {
-    if leading.agents[acceptance.launcher.agent].connection().is_none() {
-        return acceptance::abandon(leading, step, &acceptance, "the agent has gone away meanwhile");
+pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>, mut acceptance: Box<Acceptance>) {
+    if leader.agents[acceptance.launcher.agent].connection().is_none() {
+        return pending_accept::abandon(leader, step, &acceptance, "the agent has gone away meanwhile");
     }
     while let Some((index, operation)) = acceptance.operations.pop_front() {
         if operations::is_conversion(&operation) {
             acceptance.operations.push_front((index, operation));
-            match operations::begin(leading, step, acceptance) {
+            match operations::begin(leader, step, acceptance) {
                 Some(back) => acceptance = back,
                 None => return,
             }
         } else if let Some(launch) = operation.launch {
-            acceptance.launcher.launch(leading, step, index, launch);
+            acceptance.launcher.launch(leader, step, index, launch);
         } else if let Some(group) = operation.launch_group {
-            acceptance.launcher.launch_group(leading, step, index, *group);
+            acceptance.launcher.launch_group(leader, step, index, *group);
         }
     }
     let Acceptance {
@@ -143,7 +143,7 @@ pub(crate) fn go_on(leading: &mut Leading, step: &mut Step<'_>, mut acceptance: 
         offered,
         ..
     } = *acceptance;
-    revocable::answered(leading, step, launcher.claim, launcher.agent, launcher.launched);
+    revocable::answered(leader, step, launcher.framework_role, launcher.agent, launcher.launched);
     // Who launched nothing has declined, and is not asked again at once.
     let refusal = if launcher.launched {
         refusal
@@ -156,12 +156,12 @@ pub(crate) fn go_on(leading: &mut Leading, step: &mut Step<'_>, mut acceptance: 
     };
     if !left.is_empty() && !refusal.is_zero() {
         let until = step.now.plus(refusal);
-        offers::refuse(leading, (launcher.claim, launcher.agent), left, until);
+        offers::refuse(leader, (launcher.framework_role, launcher.agent), left, until);
     }
 }
 
 /// Operations that cannot be understood are dropped by themselves, as Mesos does it, and the others are carried out.
-fn drop_malformed(leading: &Leading, step: &mut Step<'_>, slot: FrameworkSlot, operations: &mut Vec<Operation>) {
+fn drop_malformed(leader: &LeaderState, step: &mut Step<'_>, slot: FrameworkSlot, operations: &mut Vec<Operation>) {
     let mut index = 0;
     operations.retain(|operation| {
         let checked = check_operation(operation);
@@ -170,24 +170,24 @@ fn drop_malformed(leading: &Leading, step: &mut Step<'_>, slot: FrameworkSlot, o
         let Err(rejection) = checked else { return true };
         let message = rejection.within(field).to_string();
         let reason = Reason::TaskInvalid;
-        acceptance::drop_tasks(leading, step, slot, std::slice::from_ref(operation), reason, &message);
+        pending_accept::drop_tasks(leader, step, slot, std::slice::from_ref(operation), reason, &message);
         let state = OperationState::OperationError;
-        operation_status::undone(leading, step, slot, None, operation, state, message);
+        operation_status::undone(leader, step, slot, None, operation, state, message);
         false
     });
 }
 
-fn check(leading: &Leading, slot: FrameworkSlot, call: &Accept) -> Result<Checked, Fault> {
+fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Checked, Fault> {
     let refusal = decline::refusal(call.filters.as_ref())?;
     for (index, operation) in call.operations.iter().enumerate() {
         check_operation(operation).map_err(|rejection| rejection.at(index).within("operations"))?;
     }
-    match find_offers(leading, slot, call) {
+    match find_offers(leader, slot, call) {
         Ok((offers, stale)) => Ok(Checked { refusal, offers, stale }),
         // The scheduler hears what became of its tasks, and the offers are free.
-        Err(rejection) if leading.frameworks[slot].speaks_mesos() => Ok(Checked {
+        Err(rejection) if leader.frameworks[slot].speaks_mesos() => Ok(Checked {
             refusal: Duration::ZERO,
-            offers: open_offers(leading, slot, call),
+            offers: open_offers(leader, slot, call),
             stale: Some(rejection.within("accept").to_string()),
         }),
         Err(rejection) => Err(Fault::Pointless(rejection)),
@@ -195,8 +195,8 @@ fn check(leading: &Leading, slot: FrameworkSlot, call: &Accept) -> Result<Checke
 }
 
 /// Those of the named offers that are open, each once.
-fn open_offers(leading: &Leading, slot: FrameworkSlot, call: &Accept) -> Vec<OfferNumber> {
-    let found = call.offer_ids.iter().map(|id| offers::find(leading, slot, id));
+fn open_offers(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Vec<OfferNumber> {
+    let found = call.offer_ids.iter().map(|id| offers::find(leader, slot, id));
     let open: BTreeSet<OfferNumber> = found
         .filter_map(|found| match found {
             Found::Open(number) => Some(number),
@@ -208,7 +208,7 @@ fn open_offers(leading: &Leading, slot: FrameworkSlot, call: &Accept) -> Vec<Off
 
 /// The offers of an ACCEPT, which belong together, and the first that is not open, if there is one.
 fn find_offers(
-    leading: &Leading,
+    leader: &LeaderState,
     slot: FrameworkSlot,
     call: &Accept,
 ) -> Result<(Vec<OfferNumber>, Option<String>), Rejection> {
@@ -218,13 +218,13 @@ fn find_offers(
     let tasks = call
         .operations
         .iter()
-        .map(|operation| acceptance::tasks_of(operation).len())
+        .map(|operation| pending_accept::tasks_of(operation).len())
         .sum::<usize>();
     let conversions = call.operations.iter().any(operations::is_conversion);
     let mut open = Vec::new();
     let mut stale = None;
     for (index, id) in call.offer_ids.iter().enumerate() {
-        match offers::find(leading, slot, id) {
+        match offers::find(leader, slot, id) {
             Found::Open(number) if open.contains(&number) => {
                 let problem = format!("is {:?} again", id.value);
                 return Err(Rejection::new(
@@ -245,8 +245,8 @@ fn find_offers(
         }
     }
     for (index, number) in open.iter().enumerate() {
-        let (first, offer) = (&leading.offers[&open[0]], &leading.offers[number]);
-        if first.agent != offer.agent || first.claim != offer.claim {
+        let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
+        if first.agent != offer.agent || first.framework_role != offer.framework_role {
             let field = format!("offer_ids[{index}]");
             let problem = "is an offer of another agent, or to another role, than the first";
             return Err(Rejection::new(field, problem, "offers of one agent to one role"));
@@ -261,7 +261,7 @@ fn find_offers(
             ));
         }
     }
-    let lent = open.first().is_some_and(|number| leading.offers[number].loan.is_some());
+    let lent = open.first().is_some_and(|number| leader.offers[number].loan.is_some());
     let launches = |operation: &Operation| operation.launch.is_some();
     if let Some(index) = call
         .operations
@@ -291,7 +291,7 @@ fn check_operation(operation: &Operation) -> Result<(), Rejection> {
             ))
         }
         Ok(Type::Launch) => Ok(()),
-        Ok(Type::LaunchGroup) if acceptance::tasks_of(operation).is_empty() => {
+        Ok(Type::LaunchGroup) if pending_accept::tasks_of(operation).is_empty() => {
             let field = "launch_group.task_group.tasks";
             Err(Rejection::new(field, "is empty", "one or more tasks"))
         }

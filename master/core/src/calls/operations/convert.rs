@@ -8,7 +8,7 @@ use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::offer::operation::{self, Type};
 use proffer_proto::v1::{self, volume};
 
-use crate::cluster::layout::{self, Conversion};
+use crate::cluster::resource_layout::{self, Conversion};
 
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
@@ -168,7 +168,7 @@ fn create(part: &operation::Create, by: By<'_>, volumes: &BTreeSet<(String, Stri
         for entry in &one {
             let at = |rejection: Rejection| rejection.within(format!("volumes[{index}]"));
             creatable(entry, by).map_err(at)?;
-            let name = layout::volume_name(entry).ok_or_else(|| at(Rejection::missing("disk.persistence")))?;
+            let name = resource_layout::volume_name(entry).ok_or_else(|| at(Rejection::missing("disk.persistence")))?;
             if names.contains(&name) {
                 let problem = format!("is {:?}, a volume that the role {:?} has on the agent", name.1, name.0);
                 return Err(at(Rejection::new(

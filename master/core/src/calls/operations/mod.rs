@@ -23,19 +23,19 @@ use proffer_proto::{Rejection, registry as wire};
 pub(crate) use convert::{is_conversion, mounted};
 pub(crate) use operator::order;
 
-use crate::calls::pending::{Pending, propose};
-use crate::calls::{Leading, accept};
-use crate::cluster::acceptance::{self, Acceptance};
+use crate::allocation::held_resources::{self, Parked};
+use crate::calls::pending_calls::{Pending, propose};
+use crate::calls::{LeaderState, accept};
 use crate::cluster::deferred::{Continuation, Deferred};
-use crate::cluster::layout::{self, Conversion};
+use crate::cluster::pending_accept::{self, Acceptance};
+use crate::cluster::resource_layout::{self, Conversion};
 use crate::cluster::{agents, operation_status};
-use crate::ground::agent::Agent;
-use crate::ground::input::RequestId;
-use crate::ground::level;
-use crate::ground::numbers::ParkedNumber;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::market::parked::{self, Parked};
+use crate::state::agent::Agent;
+use crate::state::feature_level;
+use crate::state::input::RequestId;
+use crate::state::sequence_numbers::ParkedNumber;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
 use convert::By;
 
 /// The level that introduced layouts.
@@ -77,23 +77,23 @@ impl Acceptance {
 
 /// Begins the conversions that come next in an ACCEPT. Gives it back where none of them can be done, so that it goes on at once.
 pub(crate) fn begin(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     mut acceptance: Box<Acceptance>,
 ) -> Option<Box<Acceptance>> {
     let slot = acceptance.launcher.agent;
-    if leading.agents[slot].in_flight {
+    if leader.agents[slot].in_flight {
         let operations = acceptance.ids();
-        let parked = park(leading, &acceptance, operations);
+        let parked = park(leader, &acceptance, operations);
         let continuation = Continuation::Accept(parked, acceptance);
-        leading.agent_queues.push(slot, Deferred::GoOn(continuation));
+        leader.agent_queues.push(slot, Deferred::GoOn(continuation));
         return None;
     }
     let mut left = acceptance.launcher.left.clone();
     let (mut run, mut conversions) = (Vec::new(), Vec::new());
-    let mut volumes = volumes(&leading.agents[slot]);
+    let mut volumes = volumes(&leader.agents[slot]);
     while let Some((index, operation)) = acceptance.next_conversion() {
-        match check(leading, step, &acceptance, &operation, &run, &left, &volumes) {
+        match check(leader, step, &acceptance, &operation, &run, &left, &volumes) {
             Ok((conversion, rest)) => {
                 left = rest;
                 note(&mut volumes, &conversion);
@@ -103,67 +103,61 @@ pub(crate) fn begin(
             Err(rejection) => {
                 let message = rejection.within(format!("accept.operations[{index}]")).to_string();
                 let (framework, state) = (acceptance.launcher.framework, OperationState::OperationError);
-                operation_status::undone(leading, step, framework, Some(slot), &operation, state, message);
+                operation_status::undone(leader, step, framework, Some(slot), &operation, state, message);
             }
         }
     }
     let all: Vec<&Conversion> = conversions.iter().collect();
-    let Some(mut layout) = layout::after(&leading.agents[slot], step, &all).filter(|_| !run.is_empty()) else {
+    let Some(mut layout) = resource_layout::after(&leader.agents[slot], step, &all).filter(|_| !run.is_empty()) else {
         for operation in &run {
             let message = "the books of the agent do not hold what the operation is about".to_owned();
             let (framework, state) = (acceptance.launcher.framework, OperationState::OperationDropped);
-            operation_status::undone(leading, step, framework, Some(slot), operation, state, message);
+            operation_status::undone(leader, step, framework, Some(slot), operation, state, message);
         }
         return Some(acceptance);
     };
-    let framework = &leading.frameworks[acceptance.launcher.framework].id;
+    let framework = &leader.frameworks[acceptance.launcher.framework].id;
     for (operation, conversion) in run.iter().zip(&conversions) {
         if let Some(id) = &operation.id {
             layout.operations.push(wire::Operation {
                 framework_id: framework.clone(),
                 info: operation.clone(),
                 version: layout.version,
-                uuid: operation_status::uuid(framework, &leading.agents[slot].id, id, layout.version).into(),
+                uuid: operation_status::uuid(framework, &leader.agents[slot].id, id, layout.version).into(),
                 converted: conversion.produced.to_wire(),
             });
         }
     }
     let ids = run.iter().filter_map(|operation| operation.id.clone()).collect();
-    let parked = park(leading, &acceptance, ids);
+    let parked = park(leader, &acceptance, ids);
     let converting = Converting::Accept {
         parked,
         acceptance,
         run,
         left,
     };
-    let change = layout::change(leading, slot, layout);
-    propose(
-        leading,
-        step,
-        change,
-        None,
-        Pending::Convert(slot, Box::new(converting)),
-    );
+    let change = resource_layout::change(leader, slot, layout);
+    propose(leader, step, change, None, Pending::Convert(slot, Box::new(converting)));
     None
 }
 
-fn park(leading: &mut Leading, acceptance: &Acceptance, operations: Vec<v1::OperationId>) -> ParkedNumber {
+fn park(leader: &mut LeaderState, acceptance: &Acceptance, operations: Vec<v1::OperationId>) -> ParkedNumber {
     let launcher = &acceptance.launcher;
     let parked = Parked {
         agent: launcher.agent,
-        owner: Some((launcher.framework, launcher.claim)),
+        owner: Some((launcher.framework, launcher.framework_role)),
         resources: launcher.left.clone(),
         operations,
         waiting: acceptance.waiting(),
         killed: BTreeSet::new(),
         is_for_gang: false,
     };
-    parked::park(leading, parked)
+    held_resources::park(leader, parked)
 }
 
 /// What the next operation does, and what it leaves of the offers.
 fn check(
-    leading: &Leading,
+    leader: &LeaderState,
     step: &Step<'_>,
     acceptance: &Acceptance,
     operation: &Operation,
@@ -172,7 +166,7 @@ fn check(
     volumes: &BTreeSet<(String, String)>,
 ) -> Result<(Conversion, Resources), Rejection> {
     let launcher = &acceptance.launcher;
-    let agent = &leading.agents[launcher.agent];
+    let agent = &leader.agents[launcher.agent];
     if let Err(why) = able(agent, step) {
         let problem = format!("cannot be done: {why}");
         return Err(Rejection::new(
@@ -183,14 +177,14 @@ fn check(
     }
     if let Some(id) = &operation.id {
         let again = before.iter().any(|other| other.id.as_ref() == Some(id));
-        if again || operation_status::is_used(leading, launcher.framework, id) {
+        if again || operation_status::is_used(leader, launcher.framework, id) {
             let problem = format!("is {:?}, the id of an operation that is not acknowledged", id.value);
             return Err(Rejection::new("id", problem, "an id that is new within the framework"));
         }
     }
     let by = By::Framework {
         role: &launcher.role,
-        principal: leading.frameworks[launcher.framework].info.principal.as_deref(),
+        principal: leader.frameworks[launcher.framework].info.principal.as_deref(),
     };
     let conversion = convert::conversion(operation, by, volumes)?;
     let Some(rest) = left.checked_sub(&conversion.consumed) else {
@@ -206,7 +200,7 @@ fn check(
 
 /// Why operations cannot be done on the agent at all.
 fn able(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
-    level::check_at(step, LEVEL, "resources are reserved, and volumes made,")?;
+    feature_level::check_at(step, LEVEL, "resources are reserved, and volumes made,")?;
     if agent.follows_layouts() {
         return Ok(());
     }
@@ -219,19 +213,23 @@ fn able(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
 
 /// The roles and ids of the volumes of an agent.
 fn volumes(agent: &Agent) -> BTreeSet<(String, String)> {
-    agent.converted.iter().filter_map(layout::volume_name).collect()
+    agent
+        .converted
+        .iter()
+        .filter_map(resource_layout::volume_name)
+        .collect()
 }
 
 fn note(volumes: &mut BTreeSet<(String, String)>, conversion: &Conversion) {
     for entry in &conversion.consumed {
-        layout::volume_name(entry).map(|name| volumes.remove(&name));
+        resource_layout::volume_name(entry).map(|name| volumes.remove(&name));
     }
-    volumes.extend(conversion.produced.iter().filter_map(layout::volume_name));
+    volumes.extend(conversion.produced.iter().filter_map(resource_layout::volume_name));
 }
 
 /// The registry has the layout: the resources are what they became.
-pub(crate) fn committed(leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
-    leading.agents[slot].in_flight = false;
+pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
+    leader.agents[slot].in_flight = false;
     match converting {
         Converting::Accept {
             parked,
@@ -239,29 +237,29 @@ pub(crate) fn committed(leading: &mut Leading, step: &mut Step<'_>, slot: AgentS
             left,
             ..
         } => {
-            let is_there = acceptance::release(leading, parked, &mut acceptance);
-            layout::take(leading, step, slot);
-            layout::send(leading, step, slot);
+            let is_there = pending_accept::release(leader, parked, &mut acceptance);
+            resource_layout::take(leader, step, slot);
+            resource_layout::send(leader, step, slot);
             if is_there {
                 acceptance.launcher.left = left;
                 acceptance.launcher.launched = true;
-                accept::go_on(leading, step, acceptance);
+                accept::go_on(leader, step, acceptance);
             }
         }
         Converting::Operator { parked, request } => {
-            parked::unpark(leading, parked);
-            layout::take(leading, step, slot);
-            layout::send(leading, step, slot);
+            held_resources::unpark(leader, parked);
+            resource_layout::take(leader, step, slot);
+            resource_layout::send(leader, step, slot);
             operator::done(step, request);
         }
     }
-    if !leading.agents[slot].in_flight {
-        agents::settled(leading, step, slot);
+    if !leader.agents[slot].in_flight {
+        agents::settled(leader, step, slot);
     }
 }
 
 /// The log refused the layout: nothing has changed. The caller tells who waits for an answer, and settles the agent.
-pub(crate) fn dropped(leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
+pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, converting: Converting) {
     match converting {
         Converting::Accept {
             parked,
@@ -269,12 +267,12 @@ pub(crate) fn dropped(leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlo
             run,
             ..
         } => {
-            if acceptance::release(leading, parked, &mut acceptance) {
+            if pending_accept::release(leader, parked, &mut acceptance) {
                 let message = "the masters could not agree on the operation";
                 for operation in &run {
                     let (framework, state) = (acceptance.launcher.framework, OperationState::OperationDropped);
                     operation_status::undone(
-                        leading,
+                        leader,
                         step,
                         framework,
                         Some(slot),
@@ -283,23 +281,23 @@ pub(crate) fn dropped(leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlo
                         message.to_owned(),
                     );
                 }
-                acceptance::abandon(leading, step, &acceptance, message);
+                pending_accept::abandon(leader, step, &acceptance, message);
             }
         }
         Converting::Operator { parked, .. } => {
-            parked::unpark(leading, parked);
+            held_resources::unpark(leader, parked);
         }
     }
 }
 
 /// What waited in the agent's queue is next.
 pub(crate) fn resume(
-    leading: &mut Leading,
+    leader: &mut LeaderState,
     step: &mut Step<'_>,
     parked: ParkedNumber,
     mut acceptance: Box<Acceptance>,
 ) {
-    if acceptance::release(leading, parked, &mut acceptance) {
-        accept::go_on(leading, step, acceptance);
+    if pending_accept::release(leader, parked, &mut acceptance) {
+        accept::go_on(leader, step, acceptance);
     }
 }

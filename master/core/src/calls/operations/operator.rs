@@ -13,16 +13,16 @@ use proffer_proto::{Rejection, v1};
 
 use super::convert::{self, By};
 use super::{Converting, able, volumes};
-use crate::calls::Leading;
-use crate::calls::pending::{Pending, propose};
+use crate::allocation::held_resources::{self, Parked};
+use crate::allocation::{agent_usage, offers};
+use crate::calls::LeaderState;
+use crate::calls::pending_calls::{Pending, propose};
 use crate::cluster::deferred::{Continuation, Deferred, ResourceOrder};
-use crate::cluster::layout;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::market::parked::{self, Parked};
-use crate::market::{in_use, offers};
+use crate::cluster::resource_layout;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
 
 /// The agent and the operation of a call; `None` for calls about something else.
 pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::AgentId, ResourceOrder)>, Rejection> {
@@ -90,37 +90,37 @@ pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::Agent
 
 impl ResourceOrder {
     /// Begins, or waits until no change of the agent is on its way.
-    pub(crate) fn give(self, leading: &mut Leading, step: &mut Step<'_>, agent: &v1::AgentId) {
-        let Some(&slot) = leading.agent_ids.get(agent) else {
+    pub(crate) fn give(self, leader: &mut LeaderState, step: &mut Step<'_>, agent: &v1::AgentId) {
+        let Some(&slot) = leader.agent_ids.get(agent) else {
             let problem = format!("is {:?}, which names no agent", agent.value);
             let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent").within(self.field);
             return step.effects.answer(self.request, Answer::Rejected(rejection));
         };
-        let state = &mut leading.agents[slot];
+        let state = &mut leader.agents[slot];
         if state.connection().is_none() {
             let message = format!("agent {agent} is away");
             return step.effects.answer(self.request, Answer::Refused(message));
         }
         if state.in_flight {
             let continuation = Continuation::Convert(Box::new(self));
-            return leading.agent_queues.push(slot, Deferred::GoOn(continuation));
+            return leader.agent_queues.push(slot, Deferred::GoOn(continuation));
         }
-        if let Err(why) = able(&leading.agents[slot], step) {
+        if let Err(why) = able(&leader.agents[slot], step) {
             return step.effects.answer(self.request, Answer::Refused(why));
         }
         let request = self.request;
-        if let Err(rejection) = self.begin(leading, step, slot) {
+        if let Err(rejection) = self.begin(leader, step, slot) {
             step.effects.answer(request, Answer::Rejected(rejection));
         }
     }
 
-    fn begin(self, leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlot) -> Result<(), Rejection> {
-        let agent = &leading.agents[slot];
+    fn begin(self, leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot) -> Result<(), Rejection> {
+        let agent = &leader.agents[slot];
         // The fields of the call are called like those of the operation.
         let conversion = convert::conversion(&self.operation, By::Operator, &volumes(agent))?;
-        make_room(leading, step, slot, &conversion.consumed);
-        let agent = &leading.agents[slot];
-        let free = in_use::free(leading, slot);
+        make_room(leader, step, slot, &conversion.consumed);
+        let agent = &leader.agents[slot];
+        let free = agent_usage::free(leader, slot);
         if !free.contains(&conversion.consumed) {
             let problem = format!("needs {}, and not all of it is free", conversion.consumed);
             // The caller is authorized only for the roles that the call names.
@@ -134,7 +134,7 @@ impl ResourceOrder {
             };
             return Err(Rejection::new(self.field, problem, accepted));
         }
-        let layout = layout::after(agent, step, &[&conversion]).ok_or_else(|| {
+        let layout = resource_layout::after(agent, step, &[&conversion]).ok_or_else(|| {
             let problem = "is about what the books of the agent do not hold";
             Rejection::new(self.field, problem, "resources of the agent")
         })?;
@@ -148,33 +148,27 @@ impl ResourceOrder {
             is_for_gang: false,
         };
         let converting = Converting::Operator {
-            parked: parked::park(leading, parked),
+            parked: held_resources::park(leader, parked),
             request: self.request,
         };
-        let change = layout::change(leading, slot, layout);
-        propose(
-            leading,
-            step,
-            change,
-            None,
-            Pending::Convert(slot, Box::new(converting)),
-        );
+        let change = resource_layout::change(leader, slot, layout);
+        propose(leader, step, change, None, Pending::Convert(slot, Box::new(converting)));
         Ok(())
     }
 }
 
 /// Takes offers back until the resources are free, those first that hold some of them.
-fn make_room(leading: &mut Leading, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
-    for number in leading.in_use[slot].offers.clone() {
-        if in_use::free(leading, slot).contains(wanted) {
+fn make_room(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
+    for number in leader.in_use[slot].offers.clone() {
+        if agent_usage::free(leader, slot).contains(wanted) {
             return;
         }
-        let holds = leading
+        let holds = leader
             .offers
             .get(&number)
             .is_some_and(|offer| !offer.resources.common(wanted).is_empty());
         if holds {
-            offers::rescind(leading, step, number);
+            offers::rescind(leader, step, number);
         }
     }
 }

@@ -4,9 +4,9 @@
 //! proposed as one change, so all roles that it names change, or none does. The next order waits for it, and is checked
 //! against the result.
 
-mod answers;
+mod queries;
 mod quota_calls;
-mod violations;
+mod quota_violations;
 mod weights;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -15,20 +15,20 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::v1::master::{Response, response};
 use proffer_proto::{Rejection, registry as wire};
 
-use violations::Violation;
+use quota_violations::Violation;
 
-pub(crate) use answers::{get_quota, get_weights, list};
+pub(crate) use queries::{get_quota, get_weights, list};
 pub(crate) use quota_calls::{of_removal, of_request, of_update};
 pub(crate) use weights::of_call as weights;
 
-use crate::calls::Leading;
-use crate::calls::pending::{Pending, propose};
-use crate::cluster::history;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::level;
-use crate::ground::step::Step;
-use crate::market::quota;
+use crate::allocation::quota;
+use crate::calls::LeaderState;
+use crate::calls::pending_calls::{Pending, propose};
+use crate::cluster::event_recording;
+use crate::state::effect::Answer;
+use crate::state::feature_level;
+use crate::state::input::RequestId;
+use crate::state::step::Step;
 
 /// The level of the registry that introduced quotas and weights.
 const LEVEL: u32 = 3;
@@ -56,24 +56,24 @@ pub(crate) enum Order {
 }
 
 /// An operator's order.
-pub(crate) fn order(leading: &mut Leading, step: &mut Step<'_>, order: Order, request: RequestId) {
-    if let Err(why) = level::check_at(step, LEVEL, "quotas and weights are set") {
+pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: Order, request: RequestId) {
+    if let Err(why) = feature_level::check_at(step, LEVEL, "quotas and weights are set") {
         return step.effects.answer(request, Answer::Refused(why));
     }
-    if leading.roles.in_flight {
-        return leading.roles.queue.push_back((order, request));
+    if leader.roles.in_flight {
+        return leader.roles.queue.push_back((order, request));
     }
-    match carry_out(leading, step, order) {
+    match carry_out(leader, step, order) {
         Ok(Some(body)) => {
-            leading.roles.in_flight = true;
+            leader.roles.in_flight = true;
             let roles = named(&body);
             let kind = match body {
                 Body::SetWeights(_) => "weight-set",
                 _ => "quota-set",
             };
-            let event = history::event(step, kind, history::names(roles.iter().cloned()));
+            let event = event_recording::event(step, kind, event_recording::names(roles.iter().cloned()));
             propose(
-                leading,
+                leader,
                 step,
                 body,
                 Some(Box::new(event)),
@@ -86,7 +86,7 @@ pub(crate) fn order(leading: &mut Leading, step: &mut Step<'_>, order: Order, re
 }
 
 /// What is to be proposed; nothing where all is so already.
-fn carry_out(leading: &Leading, step: &Step<'_>, order: Order) -> Result<Option<Body>, Answer> {
+fn carry_out(leader: &LeaderState, step: &Step<'_>, order: Order) -> Result<Option<Body>, Answer> {
     let known = &step.registry.roles;
     match order {
         Order::Weights(mut weights) => {
@@ -95,7 +95,7 @@ fn carry_out(leading: &Leading, step: &Step<'_>, order: Order) -> Result<Option<
         }
         Order::Quota(order) => {
             order.check_presence(known)?;
-            let violations = violations::violations(leading, step, &order.asked);
+            let violations = quota_violations::violations(leader, step, &order.asked);
             if order.dry_run {
                 return Err(Answer::Response(Box::new(told(violations))));
             }
@@ -143,24 +143,24 @@ fn named(body: &Body) -> Vec<String> {
 }
 
 /// The registry has what was proposed about these roles.
-pub(crate) fn committed(leading: &mut Leading, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
+pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
     step.effects.answer(request, Answer::Accepted);
     for role in roles {
-        quota::tell(leading, step, role);
+        quota::tell(leader, step, role);
     }
     for role in roles {
-        quota::take_back(leading, step, role);
+        quota::take_back(leader, step, role);
     }
-    settled(leading, step);
+    settled(leader, step);
 }
 
 /// No order is on its way any more: the next one is carried out.
-pub(crate) fn settled(leading: &mut Leading, step: &mut Step<'_>) {
-    leading.roles.in_flight = false;
-    while !leading.roles.in_flight
-        && let Some((waiting, request)) = leading.roles.queue.pop_front()
+pub(crate) fn settled(leader: &mut LeaderState, step: &mut Step<'_>) {
+    leader.roles.in_flight = false;
+    while !leader.roles.in_flight
+        && let Some((waiting, request)) = leader.roles.queue.pop_front()
     {
-        order(leading, step, waiting, request);
+        order(leader, step, waiting, request);
     }
 }
 

@@ -9,9 +9,9 @@ use proffer_proto::v1::value;
 use proffer_proto::{Rejection, registry as wire};
 
 use super::{check_role, check_role_once};
-use crate::ground::effect::Answer;
-use crate::ground::registry::Roles;
-use crate::market::quota::usage;
+use crate::allocation::quota::usage;
+use crate::state::effect::Answer;
+use crate::state::registry::Roles;
 
 /// Resources of which there are only whole ones.
 const WHOLE: [&str; 2] = ["ports", "gpus"];

@@ -8,10 +8,10 @@ use proffer_proto::v1::master::response::get_executors;
 use proffer_proto::v1::{self, FrameworkId, TaskState};
 use prost::Message as _;
 
-use super::{Agent, Detail, View, encoded, messages};
-use crate::ground::agent::Phase;
-use crate::ground::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
-use crate::ground::task_record::Record;
+use super::{Agent, Detail, View, encoded_task, messages};
+use crate::state::agent::Phase;
+use crate::state::slots::{AgentSlot, FrameworkSlot, Slot as _, TaskSlot};
+use crate::state::task_record::Record;
 
 /// Most entries are encoded in fewer bytes.
 const ENTRY_BYTES: usize = 512;
@@ -76,18 +76,18 @@ impl Entry {
 impl View {
     /// The visible entries of a list, in its order.
     pub fn entries(&self, list: List) -> Vec<Entry> {
-        let market = &self.market;
+        let allocation = &self.allocation;
         let agents = |is_wanted: fn(&Phase) -> bool| -> Vec<Entry> {
-            let wanted = market.agents.iter().filter(|(_, agent)| is_wanted(&agent.phase));
+            let wanted = allocation.agents.iter().filter(|(_, agent)| is_wanted(&agent.phase));
             wanted.map(|(slot, _)| Entry(Place::Agent(slot))).collect()
         };
         match list {
             List::Tasks | List::UnreachableTasks | List::CompletedTasks => {
-                let frameworks = market.frameworks.iter();
+                let frameworks = allocation.frameworks.iter();
                 frameworks.flat_map(|(slot, _)| self.tasks_of(slot, list)).collect()
             }
             List::Executors => {
-                let agents = market.agents.iter();
+                let agents = allocation.agents.iter();
                 let executors = agents.flat_map(|(slot, agent)| {
                     let count = agent.executors.len() as u32;
                     (0..count).map(move |index| Entry(Place::Executor(slot, index)))
@@ -95,7 +95,7 @@ impl View {
                 executors.filter(|entry| self.shows(*entry)).collect()
             }
             List::Frameworks => {
-                let frameworks = market.frameworks.iter();
+                let frameworks = allocation.frameworks.iter();
                 let visible = frameworks.filter(|(_, framework)| self.filter().shows(&framework.info));
                 visible.map(|(slot, _)| Entry(Place::Framework(slot))).collect()
             }
@@ -107,7 +107,7 @@ impl View {
             List::Agents => agents(|phase| matches!(phase, Phase::Attached(_) | Phase::Disconnected)),
             List::UnreachableAgents => agents(|phase| matches!(phase, Phase::Unreachable { .. })),
             List::RecoveredAgents => {
-                let recovered = market
+                let recovered = allocation
                     .agents
                     .iter()
                     .filter(|(_, agent)| agent.phase == Phase::Recovered);
@@ -118,14 +118,14 @@ impl View {
 
     /// Of the lists of tasks, the part that is a framework's.
     pub(super) fn tasks_of(&self, slot: FrameworkSlot, list: List) -> Vec<Entry> {
-        let framework = &self.market.frameworks[slot];
+        let framework = &self.allocation.frameworks[slot];
         if list == List::CompletedTasks {
             let places = framework.completed.places();
             let entries = places.map(|place| Entry(Place::Ended(slot, place)));
             return entries.filter(|entry| self.shows(*entry)).collect();
         }
         let unreachable = self.unreachable.get_or_init(|| {
-            let tasks = self.market.tasks.iter();
+            let tasks = self.allocation.tasks.iter();
             let unreachable = tasks.filter(|(_, task)| task.state() == TaskState::TaskUnreachable);
             unreachable.map(|(slot, _)| slot).collect()
         });
@@ -144,18 +144,23 @@ impl View {
         if self.visibility.is_everything() {
             return Detail::Full;
         }
-        let (market, filter) = (&self.market, self.filter());
+        let (allocation, filter) = (&self.allocation, self.filter());
         match entry.0 {
             Place::Task(slot) => {
-                let task = &market.tasks[slot];
-                filter.detail(&market.frameworks[task.framework].id, &market.claims[task.claim].role)
+                let task = &allocation.tasks[slot];
+                filter.detail(
+                    &allocation.frameworks[task.framework].id,
+                    &allocation.framework_roles[task.framework_role].role,
+                )
             }
             Place::Ended(slot, _) => {
-                let role = self.record(entry).and_then(|record| encoded::role(record.stored()));
+                let role = self
+                    .record(entry)
+                    .and_then(|record| encoded_task::role(record.stored()));
                 // Only a grant for all roles covers the empty name.
-                filter.detail(&market.frameworks[slot].id, &role.unwrap_or_default())
+                filter.detail(&allocation.frameworks[slot].id, &role.unwrap_or_default())
             }
-            Place::Executor(slot, index) => match market.agents[slot].executors.iter().nth(index as usize) {
+            Place::Executor(slot, index) => match allocation.agents[slot].executors.iter().nth(index as usize) {
                 Some(((framework, _), executor)) => filter.detail(framework, &executor.role),
                 None => Detail::Hidden,
             },
@@ -165,15 +170,17 @@ impl View {
 
     fn record(&self, entry: Entry) -> Option<&Record> {
         match entry.0 {
-            Place::Task(slot) => Some(&self.market.tasks[slot].record),
-            Place::Ended(framework, place) => self.market.frameworks[framework].completed.at(place),
+            Place::Task(slot) => Some(&self.allocation.tasks[slot].record),
+            Place::Ended(framework, place) => self.allocation.frameworks[framework].completed.at(place),
             _ => None,
         }
     }
 
     /// Returns whether a task's record is its message, so that it can be copied without decoding.
     fn is_verbatim(&self, entry: Entry, record: &Record) -> bool {
-        self.visibility.is_everything() || !encoded::has_contents(record.stored()) || self.detail(entry) == Detail::Full
+        self.visibility.is_everything()
+            || !encoded_task::has_contents(record.stored())
+            || self.detail(entry) == Detail::Full
     }
 
     /// The message of an entry of a list of tasks.
@@ -189,7 +196,7 @@ impl View {
         let Place::Executor(slot, index) = entry.0 else {
             return None;
         };
-        let agent = &self.market.agents[slot];
+        let agent = &self.allocation.agents[slot];
         let mut executor = messages::executor_of(agent, agent.executors.values().nth(index as usize)?);
         if self.detail(entry) != Detail::Full {
             redact::executor(&mut executor.executor_info);
@@ -206,7 +213,7 @@ impl View {
     /// The executors of a framework, which may be removed.
     pub fn executors_of(&self, framework: &FrameworkId) -> Vec<Entry> {
         let mut entries = Vec::new();
-        for (slot, agent) in self.market.agents.iter() {
+        for (slot, agent) in self.allocation.agents.iter() {
             let own = agent
                 .executors
                 .keys()
@@ -232,13 +239,14 @@ impl View {
     }
 
     fn is_unchanged(&self, other: &View, entry: Entry) -> bool {
-        let (own, other) = (&self.market, &other.market);
+        let (own, other) = (&self.allocation, &other.allocation);
         let is_same_task = |slot: TaskSlot| is_shared(own.tasks.get(slot), other.tasks.get(slot));
         let is_same_agent = |slot: AgentSlot| is_shared(own.agents.get(slot), other.agents.get(slot));
         match entry.0 {
             Place::Task(slot) => is_same_task(slot),
             Place::Ended(framework, place) => {
-                let [own, other] = [own, other].map(|market| market.frameworks.get(framework)?.completed.at(place));
+                let [own, other] =
+                    [own, other].map(|allocation| allocation.frameworks.get(framework)?.completed.at(place));
                 is_shared(own, other)
             }
             Place::Executor(slot, _) | Place::Recovered(slot) => is_same_agent(slot),

@@ -1,6 +1,6 @@
 //! Applies a [`Visibility`] to messages. Hidden objects are missing. Resources of hidden roles count, without a name.
 
-use proffer_proto::access::Right;
+use proffer_proto::authorization::Right;
 use proffer_proto::permissions::is_shared;
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{self, explain, get_agents, get_frameworks, get_subjects};
@@ -8,9 +8,9 @@ use proffer_proto::v1::{self, FrameworkId, FrameworkInfo, Resource};
 use proffer_proto::{redact, registry as wire, roles};
 
 use super::visibility::{Detail, Visibility};
-use crate::calls::access::served_roles;
-use crate::ground::registry::{Access, Image};
-use crate::market::{Market, wishes};
+use crate::allocation::{Allocation, offer_preferences};
+use crate::calls::authorization::served_roles;
+use crate::state::registry::{Access, RegistrySnapshot};
 
 /// The names in explanations for what the caller may not see.
 const ANOTHER_ROLE: &str = "another role";
@@ -20,16 +20,16 @@ const ANOTHER_FRAMEWORK: &str = "another framework";
 #[derive(Clone, Copy)]
 pub(crate) struct Filter<'a> {
     pub(crate) visibility: &'a Visibility,
-    pub(crate) market: &'a Market,
-    pub(crate) registry: &'a Image,
+    pub(crate) allocation: &'a Allocation,
+    pub(crate) registry: &'a RegistrySnapshot,
     pub(crate) access: &'a Access,
 }
 
 impl<'a> Filter<'a> {
     /// The description of a framework, which may be removed.
     fn info(&self, id: &FrameworkId) -> Option<&'a FrameworkInfo> {
-        let active = self.market.framework_ids.get(id);
-        active.map(|slot| &self.market.frameworks[*slot].info).or_else(|| {
+        let active = self.allocation.framework_ids.get(id);
+        active.map(|slot| &self.allocation.frameworks[*slot].info).or_else(|| {
             let mut removed = self.registry.completed().map(|completed| &completed.info);
             removed.find(|info| info.id.as_ref() == Some(id))
         })
@@ -51,15 +51,15 @@ impl<'a> Filter<'a> {
     /// A framework is visible to its owner, and to callers with a role that it has, still has tasks in, or serves.
     pub(crate) fn shows(&self, info: &FrameworkInfo) -> bool {
         let visibility = self.visibility;
-        let slot = info.id.as_ref().and_then(|id| self.market.framework_ids.get(id));
+        let slot = info.id.as_ref().and_then(|id| self.allocation.framework_ids.get(id));
         let mut claimed = slot
             .into_iter()
-            .flat_map(|slot| self.market.frameworks[*slot].claims.keys());
+            .flat_map(|slot| self.allocation.frameworks[*slot].framework_roles.keys());
         let shows = |role: &String| visibility.lists(role) || visibility.owns(info.principal(), role);
         visibility.lists_all()
             || visibility.owns_framework(info)
             || claimed.any(shows)
-            || wishes::roles_of(info).iter().any(shows)
+            || offer_preferences::roles_of(info).iter().any(shows)
             || visibility.grants().overlaps(&self.served(info))
     }
 
@@ -124,7 +124,7 @@ impl<'a> Filter<'a> {
             return;
         }
         let reads = |role: &String| visibility.detail(role) == Detail::Full;
-        if !wishes::roles_of(info).iter().all(reads) {
+        if !offer_preferences::roles_of(info).iter().all(reads) {
             info.webui_url = info.webui_url.as_deref().map(redact::uri);
         }
         let principal = info.principal().to_owned();
@@ -168,7 +168,7 @@ impl<'a> Filter<'a> {
             (None, Some(info)) if right == Right::List && !is_shared(info) => self.shows(info),
             // It may be about any role of the framework.
             (None, Some(info)) => {
-                let own = wishes::roles_of(info);
+                let own = offer_preferences::roles_of(info);
                 let mut roles = own.iter().map(String::as_str).chain(self.served(info)).peekable();
                 roles.peek().is_some() && roles.all(|role| self.may_on_workload(right, id, role))
             }
@@ -229,8 +229,8 @@ impl<'a> Filter<'a> {
     }
 
     /// Removes other roles and frameworks from the explanation of a visible claim.
-    pub(crate) fn explanation(&self, claim: &mut explain::Claim) {
-        for reason in &mut claim.reasons {
+    pub(crate) fn explanation(&self, framework_role: &mut explain::FrameworkRole) {
+        for reason in &mut framework_role.reasons {
             self.anonymize(&mut reason.largest);
             if let Some(role) = reason.role.as_mut().filter(|role| !self.visibility.knows(role)) {
                 ANOTHER_ROLE.clone_into(role);

@@ -50,8 +50,8 @@ pub(super) fn tasks(view: &View) -> GetTasks {
 /// What schedulers have published, each with its role.
 pub(super) fn subjects(view: &View) -> GetSubjects {
     let mut subjects = Vec::new();
-    for (_, framework) in view.market.frameworks.iter() {
-        let role = framework.claims.keys().next();
+    for (_, framework) in view.allocation.frameworks.iter() {
+        let role = framework.framework_roles.keys().next();
         subjects.extend(framework.subjects.iter().map(|published| {
             let mut subject = (*published.subject).clone();
             subject.role = subject.role.or_else(|| role.cloned());

@@ -7,14 +7,14 @@ use proffer_proto::v1::{Resource, TimeInfo, value};
 use proffer_proto::{link, registry as wire, secrets};
 
 use super::View;
-use super::sums::{self, Sums};
+use super::role_usage::{self, Sums};
+use crate::allocation::{Allocation, offers};
 use crate::cluster::drain;
-use crate::ground::agent::Agent;
-use crate::ground::executor::Executor;
-use crate::ground::framework;
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::time::Timestamp;
-use crate::market::{Market, offers};
+use crate::state::agent::Agent;
+use crate::state::executor::Executor;
+use crate::state::framework;
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::time::Timestamp;
 
 fn time(at: Timestamp) -> TimeInfo {
     TimeInfo {
@@ -24,15 +24,16 @@ fn time(at: Timestamp) -> TimeInfo {
 
 impl View {
     pub(super) fn agent_message(&self, slot: AgentSlot) -> get_agents::Agent {
-        let mut message = agent_holding(&self.market, slot, self.tally().of_agent(slot).held.clone());
+        let mut message = agent_holding(&self.allocation, slot, self.tally().of_agent(slot).held.clone());
         self.filter().agent(&mut message);
         message
     }
 
     pub(super) fn framework_message(&self, slot: FrameworkSlot) -> get_frameworks::Framework {
-        let claims = self.market.frameworks[slot].claims.values();
-        let held = claims.map(|claim| (*claim, &self.tally().of_claim(*claim).held));
-        let mut message = framework_holding(&self.market, slot, sums::allocated(&self.market, held));
+        let framework_roles = self.allocation.frameworks[slot].framework_roles.values();
+        let held = framework_roles
+            .map(|framework_role| (*framework_role, &self.tally().of_framework_role(*framework_role).held));
+        let mut message = framework_holding(&self.allocation, slot, role_usage::allocated(&self.allocation, held));
         self.filter().framework(&mut message);
         message
     }
@@ -49,20 +50,26 @@ impl View {
 }
 
 /// An agent, without a view.
-pub(crate) fn agent_of(market: &Market, slot: AgentSlot) -> get_agents::Agent {
-    let tasks = market.agents[slot].tasks.iter().map(|task| &market.tasks[*task]);
-    agent_holding(market, slot, sums::held_by(market, tasks))
+pub(crate) fn agent_of(allocation: &Allocation, slot: AgentSlot) -> get_agents::Agent {
+    let tasks = allocation.agents[slot]
+        .tasks
+        .iter()
+        .map(|task| &allocation.tasks[*task]);
+    agent_holding(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
 /// A framework, without a view.
-pub(crate) fn framework_of(market: &Market, slot: FrameworkSlot) -> get_frameworks::Framework {
-    let tasks = market.frameworks[slot].tasks.iter().map(|task| &market.tasks[task]);
-    framework_holding(market, slot, sums::held_by(market, tasks))
+pub(crate) fn framework_of(allocation: &Allocation, slot: FrameworkSlot) -> get_frameworks::Framework {
+    let tasks = allocation.frameworks[slot]
+        .tasks
+        .iter()
+        .map(|task| &allocation.tasks[task]);
+    framework_holding(allocation, slot, role_usage::held_by(allocation, tasks))
 }
 
-fn agent_holding(market: &Market, slot: AgentSlot, held: Resources) -> get_agents::Agent {
-    let agent = &market.agents[slot];
-    let sums = Sums::of_agent(market, slot, agent, held);
+fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> get_agents::Agent {
+    let agent = &allocation.agents[slot];
+    let sums = Sums::of_agent(allocation, slot, agent, held);
     let drain = drain::info(&agent.standing);
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
@@ -113,10 +120,10 @@ fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource;
     .map(scalar)
 }
 
-fn framework_holding(market: &Market, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
-    let framework = &market.frameworks[slot];
-    let sums = Sums::of_framework(market, slot, framework, held);
-    let bidder = &market.bidders[slot];
+fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
+    let framework = &allocation.frameworks[slot];
+    let sums = Sums::of_framework(allocation, slot, framework, held);
+    let bidder = &allocation.bidders[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {
         framework_info: framework.info.clone(),
@@ -128,7 +135,7 @@ fn framework_holding(market: &Market, slot: FrameworkSlot, held: Resources) -> g
         offers: bidder
             .offers
             .iter()
-            .map(|number| offers::wire(market, *number, &market.offers[number]))
+            .map(|number| offers::wire(allocation, *number, &allocation.offers[number]))
             .collect(),
         allocated_resources: sums.allocated.to_wire(),
         offered_resources: sums.offered.to_wire(),

@@ -5,14 +5,14 @@
 //!
 //! A view has a [`Visibility`]. Its lists, messages and rows hold only what that allows, so every caller reads through the same code.
 
-mod encoded;
+mod encoded_task;
 mod entries;
 mod filter;
 mod lists;
 mod messages;
+mod role_usage;
 mod rows;
-mod sums;
-mod tally;
+mod task_totals;
 mod visibility;
 
 use std::collections::BTreeSet;
@@ -26,20 +26,20 @@ use proffer_proto::{Rejection, redact, v1};
 pub use entries::{Entry, List};
 pub(crate) use filter::Filter;
 pub(crate) use messages::{agent_of, framework_of};
-pub use rows::{Agent, AgentState, Claim, Framework, Offer, Task};
-use tally::Tally;
+pub use rows::{Agent, AgentState, Framework, FrameworkRole, Offer, Task};
+use task_totals::Tally;
 pub(crate) use visibility::Detail;
 pub use visibility::Visibility;
 
-use crate::calls::{Leading, roles};
+use crate::allocation::{Allocation, revocable};
+use crate::calls::{LeaderState, roles};
 use crate::cluster::{maintenance, operation_status};
-use crate::ground::agent::Phase;
-use crate::ground::config::Config;
-use crate::ground::history::{self, History};
-use crate::ground::registry::{Access, Image, Registry};
-use crate::ground::slots::TaskSlot;
-use crate::ground::time::Timestamp;
-use crate::market::{Market, revocable};
+use crate::state::agent::Phase;
+use crate::state::config::Config;
+use crate::state::event_history::{self, History};
+use crate::state::registry::{Access, Registry, RegistrySnapshot};
+use crate::state::slots::TaskSlot;
+use crate::state::time::Timestamp;
 
 /// What a leader knows beside the cluster.
 pub(crate) struct Known<'a> {
@@ -53,8 +53,8 @@ pub(crate) struct Known<'a> {
 #[derive(Debug, Clone)]
 pub struct View {
     visibility: Visibility,
-    market: Arc<Market>,
-    registry: Arc<Image>,
+    allocation: Arc<Allocation>,
+    registry: Arc<RegistrySnapshot>,
     access: Arc<Access>,
     version: String,
     master_info: Option<v1::MasterInfo>,
@@ -67,11 +67,11 @@ pub struct View {
 }
 
 impl View {
-    pub(crate) fn new(leading: &Leading, step: &Known<'_>) -> Self {
+    pub(crate) fn new(leader: &LeaderState, step: &Known<'_>) -> Self {
         let config = step.config;
         View {
             visibility: Visibility::everything(),
-            market: Arc::new(leading.picture()),
+            allocation: Arc::new(leader.picture()),
             registry: Arc::new(step.registry.image()),
             access: step.registry.access.clone(),
             version: config.version.clone(),
@@ -101,14 +101,14 @@ impl View {
     fn filter(&self) -> Filter<'_> {
         Filter {
             visibility: &self.visibility,
-            market: &self.market,
+            allocation: &self.allocation,
             registry: &self.registry,
             access: &self.access,
         }
     }
 
     fn tally(&self) -> &Tally {
-        self.tally.get_or_init(|| Tally::of(&self.market))
+        self.tally.get_or_init(|| Tally::of(&self.allocation))
     }
 
     /// When it was made.
@@ -118,7 +118,7 @@ impl View {
 
     /// When the master was elected that made it.
     pub fn elected(&self) -> Timestamp {
-        self.market.elected
+        self.allocation.elected
     }
 
     /// What the master says of itself.
@@ -148,7 +148,7 @@ impl View {
         let filter = self.filter();
         self.history.answer(call, |number, event| {
             let detail = filter.event(event);
-            let mut event = (detail != Detail::Hidden).then(|| history::to_wire(number, event))?;
+            let mut event = (detail != Detail::Hidden).then(|| event_history::to_wire(number, event))?;
             if detail == Detail::Redacted {
                 event.message = event.message.as_deref().map(redact::text);
             }
@@ -158,7 +158,7 @@ impl View {
 
     /// What is missing in the answer to a call because some agents have not come back since the election.
     pub fn incomplete(&self, kind: Type) -> Option<response::Incomplete> {
-        incomplete(&self.market).filter(|_| tells_of_agents(kind))
+        incomplete(&self.allocation).filter(|_| tells_of_agents(kind))
     }
 
     /// The whole cluster.
@@ -173,7 +173,7 @@ impl View {
 
     /// The calls that change nothing.
     fn plain(&self, kind: Type) -> Result<Response, Rejection> {
-        let (market, filter) = (&*self.market, self.filter());
+        let (allocation, filter) = (&*self.allocation, self.filter());
         let of = |kind: response::Type| Response {
             r#type: Some(kind as i32),
             ..Response::default()
@@ -196,7 +196,7 @@ impl View {
                 get_master: Some(response::GetMaster {
                     master_info: self.master_info.clone(),
                     start_time: None,
-                    elected_time: Some(market.elected.as_secs_f64()),
+                    elected_time: Some(allocation.elected.as_secs_f64()),
                 }),
                 ..of(response::Type::GetMaster)
             },
@@ -221,7 +221,7 @@ impl View {
                 ..of(response::Type::GetTasks)
             },
             Type::GetOperations => {
-                let mut operations = operation_status::list(market);
+                let mut operations = operation_status::list(allocation);
                 operations.retain(|operation| filter.shows_operation(operation));
                 Response {
                     get_operations: Some(response::GetOperations { operations }),
@@ -233,7 +233,7 @@ impl View {
                 ..of(response::Type::GetRoles)
             },
             Type::GetQuota => {
-                let mut quota = roles::get_quota(market, self.registry.roles());
+                let mut quota = roles::get_quota(allocation, self.registry.roles());
                 filter.quota(&mut quota);
                 Response {
                     get_quota: Some(quota),
@@ -251,7 +251,7 @@ impl View {
                 }
             }
             Type::GetLoans => {
-                let mut loans = revocable::status(market);
+                let mut loans = revocable::status(allocation);
                 filter.loans(&mut loans);
                 Response {
                     get_loans: Some(loans),
@@ -269,7 +269,7 @@ impl View {
                 ..of(response::Type::GetMaintenanceSchedule)
             },
             Type::GetMaintenanceStatus => {
-                let mut status = maintenance::status(market, &self.registry.maintenance());
+                let mut status = maintenance::status(allocation, &self.registry.maintenance());
                 for machine in &mut status.draining_machines {
                     machine.statuses.retain(|status| filter.shows_id(&status.framework_id));
                 }
@@ -329,9 +329,9 @@ fn tells_of_agents(kind: Type) -> bool {
 }
 
 /// What is missing while some agents have not come back since the election.
-pub(crate) fn incomplete(market: &Market) -> Option<response::Incomplete> {
+pub(crate) fn incomplete(allocation: &Allocation) -> Option<response::Incomplete> {
     let (mut missing, mut all) = (0, 0);
-    for (_, agent) in market.agents.iter() {
+    for (_, agent) in allocation.agents.iter() {
         missing += u32::from(agent.phase == Phase::Recovered);
         all += u32::from(agent.unreachable_since().is_none());
     }

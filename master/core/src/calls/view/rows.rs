@@ -5,28 +5,32 @@ use proffer_proto::v1::master::response::{get_agents, get_frameworks};
 use proffer_proto::v1::{self, TaskState};
 
 use super::{Entry, List, View};
+use crate::allocation::offers;
 use crate::cluster::drain;
-use crate::ground::numbers::OfferNumber;
-use crate::ground::slots::{AgentSlot, ClaimSlot, FrameworkSlot, TaskSlot};
-use crate::ground::time::Timestamp;
-use crate::ground::{agent, framework, task};
-use crate::market::offers;
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
+use crate::state::time::Timestamp;
+use crate::state::{agent, framework, task};
 
 impl View {
     /// The agents, also those that are away.
     pub fn agents(&self) -> impl Iterator<Item = Agent<'_>> {
-        self.market.agents.iter().map(|(slot, _)| self.agent_at(slot))
+        self.allocation.agents.iter().map(|(slot, _)| self.agent_at(slot))
     }
 
     /// The frameworks that are not removed.
     pub fn frameworks(&self) -> impl Iterator<Item = Framework<'_>> {
-        let all = self.market.frameworks.iter().map(|(slot, _)| self.framework_at(slot));
+        let all = self
+            .allocation
+            .frameworks
+            .iter()
+            .map(|(slot, _)| self.framework_at(slot));
         all.filter(|framework| self.filter().shows(framework.info()))
     }
 
     /// A framework that is not removed.
     pub fn framework(&self, id: &v1::FrameworkId) -> Option<Framework<'_>> {
-        let slot = self.market.framework_ids.get(id)?;
+        let slot = self.allocation.framework_ids.get(id)?;
         Some(self.framework_at(*slot)).filter(|framework| self.filter().shows(framework.info()))
     }
 
@@ -39,19 +43,19 @@ impl View {
 
     /// The tasks that are not forgotten: those that have ended only until that is acknowledged.
     pub fn tasks(&self) -> impl Iterator<Item = Task<'_>> {
-        self.market.tasks.iter().filter_map(|(slot, _)| self.task_at(slot))
+        self.allocation.tasks.iter().filter_map(|(slot, _)| self.task_at(slot))
     }
 
     /// The offers that are not answered, oldest first.
     pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
-        let offers = self.market.offers.iter();
+        let offers = self.allocation.offers.iter();
         offers.filter_map(|(number, _)| self.offer_at(*number))
     }
 
     /// The roles that a framework has or of which an operator set something, as GET_ROLES tells of them.
     pub fn roles(&self) -> Vec<v1::Role> {
-        let held = |claim| &self.tally().of_claim(claim).held;
-        let mut roles = crate::calls::roles::list(&self.market, self.registry.roles(), held);
+        let held = |framework_role| &self.tally().of_framework_role(framework_role).held;
+        let mut roles = crate::calls::roles::list(&self.allocation, self.registry.roles(), held);
         roles.retain_mut(|role| self.filter().role(role));
         roles
     }
@@ -60,7 +64,7 @@ impl View {
         Agent {
             view: self,
             slot,
-            agent: &self.market.agents[slot],
+            agent: &self.allocation.agents[slot],
         }
     }
 
@@ -68,28 +72,31 @@ impl View {
         Framework {
             view: self,
             slot,
-            framework: &self.market.frameworks[slot],
+            framework: &self.allocation.frameworks[slot],
         }
     }
 
-    fn shows_claim(&self, slot: ClaimSlot) -> bool {
+    fn shows_framework_role(&self, slot: FrameworkRoleSlot) -> bool {
         self.visibility.lists_all() || {
-            let claim = &self.market.claims[slot];
-            self.filter()
-                .shows_role(&self.market.frameworks[claim.framework].id, &claim.role)
+            let framework_role = &self.allocation.framework_roles[slot];
+            self.filter().shows_role(
+                &self.allocation.frameworks[framework_role.framework].id,
+                &framework_role.role,
+            )
         }
     }
 
     /// `None` if the task is hidden.
     fn task_at(&self, slot: TaskSlot) -> Option<Task<'_>> {
-        let task = &self.market.tasks[slot];
-        self.shows_claim(task.claim).then_some(Task { view: self, slot, task })
+        let task = &self.allocation.tasks[slot];
+        self.shows_framework_role(task.framework_role)
+            .then_some(Task { view: self, slot, task })
     }
 
     /// `None` if the offer is hidden.
     fn offer_at(&self, number: OfferNumber) -> Option<Offer<'_>> {
-        let offer = &self.market.offers[&number];
-        self.shows_claim(offer.claim).then_some(Offer {
+        let offer = &self.allocation.offers[&number];
+        self.shows_framework_role(offer.framework_role).then_some(Offer {
             view: self,
             number,
             offer,
@@ -184,7 +191,7 @@ impl<'a> Agent<'a> {
 
     /// What is offered or in use.
     pub fn used(self) -> &'a Resources {
-        &self.view.market.in_use[self.slot].used
+        &self.view.allocation.in_use[self.slot].used
     }
 
     /// What is in offers that are not answered.
@@ -194,7 +201,7 @@ impl<'a> Agent<'a> {
 
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.market.in_use[self.slot].offers.iter();
+        let numbers = self.view.allocation.in_use[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
@@ -253,7 +260,7 @@ impl<'a> Framework<'a> {
 
     /// Whether it is offered less than its share: it held offers that others waited for, or reads its events too slowly.
     pub fn is_held_back(self) -> bool {
-        let trust = &self.view.market.bidders[self.slot].trust;
+        let trust = &self.view.allocation.bidders[self.slot].trust;
         self.framework.is_behind || trust.last_until().is_some()
     }
 
@@ -274,20 +281,20 @@ impl<'a> Framework<'a> {
     }
 
     /// Its roles, also those that it left and still has something of.
-    pub fn claims(self) -> impl Iterator<Item = Claim<'a>> {
-        let claims = self.framework.claims.values();
-        claims
-            .filter(move |slot| self.view.shows_claim(**slot))
-            .map(move |slot| Claim {
+    pub fn framework_roles(self) -> impl Iterator<Item = FrameworkRole<'a>> {
+        let framework_roles = self.framework.framework_roles.values();
+        framework_roles
+            .filter(move |slot| self.view.shows_framework_role(**slot))
+            .map(move |slot| FrameworkRole {
                 view: self.view,
                 slot: *slot,
-                claim: &self.view.market.claims[*slot],
+                framework_role: &self.view.allocation.framework_roles[*slot],
             })
     }
 
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.market.bidders[self.slot].offers.iter();
+        let numbers = self.view.allocation.bidders[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 
@@ -318,36 +325,36 @@ impl<'a> Framework<'a> {
 
 /// One role of one framework.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim<'a> {
+pub struct FrameworkRole<'a> {
     view: &'a View,
-    slot: ClaimSlot,
-    claim: &'a framework::Claim,
+    slot: FrameworkRoleSlot,
+    framework_role: &'a framework::FrameworkRole,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> FrameworkRole<'a> {
     /// The role.
     pub fn role(self) -> &'a str {
-        &self.claim.role
+        &self.framework_role.role
     }
 
     /// Whether the framework has the role now.
     pub fn is_subscribed(self) -> bool {
-        self.claim.subscribed
+        self.framework_role.subscribed
     }
 
     /// Whether the framework wants no offers for it.
     pub fn is_suppressed(self) -> bool {
-        self.claim.suppressed
+        self.framework_role.suppressed
     }
 
     /// How many of its tasks have not ended.
     pub fn active_tasks(self) -> u64 {
-        self.view.tally().of_claim(self.slot).active
+        self.view.tally().of_framework_role(self.slot).active
     }
 
     /// How many of them run.
     pub fn running_tasks(self) -> u64 {
-        self.view.tally().of_claim(self.slot).running
+        self.view.tally().of_framework_role(self.slot).running
     }
 }
 
@@ -382,7 +389,7 @@ impl<'a> Task<'a> {
 
     /// The role whose resources it has.
     pub fn role(self) -> &'a str {
-        &self.view.market.claims[self.task.claim].role
+        &self.view.allocation.framework_roles[self.task.framework_role].role
     }
 
     /// What it was launched with.
@@ -412,7 +419,7 @@ pub struct Offer<'a> {
 impl<'a> Offer<'a> {
     /// Its id.
     pub fn id(self) -> v1::OfferId {
-        offers::id(&self.view.market, self.number)
+        offers::id(&self.view.allocation, self.number)
     }
 
     /// To whom it is made.
@@ -422,7 +429,7 @@ impl<'a> Offer<'a> {
 
     /// For which of its roles.
     pub fn role(self) -> &'a str {
-        &self.view.market.claims[self.offer.claim].role
+        &self.view.allocation.framework_roles[self.offer.framework_role].role
     }
 
     /// Whose resources are offered.

@@ -2,14 +2,14 @@
 
 use std::hash::{Hash, Hasher};
 
-use proffer_proto::access::{Grant, Grants, Right};
+use proffer_proto::authorization::{Grant, Grants, Right};
 use proffer_proto::permissions::{ALL, covers};
 use proffer_proto::v1::FrameworkInfo;
 
-use crate::calls::access::Powers;
-use crate::ground::caller::Caller;
-use crate::ground::registry::Access;
-use crate::market::wishes;
+use crate::allocation::offer_preferences;
+use crate::calls::authorization::Permissions;
+use crate::state::caller::Caller;
+use crate::state::registry::Access;
 
 /// The permissions that decide what an answer shows. Callers with equal visibility get equal answers, and so can share them.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,9 +45,9 @@ impl Visibility {
 
     /// The visibility of a caller with its present permissions.
     pub fn of(access: &Access, caller: &Caller) -> Self {
-        match Powers::of(access, caller) {
+        match Permissions::of(access, caller) {
             powers if powers.may_all(Right::Read) => Self::everything(),
-            Powers::Of(principal) => {
+            Permissions::Of(principal) => {
                 let owner = principal.grants.has(Right::Run).then(|| principal.name.clone());
                 Self::new(|right| principal.grants.roles(right).collect(), owner)
             }
@@ -98,7 +98,7 @@ impl Visibility {
     /// Returns whether a framework is the caller's own in each of its roles.
     pub(super) fn owns_framework(&self, info: &FrameworkInfo) -> bool {
         let may_run = |role: &String| self.grants.may(Right::Run, role);
-        self.owner.as_deref() == Some(info.principal()) && wishes::roles_of(info).iter().all(may_run)
+        self.owner.as_deref() == Some(info.principal()) && offer_preferences::roles_of(info).iter().all(may_run)
     }
 
     /// The detail of the tasks and executors of a role, in another principal's framework.

@@ -9,9 +9,9 @@
 //!
 //! The tasks that an agent lists when it registers are the whole truth about its tasks.
 
-mod absence;
-mod callers;
-mod credentials;
+mod access_policy;
+mod certificates;
+mod disconnection;
 mod registration;
 mod removal;
 mod timeout;
@@ -19,20 +19,20 @@ mod timeout;
 use proffer_proto::registry::change::Body;
 use proffer_proto::{registry as wire, v1};
 
+use crate::allocation::{self, agent_usage, offers, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, RETRY, propose};
 use crate::cluster::{Cluster, drain, operation_status};
-use crate::ground::agent::{Agent, Phase};
-use crate::ground::agent_info::Known;
-use crate::ground::input::ConnectionId;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
-use crate::market::{self, in_use, offers, quota};
+use crate::state::agent::{Agent, Phase};
+use crate::state::agent_info::Known;
+use crate::state::input::ConnectionId;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
 
-pub(crate) use absence::{away_too_long, disconnected, heard, ping, unreachable};
-pub(crate) use callers::tell as tell_of_callers;
+pub(crate) use access_policy::tell as tell_of_callers;
+pub(crate) use disconnection::{away_too_long, disconnected, heard, ping, unreachable};
 pub(crate) use registration::{Origin, Registration, admitted, close, register, returned};
 pub(crate) use removal::{gone, leave, left, mark_gone};
 pub(crate) use timeout::Attendance;
@@ -52,11 +52,11 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         let mut agent = Agent::new(id.clone(), Known::from(known.clone()), phase, admitted);
         agent.standing = known.standing.unwrap_or_default();
         agent.set_layout(known.layout.as_ref());
-        let slot = market::add_agent(cluster, agent);
+        let slot = allocation::add_agent(cluster, agent);
         if away {
             // It counts in what the cluster has, so that shares do not change with every agent that comes back.
-            market::describe_agent(cluster, slot);
-            in_use::refresh(cluster, slot);
+            allocation::describe_agent(cluster, slot);
+            agent_usage::refresh(cluster, slot);
             timeout::expect(cluster, step, slot, recorded.get(id).copied());
         }
         drain::resume(cluster, step, slot);
@@ -70,9 +70,9 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     }
     cluster.agents[slot].disk_full = is_full;
     if is_full {
-        market::agent_left(cluster, step, slot);
+        allocation::agent_left(cluster, step, slot);
     } else {
-        market::agent_came_back(cluster, slot);
+        allocation::agent_came_back(cluster, slot);
         cluster.gangs.touch(slot);
     }
 }
@@ -94,7 +94,7 @@ pub(crate) fn resize(
         return;
     }
     if let Err(rejection) = registration::declared(&resources) {
-        absence::detach(cluster, step, slot);
+        disconnection::detach(cluster, step, slot);
         let message = rejection.within("resources.total").to_string();
         registration::refuse(cluster, step, connection, message, false);
         return;
@@ -120,20 +120,20 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     agent.count_total();
     let shrunk = !agent.total.contains(&before);
     if let Phase::Attached(_) = agent.phase {
-        market::describe_agent(cluster, slot);
+        allocation::describe_agent(cluster, slot);
     }
     if shrunk {
         offers::rescind_agent(cluster, step, slot);
     }
     quota::weigh(cluster, step, slot);
-    in_use::refresh(cluster, slot);
+    agent_usage::refresh(cluster, slot);
     settled(cluster, step, slot);
 }
 
 /// A change was refused by the log. An agent that is away is looked at again soon.
 pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     match cluster.agents[slot].phase {
-        Phase::Attached(_) => market::agent_came_back(cluster, slot),
+        Phase::Attached(_) => allocation::agent_came_back(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
             cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
         }

@@ -4,20 +4,20 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::resources::Resources;
 use proffer_proto::{Rejection, ids, link, registry as wire, v1};
 
-use super::{absence, callers, credentials, removal, timeout};
+use super::{access_policy, certificates, disconnection, removal, timeout};
+use crate::allocation::{self, agent_usage, evacuation, quota};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::cluster::{Cluster, drain, executors, layout, maintenance, tasks};
-use crate::ground::agent::{Agent, Link, Phase};
-use crate::ground::agent_info::Known;
-use crate::ground::changes::Noted;
-use crate::ground::config::PlantedBug;
-use crate::ground::effect::Effect;
-use crate::ground::input::ConnectionId;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::timers::Timer;
-use crate::market::{self, in_use, leaving, quota};
+use crate::cluster::{Cluster, drain, executors, maintenance, resource_layout, tasks};
+use crate::state::agent::{Agent, Link, Phase};
+use crate::state::agent_info::Known;
+use crate::state::change_tracking::Noted;
+use crate::state::config::PlantedBug;
+use crate::state::effect::Effect;
+use crate::state::input::ConnectionId;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::timers::Timer;
 
 /// The version of the link protocol that is spoken here.
 const PROTOCOL: u32 = 1;
@@ -50,7 +50,7 @@ pub(crate) fn register(
     if let Some(known) = cluster.connections.get(&connection) {
         // A second Register on one stream breaks the protocol: the stream ends.
         if let Some(slot) = *known {
-            absence::detach(cluster, step, slot);
+            disconnection::detach(cluster, step, slot);
         }
         let rejection = Rejection::new("register", "was sent twice on one stream", "one Register, first");
         refuse(cluster, step, connection, rejection.to_string(), false);
@@ -155,7 +155,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         refuse(cluster, step, connection, message, true);
         return;
     }
-    if let Err(message) = credentials::check(cluster, step, &id, &registration) {
+    if let Err(message) = certificates::check(cluster, step, &id, &registration) {
         refuse(cluster, step, connection, message, false);
         return;
     }
@@ -187,7 +187,7 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     let change = wire::AdmitAgent {
         agent: info.clone(),
         at_ms: step.now.as_millis_i64(),
-        credential: credentials::to_admit(step, &registration),
+        credential: certificates::to_admit(step, &registration),
     };
     propose(
         cluster,
@@ -205,7 +205,7 @@ pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration:
     if let Some(known) = step.registry.agents.get(&id) {
         agent.lineage = known.admitted_ms;
     }
-    let slot = market::add_agent(cluster, agent);
+    let slot = allocation::add_agent(cluster, agent);
     if cluster.connections.contains_key(&registration.connection) {
         attach(cluster, step, slot, registration);
     } else {
@@ -226,13 +226,13 @@ fn come_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regist
         return;
     }
     if let Some(old) = cluster.agents[slot].connection() {
-        absence::detach(cluster, step, slot);
+        disconnection::detach(cluster, step, slot);
         close(cluster, step, old);
     }
     let agent = &mut cluster.agents[slot];
     let unreachable = agent.unreachable_since().is_some();
     let known = step.registry.agents.get(&agent.id).map(|known| &known.info);
-    let credential = credentials::to_bind(step, &agent.id, &registration);
+    let credential = certificates::to_bind(step, &agent.id, &registration);
     let changed = known != Some(&registration.register.agent) || credential.is_some();
     let change = if unreachable {
         Body::MarkReachable(wire::MarkReachable {
@@ -264,7 +264,7 @@ pub(crate) fn returned(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSl
     if cluster.connections.contains_key(&registration.connection) {
         come_back(cluster, step, slot, Box::new(registration));
     } else {
-        absence::await_return(cluster, step, slot);
+        disconnection::await_return(cluster, step, slot);
     }
     if !cluster.agents[slot].in_flight {
         super::settled(cluster, step, slot);
@@ -304,19 +304,19 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     agent.set_address(from.address);
     agent.boot_id = register.boot_id;
     agent.capabilities = register.capabilities;
-    market::describe_agent(cluster, slot);
+    allocation::describe_agent(cluster, slot);
     quota::heard(cluster, slot);
     tell_registered(step, connection, cluster.agents[slot].id.clone());
     timeout::attached(cluster, step, slot);
     // Before anything is launched that strangers must not reach.
-    callers::tell(cluster, step, slot, &[]);
-    layout::send(cluster, step, slot);
+    access_policy::tell(cluster, step, slot, &[]);
+    resource_layout::send(cluster, step, slot);
     let unknown = executors::relist(cluster, slot, register.executors);
     tasks::relist(cluster, step, slot, register.tasks, was_unreachable, unknown);
     quota::weigh(cluster, step, slot);
-    in_use::refresh(cluster, slot);
-    market::agent_came_back(cluster, slot);
+    agent_usage::refresh(cluster, slot);
+    allocation::agent_came_back(cluster, slot);
     drain::resume(cluster, step, slot);
     maintenance::place(cluster, step, slot);
-    leaving::touch(cluster, slot);
+    evacuation::touch(cluster, slot);
 }

@@ -6,18 +6,18 @@ use proffer_proto::v1::{self, TaskState};
 use proffer_proto::{Rejection, registry as wire};
 
 use super::registration;
+use crate::allocation::inverse_offers::{self, About};
+use crate::allocation::{self, evacuation};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{self, Proposal, propose};
-use crate::cluster::{Cluster, acceptance, drain, executors, maintenance, operation_status, tasks};
-use crate::ground::changes::Noted;
-use crate::ground::effect::Answer;
-use crate::ground::input::{ConnectionId, RequestId};
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::timers::Timer;
-use crate::ground::{events, send};
-use crate::market::inverse_offers::{self, About};
-use crate::market::{self, leaving};
+use crate::cluster::{Cluster, drain, executors, maintenance, operation_status, pending_accept, tasks};
+use crate::state::change_tracking::Noted;
+use crate::state::effect::Answer;
+use crate::state::input::{ConnectionId, RequestId};
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::timers::Timer;
+use crate::state::{scheduler_events, send};
 
 /// An operator says that an agent is gone for good, or said so when it began to drain it.
 pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, request: Option<RequestId>) {
@@ -87,7 +87,7 @@ pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     let change = wire::RemoveAgent {
         agent_id: agent.id.clone(),
     };
-    market::agent_left(cluster, step, slot);
+    allocation::agent_left(cluster, step, slot);
     propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
 }
 
@@ -107,9 +107,9 @@ pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
 
 /// Removes an agent that the registry does not hold any more, with all that was on it.
 fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::End) {
-    market::agent_left(cluster, step, slot);
-    acceptance::give_up_waiting(cluster, step, slot);
-    leaving::forget_agent(cluster, step, slot);
+    allocation::agent_left(cluster, step, slot);
+    pending_accept::give_up_waiting(cluster, step, slot);
+    evacuation::forget_agent(cluster, step, slot);
     inverse_offers::rescind_agent(cluster, step, slot, About::Recall);
     tasks::end_all(cluster, step, slot, end);
     executors::forget(cluster, slot);
@@ -120,13 +120,13 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
     cluster.timers.cancel(Timer::AgentAway(slot));
     cluster.timers.cancel(Timer::Drain(slot));
     let queue = cluster.agent_queues.take(slot);
-    let Some(agent) = market::remove_agent(cluster, slot) else {
+    let Some(agent) = allocation::remove_agent(cluster, slot) else {
         return;
     };
     if agent.unreachable_since().is_none() {
         cluster.changes.note(|| Noted::AgentRemoved(agent.id.clone()));
     }
-    send::event_to_all(cluster, step, &events::failure(agent.id.clone(), None));
+    send::event_to_all(cluster, step, &scheduler_events::failure(agent.id.clone(), None));
     for deferred in queue {
         match deferred {
             Deferred::Register(registration) => registration::dispatch(cluster, step, registration),

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use proffer_proto::v1::AgentId;
 
-use crate::cluster::{Cluster, RECONNECT, history, proposals};
-use crate::ground::agent::{Agent, Phase};
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
+use crate::cluster::{Cluster, RECONNECT, event_recording, proposals};
+use crate::state::agent::{Agent, Phase};
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
 
 /// How many agents are back since the election.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ pub(super) fn attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSl
     let agent = &mut cluster.agents[slot];
     if std::mem::take(&mut agent.is_missed) {
         let message = format!("it was away for {} s", step.now.since(agent.away_since).as_secs());
-        let event = history::of_agent(cluster, step, slot, "agent-back", &message);
+        let event = event_recording::of_agent(cluster, step, slot, "agent-back", &message);
         proposals::note(cluster, step, event);
     }
     let attendance = &mut cluster.attendance;
@@ -114,7 +114,7 @@ pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
         cluster.agents[slot].is_missed = true;
         // Otherwise the event `agent-unreachable` follows in this step.
         if !is_over {
-            let event = history::of_agent(cluster, step, slot, "agent-away", "");
+            let event = event_recording::of_agent(cluster, step, slot, "agent-away", "");
             proposals::note(cluster, step, event);
         }
     }

@@ -8,27 +8,27 @@
 //!
 //! A framework has one claim on the allocator for each of its roles.
 
-mod absence;
-mod description;
+mod failover;
+mod framework_info;
 mod removal;
 mod subscription;
 mod update;
 
 use proffer_proto::{Rejection, v1};
 
+use crate::allocation::offer_preferences::Terms;
+use crate::allocation::{self, framework_roles};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{RETRY, Removal};
-use crate::ground::framework::Framework;
-use crate::ground::input::{RequestId, StreamId};
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
-use crate::ground::{events, send};
-use crate::market::wishes::Terms;
-use crate::market::{self, claims};
+use crate::state::framework::Framework;
+use crate::state::input::{RequestId, StreamId};
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
+use crate::state::{scheduler_events, send};
 
-pub(crate) use absence::{away_too_long, deadline_set, disconnected};
+pub(crate) use failover::{away_too_long, deadline_set, disconnected};
 pub(crate) use removal::{remove, removed};
 pub(crate) use subscription::{Subscription, founded, resubscribed, subscribe};
 pub(crate) use update::{Update, update, updated};
@@ -71,9 +71,9 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
             is_missed: known.failover_deadline_ms.is_some(),
             ..Framework::new(id.clone(), known.info.clone(), true, registered)
         };
-        let slot = market::add_framework(cluster, framework);
-        claims::describe(cluster, slot, known.info.clone(), Terms::default());
-        absence::expect(cluster, step, slot);
+        let slot = allocation::add_framework(cluster, framework);
+        framework_roles::describe(cluster, slot, known.info.clone(), Terms::default());
+        failover::expect(cluster, step, slot);
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn set_behind(cluster: &mut Cluster, stream: StreamId, behind: bool) 
     };
     if cluster.frameworks[slot].is_behind != behind {
         cluster.frameworks[slot].is_behind = behind;
-        claims::refresh(cluster, slot);
+        framework_roles::refresh(cluster, slot);
     }
 }
 
@@ -114,9 +114,9 @@ pub(crate) fn settled(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
         return;
     };
     let away = framework.stream().is_none() && !framework.in_flight;
-    if away && absence::deadline(cluster, step, slot).is_none() {
+    if away && failover::deadline(cluster, step, slot).is_none() {
         // Its stream broke while something else was on its way.
-        absence::propose_away(cluster, step, slot);
+        failover::propose_away(cluster, step, slot);
     }
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framew
     if cluster.frameworks[slot].stream().is_none() {
         cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
     }
-    claims::refresh(cluster, slot);
+    framework_roles::refresh(cluster, slot);
     drain(cluster, step, slot);
 }
 
@@ -155,7 +155,7 @@ pub(crate) fn heartbeat(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framew
         .get(slot)
         .is_some_and(|framework| framework.stream().is_some())
     {
-        send::event(cluster, step, slot, events::heartbeat());
+        send::event(cluster, step, slot, scheduler_events::heartbeat());
         let at = step.now.plus(step.config.heartbeat_interval);
         cluster.timers.set(Timer::Heartbeat(slot), at);
     }

@@ -6,15 +6,15 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 
 use super::{Deferred, subscription};
+use crate::allocation::{self, framework_roles, gangs, held_resources, offers};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
 use crate::cluster::{Cluster, executors, tasks};
-use crate::ground::changes::Noted;
-use crate::ground::effect::{Answer, Effect};
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::ground::timers::Timer;
-use crate::ground::{events, send};
-use crate::market::{self, claims, gangs, offers, parked};
+use crate::state::change_tracking::Noted;
+use crate::state::effect::{Answer, Effect};
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::timers::Timer;
+use crate::state::{scheduler_events, send};
 
 /// A framework is to be removed, for one of the reasons.
 pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
@@ -29,7 +29,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
         framework_id: framework.id.clone(),
         at_ms: step.now.as_millis_i64(),
     };
-    claims::refresh(cluster, slot);
+    framework_roles::refresh(cluster, slot);
     offers::rescind_framework(cluster, step, slot);
     gangs::end_framework(cluster, step, slot);
     propose(
@@ -43,11 +43,11 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
 /// The registry knows that the framework is removed: its tasks are killed and its id never subscribes again.
 pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     answer_removal(step, removal);
-    market::framework_left(cluster, step, slot);
+    allocation::framework_left(cluster, step, slot);
     if let Some(stream) = cluster.frameworks[slot].stream() {
         if !matches!(removal, Removal::Teardown(_)) {
             step.effects
-                .send_event(stream, events::error("Framework has been removed"));
+                .send_event(stream, scheduler_events::error("Framework has been removed"));
         }
         step.effects.push(Effect::CloseStream { stream });
         cluster.streams.remove(&stream);
@@ -61,7 +61,7 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     for agent in agents {
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
     }
-    parked::disown(cluster, slot);
+    held_resources::disown(cluster, slot);
     gangs::forget_framework(cluster, slot);
     tasks::forget_framework(cluster, slot);
     executors::forget_framework(cluster, slot);
@@ -70,7 +70,7 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     cluster.timers.cancel(Timer::Subjects(slot));
     cluster.resending.remove(&slot);
     let queue = cluster.framework_queues.take(slot);
-    let Some(framework) = market::remove_framework(cluster, slot) else {
+    let Some(framework) = allocation::remove_framework(cluster, slot) else {
         return;
     };
     let info = &framework.info;

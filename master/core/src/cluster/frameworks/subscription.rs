@@ -7,21 +7,21 @@ use proffer_proto::v1::scheduler::Call;
 use proffer_proto::v1::scheduler::call::Type;
 use proffer_proto::{Rejection, ids, registry as wire, v1};
 
-use super::{Deferred, StreamState, absence, description};
+use super::{Deferred, StreamState, failover, framework_info};
+use crate::allocation::offer_preferences::Terms;
+use crate::allocation::{self, framework_roles, gangs, offers};
 use crate::cluster::proposals::{Proposal, propose};
-use crate::cluster::{Cluster, operation_status, resend};
-use crate::ground::caller::Caller;
-use crate::ground::changes::Noted;
-use crate::ground::effect::{Answer, Effect};
-use crate::ground::events;
-use crate::ground::framework::{Framework, Phase};
-use crate::ground::input::{Dialect, RequestId, StreamId};
-use crate::ground::slots::FrameworkSlot;
-use crate::ground::step::Step;
-use crate::ground::time::Timestamp;
-use crate::ground::timers::Timer;
-use crate::market::wishes::Terms;
-use crate::market::{self, claims, gangs, offers};
+use crate::cluster::{Cluster, operation_status, update_replay};
+use crate::state::caller::Caller;
+use crate::state::change_tracking::Noted;
+use crate::state::effect::{Answer, Effect};
+use crate::state::framework::{Framework, Phase};
+use crate::state::input::{Dialect, RequestId, StreamId};
+use crate::state::scheduler_events;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
 
 /// A checked SUBSCRIBE.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ fn check_subscribe(
             ));
         }
     }
-    let terms = description::check(&info, subscribe.suppressed_roles, subscribe.offer_constraints)
+    let terms = framework_info::check(&info, subscribe.suppressed_roles, subscribe.offer_constraints)
         .map_err(|rejection| rejection.within("subscribe"))?;
     Ok(Subscription {
         request,
@@ -128,7 +128,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
         cluster.framework_queues.push(slot, Deferred::Subscribe(subscription));
         return;
     }
-    description::keep_fixed(&framework.info, &mut subscription.info);
+    framework_info::keep_fixed(&framework.info, &mut subscription.info);
     let mut before = framework.info.clone();
     // Authorization has allowed this principal to take over a framework whose own principal does not exist.
     if matches!(subscription.caller, Caller::Principal(_)) {
@@ -136,7 +136,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
             .principal
             .take_if(|name| step.registry.access.principal(name).is_none());
     }
-    if let Err(rejection) = description::check_change(&before, &subscription.info) {
+    if let Err(rejection) = framework_info::check_change(&before, &subscription.info) {
         let rejection = rejection.within("subscribe.framework_info");
         return refuse(cluster, step, &subscription, rejection);
     }
@@ -199,7 +199,7 @@ pub(crate) fn founded(cluster: &mut Cluster, step: &mut Step<'_>, subscription: 
         return connect(cluster, step, slot, subscription);
     }
     let framework = Framework::new(id.clone(), info, false, step.now);
-    let slot = market::add_framework(cluster, framework);
+    let slot = allocation::add_framework(cluster, framework);
     let id = cluster.frameworks[slot].id.clone();
     cluster.changes.note(|| Noted::FrameworkAdded(id));
     connect(cluster, step, slot, subscription);
@@ -228,7 +228,8 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     } = subscription;
     if let Some(old) = cluster.frameworks[slot].stream() {
         gangs::end_framework(cluster, step, slot);
-        step.effects.send_event(old, events::error("Framework failed over"));
+        step.effects
+            .send_event(old, scheduler_events::error("Framework failed over"));
         step.effects.push(Effect::CloseStream { stream: old });
         cluster.streams.remove(&old);
     }
@@ -255,12 +256,12 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     cluster.timers.set(Timer::Heartbeat(slot), heartbeat_at);
     step.effects.answer(request, Answer::Accepted);
     let interval = step.config.heartbeat_interval.as_secs_f64();
-    let subscribed = events::subscribed(&id, interval, step.config.master_info.as_ref());
+    let subscribed = scheduler_events::subscribed(&id, interval, step.config.master_info.as_ref());
     step.effects.send_event(stream, subscribed);
-    claims::begin(cluster, slot, info, terms);
-    resend::begin(cluster, step, slot);
+    framework_roles::begin(cluster, slot, info, terms);
+    update_replay::begin(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);
     if before == Some(StreamState::Opening { ended: true }) {
-        absence::disconnected(cluster, step, stream);
+        failover::disconnected(cluster, step, stream);
     }
 }

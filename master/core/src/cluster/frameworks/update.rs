@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, link};
 
-use super::{Deferred, description, subscription};
+use super::{Deferred, framework_info, subscription};
+use crate::allocation::offer_preferences::Terms;
+use crate::allocation::{framework_roles, gangs, offers};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::ground::changes::Noted;
-use crate::ground::effect::Answer;
-use crate::ground::input::RequestId;
-use crate::ground::slots::{AgentSlot, FrameworkSlot};
-use crate::ground::step::Step;
-use crate::market::wishes::Terms;
-use crate::market::{claims, gangs, offers};
+use crate::state::change_tracking::Noted;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::step::Step;
 
 /// A checked UPDATE_FRAMEWORK.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) fn update(
     let info = call.framework_info;
     let id = &cluster.frameworks[slot].id;
     let checked = match &info.id {
-        Some(inner) if inner == id => description::check(&info, call.suppressed_roles, call.offer_constraints),
+        Some(inner) if inner == id => framework_info::check(&info, call.suppressed_roles, call.offer_constraints),
         _ => {
             let accepted = format!("{:?}, the call's `framework_id`", id.value);
             Err(Rejection::new("framework_info.id", "is another id, or none", accepted))
@@ -63,7 +63,7 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
         let answer = Answer::NotSubscribed("the framework is not subscribed".to_owned());
         return step.effects.answer(update.request, answer);
     }
-    if let Err(rejection) = description::check_change(&framework.info, &update.info) {
+    if let Err(rejection) = framework_info::check_change(&framework.info, &update.info) {
         let rejection = rejection.within("update_framework.framework_info");
         return step.effects.answer(update.request, Answer::Rejected(rejection));
     }
@@ -83,7 +83,7 @@ pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
 
 fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     step.effects.answer(update.request, Answer::Accepted);
-    claims::describe(cluster, slot, update.info, update.terms);
+    framework_roles::describe(cluster, slot, update.info, update.terms);
     gangs::leave_roles(cluster, step, slot);
     offers::leave_roles(cluster, step, slot);
     let id = cluster.frameworks[slot].id.clone();

@@ -10,20 +10,20 @@
 //! agents.
 
 mod machines;
-mod plan;
+mod schedule;
 
 use std::collections::VecDeque;
 
 use proffer_proto::registry as wire;
 
 pub(crate) use machines::show;
-pub(crate) use plan::{Order, committed, dropped, order, status};
+pub(crate) use schedule::{Order, committed, dropped, order, status};
 
+use crate::allocation::evacuation;
 use crate::cluster::{Cluster, agents};
-use crate::ground::input::RequestId;
-use crate::ground::slots::AgentSlot;
-use crate::ground::step::Step;
-use crate::market::leaving;
+use crate::state::input::RequestId;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
 
 /// What a leader knows beside the plan.
 #[derive(Debug, Default)]
@@ -65,8 +65,8 @@ pub(crate) fn place(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot)
         let id = agent.id.clone();
         return agents::mark_gone(cluster, step, &id, None);
     }
-    let window = plan::window_of(plan, &agent.info.hostname, &agent.address);
+    let window = schedule::window_of(plan, &agent.info.hostname, &agent.address);
     if window != cluster.leaving.window(slot) {
-        leaving::plan(cluster, step, slot, window);
+        evacuation::plan(cluster, step, slot, window);
     }
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use axum::response::{IntoResponse as _, Json, Response};
 use proffer_http::{Refusal, metrics};
-use proffer_master_core::access::Powers;
+use proffer_master_core::access::Permissions;
 use proffer_master_core::view::Visibility;
 use proffer_proto::access::Right;
 use proffer_proto::v1::Metric;
@@ -45,7 +45,7 @@ impl Context {
     }
 
     fn metrics_visibility(&self) -> Visibility {
-        match Powers::of(&self.handle.access(), &self.caller).has(Right::Metrics) {
+        match Permissions::of(&self.handle.access(), &self.caller).has(Right::Metrics) {
             true => Visibility::everything(),
             false => self.visibility(),
         }

@@ -1,7 +1,7 @@
 //! The metrics of a master. `docs/metrics.md` lists them.
 
 use proffer_http::metrics::{Page, process};
-use proffer_master_core::figures::Figures as Cluster;
+use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{Master, MastersList};

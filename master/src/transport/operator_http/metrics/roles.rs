@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proffer_http::metrics::Page;
-use proffer_master_core::figures::{Amounts, Figures, Role};
+use proffer_master_core::metrics::{Amounts, ClusterMetrics, RoleMetrics};
 use proffer_master_core::view::Visibility;
 
 const ROLES_MAX: usize = 100;
@@ -18,7 +18,7 @@ const KINDS: [(&str, &str, f64); 4] = [
     ("disk_bytes", "disk", 1_048_576.0),
 ];
 
-type Part = fn(&Role) -> &Amounts;
+type Part = fn(&RoleMetrics) -> &Amounts;
 
 /// What roles have, and the same for those with a quota.
 const PARTS: [(&str, &str, Part); 2] = [
@@ -39,7 +39,7 @@ const QUOTAS: [(&str, &str, Part); 3] = [
     ("limit", "that a role may have by its quota", |role| &role.limits),
 ];
 
-pub(super) fn write(page: &mut Page, cluster: &Figures, visibility: &Visibility) {
+pub(super) fn write(page: &mut Page, cluster: &ClusterMetrics, visibility: &Visibility) {
     let roles = bounded(cluster.roles.iter().filter(|(role, _)| visibility.knows(role)));
     for (suffix, resource, unit) in KINDS {
         let what = what(resource);
@@ -88,16 +88,16 @@ fn amount(amounts: &Amounts, resource: &str, unit: f64) -> f64 {
 }
 
 /// Roles with a quota come first, then those that use most.
-fn bounded<'a>(roles: impl Iterator<Item = (&'a String, &'a Role)>) -> BTreeMap<&'a str, Role> {
-    let mut order: Vec<(&String, &Role)> = roles.collect();
-    let use_of = |role: &Role| role.allocated.get("cpus").copied().unwrap_or_default();
-    let has_quota = |role: &Role| !role.guarantees.is_empty() || !role.limits.is_empty();
+fn bounded<'a>(roles: impl Iterator<Item = (&'a String, &'a RoleMetrics)>) -> BTreeMap<&'a str, RoleMetrics> {
+    let mut order: Vec<(&String, &RoleMetrics)> = roles.collect();
+    let use_of = |role: &RoleMetrics| role.allocated.get("cpus").copied().unwrap_or_default();
+    let has_quota = |role: &RoleMetrics| !role.guarantees.is_empty() || !role.limits.is_empty();
     order.sort_by_key(|(_, role)| std::cmp::Reverse((has_quota(role), use_of(role))));
     let rest = order.split_off(order.len().min(ROLES_MAX));
-    let mut bounded: BTreeMap<&str, Role> = BTreeMap::new();
+    let mut bounded: BTreeMap<&str, RoleMetrics> = BTreeMap::new();
     bounded.extend(order.into_iter().map(|(name, role)| (name.as_str(), role.clone())));
     if !rest.is_empty() {
-        let mut others = Role::default();
+        let mut others = RoleMetrics::default();
         for (_, role) in rest {
             add(&mut others.allocated, &role.allocated);
             add(&mut others.offered, &role.offered);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn many_roles_have_few_metrics() {
-        let role = |index: u64| Role {
+        let role = |index: u64| RoleMetrics {
             allocated: [("cpus".to_owned(), index * 1000)].into(),
             limits: if index == 7 {
                 [("cpus".to_owned(), 1)].into()
@@ -128,9 +128,9 @@ mod tests {
                 Amounts::new()
             },
             waiting: 1,
-            ..Role::default()
+            ..RoleMetrics::default()
         };
-        let roles: BTreeMap<String, Role> = (0..300).map(|index| (format!("r{index}"), role(index))).collect();
+        let roles: BTreeMap<String, RoleMetrics> = (0..300).map(|index| (format!("r{index}"), role(index))).collect();
         let bounded = bounded(roles.iter());
         assert_eq!(bounded.len(), ROLES_MAX + 1);
         assert!(bounded.contains_key("r7") && bounded.contains_key("r299") && !bounded.contains_key("r8"));

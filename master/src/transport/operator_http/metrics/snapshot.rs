@@ -1,6 +1,6 @@
 //! Metrics under the names that tools of Mesos know.
 
-use proffer_master_core::figures::Figures as Cluster;
+use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
 use proffer_pages::reading::metric;
 use proffer_proto::utc;

@@ -1,0 +1,123 @@
+//! What is idle although it is kept for somebody, who may borrow it, and who wants it back.
+//!
+//! As with offers that are held too long, the code that decides answers: what is lent is counted as free, claims are chosen,
+//! and all is put back as it was.
+
+use proffer_proto::resources::{Entry, Resources};
+use proffer_proto::roles::is_below;
+
+use super::contention::Among;
+use super::eligibility::Grant;
+use super::hierarchical::HierarchicalAllocator;
+use super::resource_vector::{Amounts, is_plain};
+use super::{AgentSlot, FrameworkRoleSlot, Slot};
+use crate::state::time::Timestamp;
+
+/// Whether an entry can be lent at all: data on a disk cannot be taken back.
+fn can_be_lent(entry: &Entry) -> bool {
+    let key = entry.key();
+    !key.is_revocable() && !key.is_shared() && key.disk().is_none()
+}
+
+impl HierarchicalAllocator {
+    /// Whether an active claim takes what may be taken back.
+    pub fn has_borrowers(&self) -> bool {
+        (0..self.active.words()).any(|index| self.active.word(index) & self.borrowers.word(index) != 0)
+    }
+
+    /// What has to be kept free of a kind and is not lent already.
+    fn kept(&self, kind: usize) -> u64 {
+        let required = self.roles.required().map_or(0, |required| required.get(kind));
+        required.saturating_sub(self.lent.get(kind))
+    }
+
+    /// What is free on the agent although it is kept for somebody, who does not want it: what is reserved, and what is kept free
+    /// for guarantees. Who refused something there wants it if the refusal ends before `until`, and so do those that are
+    /// `returning`.
+    pub fn lendable(&self, at: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
+        let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
+            return Resources::new();
+        };
+        let mut soon = self.filters.of_agent(at).ending_before(until);
+        soon.retain(|framework_role| self.roles.is_active(*framework_role));
+        soon.extend(returning);
+        let wanted = soon
+            .iter()
+            .any(|framework_role| !self.roles.entitled(*framework_role).is_zero());
+        let owns = |framework_role: &FrameworkRoleSlot, role: &str| {
+            let framework_role = self
+                .framework_roles
+                .get(framework_role.index())
+                .and_then(Option::as_ref);
+            framework_role.is_some_and(|framework_role| {
+                framework_role.preferences.role == role || is_below(&framework_role.preferences.role, role)
+            })
+        };
+        let mut used = Amounts::default();
+        agent.free.bounded(|entry| {
+            if !can_be_lent(entry) {
+                return Some(0);
+            }
+            if let Some(role) = entry.key().reservation_role() {
+                return soon
+                    .iter()
+                    .any(|framework_role| owns(framework_role, role))
+                    .then_some(0);
+            }
+            let kind = self.kinds.find(entry.name()).filter(|_| !wanted && is_plain(entry));
+            let Some(kind) = kind else { return Some(0) };
+            let left = self.kept(kind).saturating_sub(used.get(kind));
+            used.raise(kind, entry.thousandths().min(left));
+            Some(left)
+        })
+    }
+
+    /// The claim that comes first of those that would take these revocable resources of the agent, and what of them.
+    pub fn borrower(&mut self, at: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
+        self.agent(at).filter(|agent| agent.active)?;
+        self.as_if_free(at, &[], resources.clone(), |allocator| {
+            let (_, framework_role, grant) = allocator.choose(at, true)?;
+            let part = match grant {
+                Grant::Whole => resources.clone(),
+                Grant::Part(part) => part,
+            };
+            Some((framework_role, part))
+        })
+    }
+
+    /// Who would be given what of the agent, one after the other, if what is lent there were free.
+    pub fn reclaim(&mut self, at: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
+        let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
+            return Vec::new();
+        };
+        let free = agent.free.clone() + lent;
+        let before = agent.lent.clone();
+        self.put_lent(at, Amounts::default());
+        let grants = self.as_if_free(at, &[], free, |allocator| {
+            let mut grants = Vec::new();
+            while let Some((_, framework_role, grant)) = allocator.choose_among(at, true, &Among::Regular) {
+                let decision = allocator.grant(at, framework_role, grant);
+                grants.push((framework_role, decision.resources));
+            }
+            for (framework_role, resources) in &grants {
+                let (all, plain) = allocator.kinds.both(resources);
+                allocator.roles.credit(*framework_role, &all, &plain);
+            }
+            grants
+        });
+        self.put_lent(at, before);
+        grants
+    }
+
+    /// So much of what is plain is lent on the agent.
+    pub(super) fn put_lent(&mut self, at: AgentSlot, lent: Amounts) {
+        let Some(agent) = self.agents.get_mut(at.index()).and_then(Option::as_mut) else {
+            return;
+        };
+        if agent.active {
+            self.lent.subtract(&agent.lent);
+            self.lent.add(&lent);
+        }
+        agent.lent = lent;
+    }
+}

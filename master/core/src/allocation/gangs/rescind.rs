@@ -1,0 +1,79 @@
+//! Takes offers back that nobody answers where a gang has no other place.
+
+use std::collections::BTreeSet;
+
+use proffer_proto::resources::Resources;
+
+use super::{GangNumber, schedule};
+use crate::allocation::{Allocation, offer_clock, offers};
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+
+/// Rescinds offers that would give a place to a member that has none.
+pub(super) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>) {
+    let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
+    for number in numbers {
+        let gang = &allocation.gangs.waiting[&number];
+        let missing = gang.minimum.saturating_sub(gang.placed().0);
+        if missing > 0 && !schedule::rests(allocation, number, step.now) {
+            rescind_for(allocation, step, number, missing);
+        }
+    }
+}
+
+/// Does so for a gang that needs so many more places, on as many agents at most.
+fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, mut missing: usize) {
+    for agent in allocation.agents.keys() {
+        if missing == 0 {
+            return;
+        }
+        let old = unanswered(allocation, step, agent);
+        if !old.is_empty() && would_fit(allocation, number, agent, &old) {
+            missing -= 1;
+            for number in old {
+                offers::rescind(allocation, step, number);
+            }
+        }
+    }
+}
+
+/// The offers on an agent that were made a while ago; what is lent is called back in another way.
+fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
+    let offers = allocation.in_use[agent].offers.iter();
+    let is_old = |number: &&OfferNumber| {
+        let offer = &allocation.offers[number];
+        offer.loan.is_none() && offers::is_held_for(allocation, step, offer, offer_clock::AGE_MIN)
+    };
+    offers.filter(is_old).copied().collect()
+}
+
+/// Whether a member without a place would have one if these offers were free.
+fn would_fit(allocation: &Allocation, number: GangNumber, agent: AgentSlot, offers: &[OfferNumber]) -> bool {
+    let gang = &allocation.gangs.waiting[&number];
+    if !allocation.allocator.is_open(gang.framework_role, agent) {
+        return false;
+    }
+    let offered: Resources = offers.iter().map(|number| &allocation.offers[number].resources).sum();
+    let free =
+        allocation.allocator.free(agent).cloned().unwrap_or_default() + &offered + &gathered(allocation, number, agent);
+    let open = free.available_to(&allocation.framework_roles[gang.framework_role].role);
+    let mut seen = BTreeSet::new();
+    let mut without = gang.members.iter().filter(|member| member.place.is_none());
+    without.any(|member| {
+        member.shape.agent.is_none_or(|at| at == agent) && seen.insert(member.alike) && member.shape.of(&open).is_some()
+    })
+}
+
+/// What a gang holds on an agent for members without a place.
+fn gathered(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Resources {
+    let gang = &allocation.gangs.waiting[&number];
+    let parked = gang.parked.get(&agent).and_then(|parked| allocation.parked.get(parked));
+    let held = parked.map(|parked| parked.resources.clone()).unwrap_or_default();
+    let places = gang.members.iter().filter_map(|member| member.place.as_ref());
+    let placed: Resources = places
+        .filter(|place| place.agent == agent && place.held)
+        .map(|place| &place.resources)
+        .sum();
+    held.without(&placed)
+}

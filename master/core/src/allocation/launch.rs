@@ -1,0 +1,138 @@
+//! Launches tasks on resources that are free.
+
+use proffer_proto::link::{self, master_message};
+use proffer_proto::resources::Resources;
+use proffer_proto::v1::{self, TaskState};
+
+use crate::allocation::gangs::Loan;
+use crate::allocation::{Allocation, task_resources};
+use crate::state::config::PlantedBug;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::task::Lent;
+use crate::state::time::Timestamp;
+
+/// The offers of an ACCEPT, and who it is that accepts them.
+#[derive(Debug)]
+pub(crate) struct Launcher {
+    pub(crate) framework: FrameworkSlot,
+    pub(crate) agent: AgentSlot,
+    pub(crate) framework_role: FrameworkRoleSlot,
+    pub(crate) role: String,
+    /// Without allocation role.
+    pub(crate) left: Resources,
+    /// Whether anything was, or was made of the resources.
+    pub(crate) launched: bool,
+    /// The offers are of what is lent, and when they were accepted.
+    pub(crate) loan: Option<(Loan, Timestamp)>,
+}
+
+impl Launcher {
+    pub(crate) fn new(
+        allocation: &Allocation,
+        framework: FrameworkSlot,
+        agent: AgentSlot,
+        framework_role: FrameworkRoleSlot,
+        left: Resources,
+    ) -> Self {
+        Launcher {
+            framework,
+            agent,
+            framework_role,
+            role: allocation.framework_roles[framework_role].role.clone(),
+            left,
+            launched: false,
+            loan: None,
+        }
+    }
+
+    /// Launches members of a gang that were checked, on resources of the agent that are free.
+    pub(crate) fn launch_members(
+        allocation: &mut Allocation,
+        step: &mut Step<'_>,
+        (framework, agent, framework_role): (FrameworkSlot, AgentSlot, FrameworkRoleSlot),
+        infos: Vec<v1::TaskInfo>,
+    ) {
+        let mut launcher = Launcher::new(allocation, framework, agent, framework_role, Resources::new());
+        let mut batch = link::Launch::default();
+        for info in infos {
+            let resources = Resources::from_wire(&info.resources).unwrap_or_default();
+            batch
+                .tasks
+                .push(launcher.launch_task(allocation, info, resources, None));
+        }
+        launcher.send(allocation, step, batch);
+    }
+
+    /// One task has what it needs, and is known from now on. The agent is to be told.
+    pub(crate) fn launch_task(
+        &mut self,
+        allocation: &mut Allocation,
+        mut info: v1::TaskInfo,
+        resources: Resources,
+        executor_id: Option<v1::ExecutorId>,
+    ) -> v1::TaskInfo {
+        if !self.left.try_subtract(&resources) {
+            self.left = Resources::new();
+        }
+        let resources = resources.allocate(&self.role);
+        info.resources = resources.to_wire();
+        let framework = &allocation.frameworks[self.framework];
+        let command_user = info.command.as_ref().and_then(|command| command.user.clone());
+        let task = v1::Task {
+            name: info.name.clone(),
+            task_id: info.task_id.clone(),
+            framework_id: framework.id.clone(),
+            executor_id,
+            agent_id: info.agent_id.clone(),
+            state: TaskState::TaskStaging as i32,
+            resources: info.resources.clone(),
+            labels: info.labels.clone(),
+            discovery: info.discovery.clone(),
+            container: info.container.clone(),
+            user: command_user.or_else(|| Some(framework.info.user.clone())),
+            health_check: info.health_check.clone(),
+            kill_policy: info.kill_policy,
+            limits: info.limits.clone(),
+            ..v1::Task::default()
+        };
+        let lent = self.loan.map(|_| Lent::Out);
+        task_resources::launch(
+            allocation,
+            self.framework,
+            self.agent,
+            self.framework_role,
+            (task, resources.unallocate()),
+            lent,
+        );
+        info
+    }
+
+    /// Tells the agent to launch these tasks.
+    pub(crate) fn send(&mut self, allocation: &Allocation, step: &mut Step<'_>, launch: link::Launch) {
+        if launch.tasks.is_empty() {
+            return;
+        }
+        self.launched = true;
+        if let Some(connection) = allocation.agents[self.agent].connection() {
+            let framework = &allocation.frameworks[self.framework];
+            let kept_from_root = step.registry.access.is_kept_from_root(framework.caller.as_ref());
+            let launch = link::Launch {
+                framework: v1::FrameworkInfo {
+                    not_as_root: kept_from_root.then_some(true),
+                    ..framework.info.clone()
+                },
+                ..launch
+            };
+            if step.config.plants(PlantedBug::LaunchedEverywhere) {
+                let agents = allocation.agents.iter().filter_map(|(_, agent)| agent.connection());
+                for other in agents.filter(|other| *other != connection) {
+                    step.effects
+                        .send_agent(other, master_message::Body::Launch(launch.clone()));
+                }
+            }
+            step.effects
+                .send_agent(connection, master_message::Body::Launch(launch));
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Who is offered what: offers, resources in use, quota, gangs, lending and inverse offers.
+//!
+//! The market is told facts, such as [`agent_left`], and never asks for their cause.
+
+pub(crate) mod agent_usage;
+pub mod allocator;
+mod cycle;
+pub(crate) mod demand;
+pub(crate) mod evacuation;
+pub(crate) mod framework_roles;
+pub(crate) mod gangs;
+pub(crate) mod held_resources;
+pub(crate) mod inverse_offers;
+pub(crate) mod launch;
+mod offer_clock;
+pub(crate) mod offer_hoarding;
+pub(crate) mod offer_preferences;
+pub(crate) mod offers;
+pub(crate) mod optimistic;
+pub(crate) mod quota;
+pub(crate) mod revocable;
+pub(crate) mod task_resources;
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use proffer_proto::domain;
+
+use crate::state::BaseState;
+use crate::state::agent::Agent;
+use crate::state::config::Config;
+use crate::state::framework::Framework;
+use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
+use crate::state::slots::{AgentSlot, Beside, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::timers::Timer;
+use agent_usage::InUse;
+use allocator::{AgentDescription, Decision, HierarchicalAllocator};
+use evacuation::Leaving;
+use framework_roles::Bidder;
+use gangs::Gangs;
+use held_resources::Parked;
+use inverse_offers::InverseOffers;
+use offer_clock::OfferClock;
+use offer_hoarding::Hoarding;
+use offers::Offer;
+use optimistic::Optimistic;
+use quota::Unheard;
+use revocable::Revocable;
+
+pub(crate) use cycle::{review, set_timers};
+
+/// What is free, what is held, and for whom. It stands on the ground, which it lends to whoever has the market.
+#[derive(Debug)]
+pub(crate) struct Allocation {
+    pub(crate) base: BaseState,
+    allocator: HierarchicalAllocator,
+    pub(crate) in_use: Beside<AgentSlot, InUse>,
+    pub(crate) bidders: Beside<FrameworkSlot, Bidder>,
+    pub(crate) offers: BTreeMap<OfferNumber, Offer>,
+    pub(crate) offer_clock: OfferClock,
+    pub(crate) parked: BTreeMap<ParkedNumber, Parked>,
+    pub(crate) gangs: Gangs,
+    inverse: InverseOffers,
+    pub(crate) leaving: Leaving,
+    hoarding: Hoarding,
+    revocable: Revocable,
+    optimistic: Optimistic,
+    unheard: Unheard,
+    /// A reused buffer.
+    decisions: Vec<Decision>,
+}
+
+impl Deref for Allocation {
+    type Target = BaseState;
+
+    fn deref(&self) -> &BaseState {
+        &self.base
+    }
+}
+
+impl DerefMut for Allocation {
+    fn deref_mut(&mut self) -> &mut BaseState {
+        &mut self.base
+    }
+}
+
+impl Allocation {
+    pub(crate) fn new(base: BaseState, config: &Config) -> Self {
+        let mut allocator = HierarchicalAllocator::new(config.allocator, config.agent_order);
+        let domain = config.master_info.as_ref().and_then(|info| info.domain.as_ref());
+        allocator.set_region(domain.and_then(domain::region));
+        Allocation {
+            base,
+            allocator,
+            in_use: Beside::default(),
+            bidders: Beside::default(),
+            offers: BTreeMap::new(),
+            offer_clock: OfferClock::default(),
+            parked: BTreeMap::new(),
+            gangs: Gangs::default(),
+            inverse: InverseOffers::default(),
+            leaving: Leaving::default(),
+            hoarding: Hoarding::default(),
+            revocable: Revocable::default(),
+            optimistic: Optimistic::default(),
+            unheard: Unheard::default(),
+            decisions: Vec::new(),
+        }
+    }
+
+    /// What readers need of it, as it is now: nothing that decides. What is large is shared.
+    pub(crate) fn picture(&self) -> Self {
+        Allocation {
+            in_use: self.in_use.picture(),
+            bidders: self.bidders.picture(),
+            offers: self.offers.clone(),
+            parked: self.parked.clone(),
+            inverse: self.inverse.clone(),
+            leaving: self.leaving.clone(),
+            revocable: self.revocable.picture(),
+            optimistic: self.optimistic.picture(),
+            ..Allocation::new(self.base.picture(), &Config::default())
+        }
+    }
+
+    /// For those who ask why something is offered, or is not.
+    pub(crate) fn allocator(&self) -> &HierarchicalAllocator {
+        &self.allocator
+    }
+}
+
+/// An agent is in the registry.
+pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot {
+    let id = agent.id.clone();
+    let slot = allocation.agents.insert(agent);
+    allocation.agent_ids.insert(id, slot);
+    allocation.in_use.reset(slot);
+    slot
+}
+
+/// An agent is heard of, or has changed.
+pub(crate) fn describe_agent(allocation: &mut Allocation, slot: AgentSlot) {
+    let agent = &allocation.base.agents[slot];
+    let description = AgentDescription {
+        total: &agent.total,
+        hostname: &agent.info.hostname,
+        attributes: &agent.info.attributes,
+        domain: agent.info.domain.as_ref(),
+    };
+    allocation.allocator.put_agent(slot, &description);
+}
+
+/// Nothing of an agent is to be offered any more. What runs there goes on.
+pub(crate) fn agent_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
+    allocation.allocator.set_agent_active(slot, false);
+    gangs::leave_agent(allocation, slot);
+    offers::rescind_agent(allocation, step, slot);
+}
+
+/// An agent is there again: what is free of it is offered, if its operators let it be.
+pub(crate) fn agent_came_back(allocation: &mut Allocation, slot: AgentSlot) {
+    let offered = allocation.agents[slot].takes_tasks();
+    allocation.allocator.set_agent_active(slot, offered);
+}
+
+/// An agent that holds nothing any more is not counted on.
+pub(crate) fn agent_lost(allocation: &mut Allocation, slot: AgentSlot) {
+    allocation.allocator.remove_agent(slot);
+    quota::heard(allocation, slot);
+}
+
+/// An agent that holds nothing any more is not in the registry.
+pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Option<Agent> {
+    agent_lost(allocation, slot);
+    demand::forget_agent(allocation, slot);
+    allocation.in_use.reset(slot);
+    let agent = allocation.agents.remove(slot)?;
+    allocation.agent_ids.remove(&agent.id);
+    Some(agent)
+}
+
+/// A framework is in the registry.
+pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -> FrameworkSlot {
+    let id = framework.id.clone();
+    let slot = allocation.frameworks.insert(framework);
+    allocation.framework_ids.insert(id, slot);
+    allocation.bidders.reset(slot);
+    slot
+}
+
+/// A framework has no scheduler that could hear of its offers.
+pub(crate) fn framework_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
+    offers::withdraw_framework(allocation, step, slot);
+    gangs::end_framework(allocation, step, slot);
+}
+
+/// A framework that holds nothing any more is not in the registry.
+pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) -> Option<Framework> {
+    allocation.timers.cancel(Timer::Trust(slot));
+    optimistic::forget(allocation, slot);
+    let framework = allocation.frameworks.remove(slot)?;
+    allocation.bidders.reset(slot);
+    allocation.framework_ids.remove(&framework.id);
+    for framework_role in framework.framework_roles.values() {
+        revocable::forget_framework_role(allocation, *framework_role);
+        allocation.allocator.remove_framework_role(*framework_role);
+        allocation.framework_roles.remove(*framework_role);
+    }
+    Some(framework)
+}

@@ -1,0 +1,57 @@
+//! The clock that ages offers. It does not count time in which offers and answers wait in the master.
+//!
+//! The driver sends probes along the path of a scheduler's answer: through the transport's runtime and the request queue. A probe
+//! starts one interval after the previous one has arrived, and advances this clock by that interval, however long it took. So the clock
+//! keeps pace with real time on an idle master, and stands still while the master is paused or works off a backlog.
+
+use std::time::Duration;
+
+use crate::state::config::Config;
+use crate::state::time::Timestamp;
+
+/// The longest time between probes, as a fraction of [`AGE_MIN`] or of a shorter `offer_patience`.
+const PROBES: u32 = 20;
+/// The clock runs for at least this long after each offer: the age at which a gang may have an offer rescinded.
+pub(crate) const AGE_MIN: Duration = Duration::from_secs(1);
+
+/// The time for which the master has kept up with its inputs.
+#[derive(Debug, Default)]
+pub(crate) struct OfferClock {
+    reading: Duration,
+    /// No offer's age matters beyond this reading.
+    needed_until: Duration,
+}
+
+impl OfferClock {
+    /// Returns the present reading, and keeps the clock running until an offer made now is older than `age`.
+    pub(crate) fn start(&mut self, age: Option<Duration>) -> Duration {
+        let until = self.reading.saturating_add(age.unwrap_or_default().max(AGE_MIN));
+        self.needed_until = self.needed_until.max(until);
+        self.reading
+    }
+
+    /// Counts a probe that has arrived.
+    pub(crate) fn advance(&mut self, config: &Config) {
+        self.reading += interval(config);
+    }
+
+    /// The pause before the next probe, if one is needed.
+    pub(crate) fn next_probe(&self, config: &Config) -> Option<Duration> {
+        (config.probes && self.reading <= self.needed_until).then(|| interval(config))
+    }
+
+    /// Whether more than `age` has passed since an earlier reading. Always true without probes, where real time alone decides.
+    pub(crate) fn has_passed(&self, config: &Config, since: Duration, age: Duration) -> bool {
+        !config.probes || self.reading.saturating_sub(since) > age
+    }
+}
+
+/// The earliest time at which the clock can have advanced.
+pub(crate) fn next_reading(config: &Config, now: Timestamp) -> Timestamp {
+    now.plus(interval(config))
+}
+
+fn interval(config: &Config) -> Duration {
+    let shortest = config.offer_patience.unwrap_or(AGE_MIN).min(AGE_MIN);
+    (shortest / PROBES).max(Duration::from_millis(1))
+}

@@ -1,0 +1,471 @@
+//! Optimistic offers: what is free is shown to all frameworks that opted in, and who commits first has it.
+//!
+//! Of these frameworks one *leads*, the first in the order of the policy: it has an ordinary offer, which holds the resources
+//! before all that did not opt in. Each of the others that could have them, too, has a *copy* of the offer, which holds nothing.
+//!
+//! - An ACCEPT of a copy redeems it: what the framework may have of the offer at that instant becomes an offer to it, and the
+//!   lead's offer is rescinded. Who comes later finds its offer or copy ended, and has lost, unless what it asks for is still in a
+//!   newer one of the same agent: then that is taken instead.
+//! - When an offer ends, what is left of it is given away as ever, in the same step, with new copies. A copy that would be made
+//!   anew as it was goes on, and nobody is told; of the others a RESCIND is.
+//!
+//! Offers and their copies share one sequence of numbers. Copies are in no books; see [`check`] for what holds of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proffer_proto::resources::Resources;
+use proffer_proto::v1;
+use proffer_proto::v1::framework_info::capability::Type as Capability;
+use proffer_proto::v1::offer::Operation;
+use proffer_proto::v1::scheduler::call::Accept;
+
+use crate::allocation::offers::{self, Made, Offer};
+use crate::allocation::{Allocation, offer_hoarding};
+use crate::state::sequence_numbers::OfferNumber;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::{scheduler_events, send};
+
+/// So many offers and copies that lost are remembered.
+const LOST_MAX: usize = 10_000;
+/// So many questions whether a claim could have an offer are asked whenever somebody may want more...
+const QUESTIONS_MAX: usize = 2048;
+/// ...and more than that only so often.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// What is shown to several frameworks.
+#[derive(Debug, Default)]
+pub(crate) struct Optimistic {
+    /// The claims of frameworks that opted in.
+    framework_roles: BTreeSet<FrameworkRoleSlot>,
+    copies: BTreeMap<OfferNumber, Copy>,
+    /// The copies of each offer.
+    by_offer: BTreeMap<OfferNumber, BTreeSet<OfferNumber>>,
+    /// Copies whose offer ended in this step.
+    strays: BTreeMap<OfferNumber, Copy>,
+    /// Offers and copies that ended because others had what was in them.
+    lost: BTreeMap<OfferNumber, Lost>,
+    /// Somebody may want what is offered since it was last asked...
+    stirred: bool,
+    /// ...which is not asked before this.
+    next: Timestamp,
+}
+
+#[derive(Debug)]
+struct Copy {
+    offer: OfferNumber,
+    framework: FrameworkSlot,
+    framework_role: FrameworkRoleSlot,
+    agent: AgentSlot,
+    resources: Resources,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Lost {
+    framework_role: FrameworkRoleSlot,
+    agent: AgentSlot,
+}
+
+impl Optimistic {
+    /// What readers need of it.
+    pub(super) fn picture(&self) -> Self {
+        Optimistic {
+            framework_roles: self.framework_roles.clone(),
+            ..Optimistic::default()
+        }
+    }
+
+    fn insert(&mut self, number: OfferNumber, copy: Copy) {
+        self.by_offer.entry(copy.offer).or_default().insert(number);
+        self.copies.insert(number, copy);
+    }
+
+    fn remove(&mut self, number: OfferNumber) -> Option<Copy> {
+        let copy = self.copies.remove(&number)?;
+        if let Some(copies) = self.by_offer.get_mut(&copy.offer) {
+            copies.remove(&number);
+            if copies.is_empty() {
+                self.by_offer.remove(&copy.offer);
+            }
+        }
+        Some(copy)
+    }
+
+    fn lose(&mut self, number: OfferNumber, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
+        self.lost.insert(number, Lost { framework_role, agent });
+        if self.lost.len() > LOST_MAX {
+            self.lost.pop_first();
+        }
+    }
+
+    /// The numbers of a framework's copies.
+    fn of_framework(&self, slot: FrameworkSlot) -> Vec<OfferNumber> {
+        let copies = self.copies.iter().filter(|(_, copy)| copy.framework == slot);
+        copies.map(|(number, _)| *number).collect()
+    }
+}
+
+/// The roles of a framework, or what it says of itself, may have changed.
+pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
+    let framework = &allocation.base.frameworks[slot];
+    let opted_in = framework.has(Capability::OptimisticOffers);
+    for framework_role in framework.framework_roles.values() {
+        if opted_in && allocation.base.framework_roles[*framework_role].subscribed {
+            allocation.optimistic.framework_roles.insert(*framework_role);
+        } else {
+            allocation.optimistic.framework_roles.remove(framework_role);
+        }
+    }
+    let optimistic = &mut allocation.optimistic;
+    for number in optimistic.of_framework(slot) {
+        if !optimistic
+            .framework_roles
+            .contains(&optimistic.copies[&number].framework_role)
+            && let Some(copy) = optimistic.remove(number)
+        {
+            optimistic.strays.insert(number, copy);
+        }
+    }
+    // What it leads with no more is its own alone.
+    let led = allocation.bidders[slot].offers.iter();
+    let led = led.filter(|number| {
+        !allocation
+            .optimistic
+            .framework_roles
+            .contains(&allocation.offers[number].framework_role)
+    });
+    for offer in led.copied().collect::<Vec<_>>() {
+        ended(allocation, offer);
+    }
+}
+
+/// The framework is not there to hear of its copies' end.
+pub(crate) fn withdraw(allocation: &mut Allocation, slot: FrameworkSlot) {
+    let optimistic = &mut allocation.optimistic;
+    for number in optimistic.of_framework(slot) {
+        optimistic.remove(number);
+    }
+    optimistic.strays.retain(|_, copy| copy.framework != slot);
+}
+
+/// The framework is removed.
+pub(crate) fn forget(allocation: &mut Allocation, slot: FrameworkSlot) {
+    withdraw(allocation, slot);
+    for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
+        allocation.optimistic.framework_roles.remove(framework_role);
+        allocation
+            .optimistic
+            .lost
+            .retain(|_, lost| lost.framework_role != *framework_role);
+    }
+}
+
+/// Whether the framework opted in.
+pub(crate) fn is_shared(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> bool {
+    allocation.optimistic.framework_roles.contains(&framework_role)
+}
+
+/// Whether something of the agent is shown to the claim by a copy.
+pub(crate) fn is_shown(allocation: &Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
+    let copies = allocation.optimistic.copies.values();
+    is_shared(allocation, framework_role)
+        && copies
+            .into_iter()
+            .any(|copy| (copy.framework_role, copy.agent) == (framework_role, agent))
+}
+
+/// Who has a copy of an offer, and so does not wait for it.
+pub(crate) fn viewers(allocation: &Allocation, offer: OfferNumber) -> impl Iterator<Item = FrameworkRoleSlot> {
+    let copies = allocation.optimistic.by_offer.get(&offer).into_iter().flatten();
+    copies.map(|number| allocation.optimistic.copies[number].framework_role)
+}
+
+/// An offer is made: shows it to the others that opted in.
+pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, made: &mut Made) {
+    let lead = allocation.offers[&offer].framework_role;
+    if allocation.optimistic.framework_roles.len() < 2 || !is_shared(allocation, lead) {
+        return;
+    }
+    let others = allocation.optimistic.framework_roles.clone();
+    for framework_role in others {
+        show(allocation, step, offer, framework_role, made);
+    }
+}
+
+/// Shows an offer to a claim if it could have it.
+fn show(
+    allocation: &mut Allocation,
+    step: &Step<'_>,
+    number: OfferNumber,
+    framework_role: FrameworkRoleSlot,
+    made: &mut Made,
+) {
+    let framework = allocation.framework_roles[framework_role].framework;
+    let offer = &allocation.offers[&number];
+    let is_last = |slot: FrameworkSlot| allocation.bidders[slot].trust.last_until().is_some();
+    // Who is served last sees what nobody else wants.
+    if offer.framework_role == framework_role || (is_last(framework) && !is_last(offer.framework)) {
+        return;
+    }
+    let held = Some(offer.framework_role);
+    let Some(resources) = allocation
+        .allocator
+        .view(framework_role, offer.agent, held, &offer.resources)
+    else {
+        return;
+    };
+    let copy = Copy {
+        offer: number,
+        framework,
+        framework_role,
+        agent: offer.agent,
+        resources,
+    };
+    let strays = &mut allocation.optimistic.strays;
+    let same = |stray: &Copy| {
+        (stray.framework_role, stray.agent, &stray.resources) == (framework_role, copy.agent, &copy.resources)
+    };
+    if let Some(stray) = strays.iter().find(|(_, stray)| same(stray)).map(|(number, _)| *number) {
+        strays.remove(&stray);
+        return allocation.optimistic.insert(stray, copy);
+    }
+    allocation.base.made.offers += 1;
+    let own = OfferNumber(allocation.made.offers);
+    let told = Offer {
+        framework,
+        framework_role,
+        agent: copy.agent,
+        resources: copy.resources.clone(),
+        made: step.now,
+        made_reading: offer.made_reading,
+        deadline: offer.deadline,
+        patient_until: offer.patient_until,
+        loan: None,
+    };
+    made.entry(framework)
+        .or_default()
+        .push(offers::wire(allocation, own, &told));
+    allocation.optimistic.insert(own, copy);
+}
+
+/// Shows offers to those that may want them only now, and tells of copies that ended.
+pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, stirred: bool, made: &mut Made) {
+    allocation.optimistic.stirred |= stirred;
+    if allocation.optimistic.stirred && allocation.optimistic.framework_roles.len() > 1 {
+        let shared = allocation
+            .offers
+            .iter()
+            .filter(|(_, offer)| is_shared(allocation, offer.framework_role));
+        let shared: Vec<OfferNumber> = shared.map(|(number, _)| *number).collect();
+        let framework_roles: Vec<FrameworkRoleSlot> = allocation.optimistic.framework_roles.iter().copied().collect();
+        if shared.len() * framework_roles.len() <= QUESTIONS_MAX || step.now >= allocation.optimistic.next {
+            allocation.optimistic.stirred = false;
+            allocation.optimistic.next = step.now.plus(PAUSE);
+            for offer in shared {
+                let shown: BTreeSet<FrameworkRoleSlot> = viewers(allocation, offer).collect();
+                for framework_role in framework_roles
+                    .iter()
+                    .filter(|framework_role| !shown.contains(framework_role))
+                {
+                    show(allocation, step, offer, *framework_role, made);
+                }
+            }
+        }
+    }
+    for (number, copy) in std::mem::take(&mut allocation.optimistic.strays) {
+        allocation.optimistic.lose(number, copy.framework_role, copy.agent);
+        let rescinded = scheduler_events::rescind(offers::id(allocation, number));
+        send::event(allocation, step, copy.framework, rescinded);
+    }
+}
+
+/// When offers are to be shown that could not be at once.
+pub(crate) fn due(allocation: &Allocation) -> Option<Timestamp> {
+    let optimistic = &allocation.optimistic;
+    (optimistic.stirred && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
+}
+
+/// An offer ended: so do its copies, unless they go on with the next.
+pub(crate) fn ended(allocation: &mut Allocation, offer: OfferNumber) {
+    let optimistic = &mut allocation.optimistic;
+    for number in optimistic.by_offer.remove(&offer).into_iter().flatten() {
+        if let Some(copy) = optimistic.copies.remove(&number) {
+            optimistic.strays.insert(number, copy);
+        }
+    }
+}
+
+/// The framework declines a copy, if it is one.
+pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1::OfferId, until: Timestamp) {
+    let Some(number) = offers::number(allocation, id) else {
+        return;
+    };
+    let copies = &allocation.optimistic.copies;
+    if copies.get(&number).is_some_and(|copy| copy.framework == slot)
+        && let Some(copy) = allocation.optimistic.remove(number)
+    {
+        allocation
+            .allocator
+            .refuse(copy.framework_role, copy.agent, copy.resources, until);
+    }
+}
+
+/// An ACCEPT came: its copies become offers, as far as there still is what they show; those are returned.
+pub(crate) fn redeem(
+    allocation: &mut Allocation,
+    step: &mut Step<'_>,
+    slot: FrameworkSlot,
+    call: &mut Accept,
+) -> Vec<OfferNumber> {
+    let mut redeemed = Vec::new();
+    if allocation.optimistic.copies.is_empty() && allocation.optimistic.lost.is_empty() {
+        return redeemed;
+    }
+    let wanted = asked(&call.operations);
+    let mut ids: Vec<v1::OfferId> = Vec::new();
+    let mut named: BTreeMap<OfferNumber, v1::OfferId> = BTreeMap::new();
+    for id in std::mem::take(&mut call.offer_ids) {
+        let Some(own) = offers::number(allocation, &id) else {
+            ids.push(id);
+            continue;
+        };
+        // What is named twice stays so, to be rejected for that.
+        if let Some(id) = named.get(&own) {
+            ids.push(id.clone());
+            continue;
+        }
+        let found = current(allocation, slot, own, wanted.as_ref());
+        if found != own {
+            // An ACCEPT of that, too, may be on its way.
+            let Lost { framework_role, agent } = allocation.optimistic.lost[&own];
+            allocation.optimistic.lose(found, framework_role, agent);
+        }
+        let copy = allocation.optimistic.copies.get(&found);
+        let is_own = copy.is_some_and(|copy| copy.framework == slot);
+        let taken = is_own.then(|| take_over(allocation, step, found)).flatten();
+        redeemed.extend(taken);
+        let id = offers::id(allocation, taken.unwrap_or(found));
+        if found == own || !ids.contains(&id) {
+            ids.push(id.clone());
+        }
+        named.insert(own, id);
+    }
+    call.offer_ids = ids;
+    redeemed
+}
+
+/// The offer or copy itself; where it lost, a newer one of the same agent that has all that is wanted.
+fn current(
+    allocation: &Allocation,
+    slot: FrameworkSlot,
+    number: OfferNumber,
+    wanted: Option<&Resources>,
+) -> OfferNumber {
+    let (Some(lost), Some(wanted)) = (allocation.optimistic.lost.get(&number), wanted) else {
+        return number;
+    };
+    let like = |framework_role, agent, resources: &Resources| {
+        (framework_role, agent) == (lost.framework_role, lost.agent) && resources.contains(wanted)
+    };
+    let own = allocation.bidders[slot].offers.iter();
+    let mut own = own.filter(|own| {
+        let offer = &allocation.offers[own];
+        like(offer.framework_role, offer.agent, &offer.resources)
+    });
+    let mut copies = allocation.optimistic.copies.iter();
+    let copy = copies.find(|(_, copy)| like(copy.framework_role, copy.agent, &copy.resources));
+    own.next()
+        .copied()
+        .or(copy.map(|(number, _)| *number))
+        .unwrap_or(number)
+}
+
+/// What the tasks of a call ask for; `None` where it asks for something else, too.
+fn asked(operations: &[Operation]) -> Option<Resources> {
+    let mut wanted = Resources::new();
+    for operation in operations {
+        let (tasks, executor) = match (&operation.launch, &operation.launch_group) {
+            (Some(launch), None) => (&launch.task_infos, None),
+            (None, Some(group)) => (&group.task_group.tasks, Some(&group.executor)),
+            _ => return None,
+        };
+        let executors = tasks.iter().filter_map(|task| task.executor.as_deref()).chain(executor);
+        let lists = executors.map(|executor| &executor.resources);
+        for list in lists.chain(tasks.iter().map(|task| &task.resources)) {
+            wanted += &Resources::from_wire(list).ok()?.unallocate();
+        }
+    }
+    Some(wanted)
+}
+
+/// The claim of a copy commits first: what it may have of the offer becomes its own.
+fn take_over(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
+    let copy = allocation.optimistic.remove(number)?;
+    let offer = offers::take(allocation, copy.offer)?;
+    offers::give_back(allocation, &offer);
+    offer_hoarding::unanswered(allocation, step, copy.offer, &offer);
+    allocation
+        .optimistic
+        .lose(copy.offer, offer.framework_role, offer.agent);
+    let rescinded = scheduler_events::rescind(offers::id(allocation, copy.offer));
+    send::event(allocation, step, offer.framework, rescinded);
+    let Some(resources) = allocation
+        .allocator
+        .view(copy.framework_role, copy.agent, None, &offer.resources)
+    else {
+        allocation.optimistic.lose(number, copy.framework_role, copy.agent);
+        return None;
+    };
+    allocation.allocator.charge(copy.framework_role, &resources);
+    Some(offers::make(
+        allocation,
+        step,
+        copy.framework_role,
+        copy.agent,
+        resources,
+        false,
+    ))
+}
+
+/// Whether one of the offers lost.
+pub(crate) fn has_lost(allocation: &Allocation, slot: FrameworkSlot, ids: &[v1::OfferId]) -> bool {
+    let mut numbers = ids.iter().filter_map(|id| offers::number(allocation, id));
+    numbers.any(|number| {
+        let lost = allocation.optimistic.lost.get(&number);
+        lost.is_some_and(|lost| allocation.framework_roles[lost.framework_role].framework == slot)
+    })
+}
+
+/// What holds after every step: a copy is of an open offer on its agent to another claim that opted in, shows nothing that is not
+/// in the offer, and its framework is there to commit it.
+pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
+    let optimistic = &allocation.optimistic;
+    if !optimistic.strays.is_empty() {
+        return Err("a copy ended, and nobody was told".to_owned());
+    }
+    let mut seen = BTreeSet::new();
+    for (number, copy) in &optimistic.copies {
+        let Some(offer) = allocation.offers.get(&copy.offer) else {
+            return Err(format!("{number:?} is a copy of an offer that has ended"));
+        };
+        let listed = optimistic
+            .by_offer
+            .get(&copy.offer)
+            .is_some_and(|copies| copies.contains(number));
+        let alike = offer.agent == copy.agent && offer.resources.contains(&copy.resources);
+        let opted_in = optimistic.framework_roles.contains(&copy.framework_role)
+            && optimistic.framework_roles.contains(&offer.framework_role);
+        let other = offer.framework_role != copy.framework_role && seen.insert((copy.offer, copy.framework_role));
+        let there = allocation.frameworks[copy.framework].stream().is_some();
+        if !(listed && alike && opted_in && other && there) {
+            return Err(format!("{number:?} is a wrong copy of {:?}: {copy:?}", copy.offer));
+        }
+    }
+    let listed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();
+    if listed != optimistic.copies.len() {
+        return Err("a copy that ended is still listed".to_owned());
+    }
+    Ok(())
+}

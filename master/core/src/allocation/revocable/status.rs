@@ -1,0 +1,110 @@
+//! What operators are told of what is lent.
+
+use proffer_proto::resources::Resources;
+use proffer_proto::v1::master::response::{GetLoans, get_loans};
+
+use super::preemption::Recall;
+use crate::allocation::Allocation;
+use crate::state::agent::Agent;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
+use crate::state::time::Timestamp;
+
+/// What happened since the election.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Totals {
+    /// Offers of what was idle.
+    pub(crate) offers: u64,
+    /// Tasks whose frameworks were asked to end them.
+    pub(crate) recalled: u64,
+    /// Of these, the tasks that ended within the grace...
+    pub(crate) returned: u64,
+    /// ...and those that were killed.
+    pub(crate) killed: u64,
+}
+
+/// Who has borrowed something on an agent, until when it is asked for at most, and for whom.
+pub(crate) struct Loans {
+    pub(crate) borrowers: Vec<(FrameworkRoleSlot, Resources)>,
+    pub(crate) until: Option<Timestamp>,
+}
+
+/// What tasks hold on an agent that is lent.
+pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
+    let tasks = allocation.agents[agent]
+        .tasks
+        .iter()
+        .map(|task| &allocation.tasks[*task]);
+    let held = tasks.filter(|task| task.held);
+    let lent = held.map(|task| (task.framework_role, task.resources.revocable()));
+    Loans {
+        borrowers: lent.filter(|(_, resources)| !resources.is_empty()).collect(),
+        until: allocation.revocable.recalls.get(&agent).map(|recall| recall.deadline),
+    }
+}
+
+/// Answers GET_LOANS.
+pub(crate) fn status(allocation: &Allocation) -> GetLoans {
+    let lending = allocation.revocable.lending.iter();
+    let agents = lending.filter_map(|slot| Some((*slot, allocation.agents.get(*slot)?)));
+    let totals = &allocation.revocable.totals;
+    GetLoans {
+        agents: agents.map(|(slot, agent)| agent_of(allocation, slot, agent)).collect(),
+        offers: totals.offers,
+        tasks_recalled: totals.recalled,
+        tasks_returned: totals.returned,
+        tasks_killed: totals.killed,
+    }
+}
+
+fn agent_of(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loans::Agent {
+    let tasks = agent.tasks.iter().map(|task| &allocation.tasks[*task]);
+    let of_tasks = tasks.filter(|task| task.held).map(|task| get_loans::Loan {
+        task_id: Some(task.record.id()),
+        ..loan(allocation, task.framework_role, &task.resources)
+    });
+    let own = &allocation.in_use[slot];
+    let offers = own.offers.iter().map(|number| &allocation.offers[number]);
+    let of_offers = offers.map(|offer| loan(allocation, offer.framework_role, &offer.resources));
+    let loans = of_tasks.chain(of_offers).filter(|loan| !loan.resources.is_empty());
+    get_loans::Agent {
+        agent_id: agent.id.clone(),
+        hostname: agent.info.hostname.clone(),
+        backing: own.backing.to_wire(),
+        loans: loans.collect(),
+        recall: allocation
+            .revocable
+            .recalls
+            .get(&slot)
+            .map(|recall| recall_of(allocation, recall)),
+    }
+}
+
+fn loan(allocation: &Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) -> get_loans::Loan {
+    let state = &allocation.framework_roles[framework_role];
+    let framework = &allocation.frameworks[state.framework];
+    get_loans::Loan {
+        framework_id: framework.id.clone(),
+        framework_name: framework.info.name.clone(),
+        role: state.role.clone(),
+        task_id: None,
+        resources: resources.revocable().to_wire(),
+    }
+}
+
+fn recall_of(allocation: &Allocation, recall: &Recall) -> get_loans::Recall {
+    let wants = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
+        let state = &allocation.framework_roles[*framework_role];
+        let framework = &allocation.frameworks[state.framework];
+        get_loans::Wanted {
+            framework_id: framework.id.clone(),
+            framework_name: framework.info.name.clone(),
+            role: state.role.clone(),
+            resources: resources.to_wire(),
+        }
+    };
+    get_loans::Recall {
+        deadline: recall.deadline.to_wire(),
+        killed: recall.killed,
+        wanted: recall.promised.iter().map(wants).collect(),
+    }
+}

@@ -1,0 +1,110 @@
+//! What tasks hold of their agents, from their launch to their end.
+
+use proffer_proto::resources::Resources;
+use proffer_proto::{secrets, v1};
+
+use crate::allocation::{Allocation, agent_usage, demand, evacuation, offer_preferences};
+use crate::state::change_tracking::Noted;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
+use crate::state::task::{Lent, Task};
+use crate::state::task_record::Record;
+
+/// A task is launched on an agent. Its resources, which have no allocation role here, are no longer the offer's.
+pub(crate) fn launch(
+    allocation: &mut Allocation,
+    slot: FrameworkSlot,
+    agent: AgentSlot,
+    framework_role: FrameworkRoleSlot,
+    (wire, resources): (v1::Task, Resources),
+    lent: Option<Lent>,
+) {
+    demand::met(allocation, framework_role, agent, &resources);
+    let task = insert(allocation, slot, agent, framework_role, resources, wire, false);
+    allocation.tasks[task].lent = lent;
+    allocation.made.tasks += 1;
+    hold(allocation, agent, &[task]);
+}
+
+/// A task is known from now on; what it holds is not counted yet.
+pub(crate) fn insert(
+    allocation: &mut Allocation,
+    framework: FrameworkSlot,
+    agent: AgentSlot,
+    framework_role: FrameworkRoleSlot,
+    resources: Resources,
+    mut wire: v1::Task,
+    reported: bool,
+) -> TaskSlot {
+    // What is kept of a task here is for those who look.
+    secrets::hide_in_task(&mut wire);
+    let id = wire.task_id.clone();
+    let task = allocation.tasks.insert(Task {
+        framework,
+        agent,
+        framework_role,
+        resources,
+        held: false,
+        record: Record::new(wire),
+        reported,
+        pending: None,
+        acknowledged: None,
+        kill: None,
+        lent: None,
+        preempted: false,
+        gang: None,
+    });
+    let base = &mut allocation.base;
+    let record = &base.tasks[task].record;
+    let added = || {
+        Noted::TaskAdded(
+            Box::new(record.task()),
+            base.framework_roles[framework_role].role.clone(),
+        )
+    };
+    base.changes.note(added);
+    allocation.frameworks[framework].tasks.insert(id, task);
+    allocation.agents[agent].tasks.insert(task);
+    task
+}
+
+/// Counts the resources of an agent's tasks that have not ended as in use.
+pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskSlot]) {
+    for slot in tasks {
+        let task = &mut allocation.base.tasks[*slot];
+        if task.held || task.state().is_terminal() {
+            continue;
+        }
+        task.held = true;
+        allocation.allocator.charge(task.framework_role, &task.resources);
+        allocation.in_use[agent].hold(&task.resources);
+    }
+    evacuation::touch(allocation, agent);
+    agent_usage::refresh(allocation, agent);
+}
+
+/// Counts the resources of a task as free.
+pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
+    let task = &mut allocation.base.tasks[slot];
+    if !task.held {
+        return;
+    }
+    task.held = false;
+    let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
+    allocation.allocator.credit(task.framework_role, &resources);
+    agent_usage::unhold(allocation, agent, &resources);
+    allocation.tasks[slot].resources = resources;
+    evacuation::touch(allocation, agent);
+}
+
+/// The role that resources are allocated to.
+pub(crate) fn allocation_role(resources: &Resources) -> Option<String> {
+    let mut roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
+    roles.next().map(str::to_owned)
+}
+
+/// The role that counts for what an agent lists: that of its resources, or else one of the framework's.
+pub(crate) fn role_of(allocation: &Allocation, framework: FrameworkSlot, allocated: Option<String>) -> String {
+    allocated
+        .or_else(|| offer_preferences::roles_of(&allocation.frameworks[framework].info).pop_first())
+        .unwrap_or_else(|| proffer_proto::roles::ANY.to_owned())
+}

@@ -1,0 +1,178 @@
+//! Limits on the size of what is launched.
+//!
+//! The metadata of a task is the part that lists show and that its agent sends with each registration: name, labels, discovery,
+//! container and health check. Of an executor it is the whole description. Only large metadata counts towards the limit of an agent, so
+//! that one framework cannot keep the ordinary tasks of others off it.
+
+use proffer_proto::limits::{DESCRIPTION_BYTES_MAX, SMALL_METADATA_BYTES_MAX, check_size};
+use proffer_proto::permissions::covers;
+use proffer_proto::v1::scheduler::call::Accept;
+use proffer_proto::{Rejection, secrets, v1};
+use prost::Message as _;
+
+use crate::calls::LeaderState;
+use crate::state::slots::{AgentSlot, FrameworkSlot};
+use crate::state::step::Step;
+
+/// All large metadata on one agent. It is half of what a registration may have.
+const AGENT_BYTES_MAX: usize = 32 << 20;
+/// The values of all secrets that one ACCEPT refers to, once for each reference. They are sent to the agent with the tasks.
+const SECRETS_BYTES_MAX: usize = 32 << 20;
+/// The copies of the framework's description that one ACCEPT sends to its agent.
+const COPIES_BYTES_MAX: usize = 64 << 20;
+
+fn if_large(bytes: usize) -> usize {
+    if bytes > SMALL_METADATA_BYTES_MAX { bytes } else { 0 }
+}
+
+fn metadata(info: &v1::TaskInfo) -> v1::Task {
+    let mut task = v1::Task {
+        name: info.name.clone(),
+        labels: info.labels.clone(),
+        discovery: info.discovery.clone(),
+        container: info.container.clone(),
+        health_check: info.health_check.clone(),
+        ..v1::Task::default()
+    };
+    secrets::hide_in_task(&mut task);
+    task
+}
+
+/// Checks the size of a task, and returns what it adds to the total of its agent.
+pub(super) fn task(info: &v1::TaskInfo) -> Result<usize, Rejection> {
+    match if_large(check_size(info, "a task", DESCRIPTION_BYTES_MAX)?) {
+        0 => Ok(0),
+        _ => Ok(if_large(metadata(info).encoded_len())),
+    }
+}
+
+/// Checks the size of a member of a gang. Its agent is not known yet, so its metadata must be small.
+pub(super) fn member(info: &v1::TaskInfo) -> Result<(), Rejection> {
+    match task(info)? {
+        0 => Ok(()),
+        _ => check_size(&metadata(info), "a gang member's metadata", SMALL_METADATA_BYTES_MAX).map(drop),
+    }
+}
+
+/// Checks the size of an executor, and returns what it adds to the total of its agent if it is new there.
+pub(super) fn executor(info: &v1::ExecutorInfo) -> Result<usize, Rejection> {
+    check_size(info, "an executor", DESCRIPTION_BYTES_MAX).map(if_large)
+}
+
+/// Checks that an agent has room for `added` bytes of large metadata.
+pub(super) fn on_agent(leader: &LeaderState, agent: AgentSlot, added: usize) -> Result<(), Rejection> {
+    if added == 0 {
+        return Ok(());
+    }
+    let agent = &leader.agents[agent];
+    let tasks = agent.tasks.iter().map(|slot| leader.tasks[*slot].record.stored().len());
+    let executors = agent.executors.values().map(|executor| executor.info.encoded_len());
+    let present: usize = tasks.chain(executors).map(if_large).sum();
+    if present + added <= AGENT_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "has {added} bytes of metadata (name, labels, discovery, container, health check, executor), and the agent has {present} already"
+    );
+    let accepted = format!(
+        "at most {} MiB on one agent, or at most {} KiB for a task",
+        AGENT_BYTES_MAX >> 20,
+        SMALL_METADATA_BYTES_MAX >> 10
+    );
+    Err(Rejection::new("", problem, accepted))
+}
+
+/// Checks what the master adds to the tasks of an ACCEPT on their way to the agent.
+pub(super) fn of_accept(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    framework: FrameworkSlot,
+    accept: &mut Accept,
+) -> Result<(), Rejection> {
+    of_copies(&leader.frameworks[framework].info, accept)?;
+    of_secrets(leader, step, framework, accept)
+}
+
+/// Each operation, and each change of executor within one, is a message with the framework's description.
+fn of_copies(info: &v1::FrameworkInfo, accept: &Accept) -> Result<(), Rejection> {
+    let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
+    let tasks = launches.flat_map(|launch| &launch.task_infos);
+    let messages = accept.operations.len() + tasks.filter(|task| task.executor.is_some()).count();
+    if messages <= 1 || messages * info.encoded_len() <= COPIES_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "hold {messages} operations and tasks with an executor, and each carries the {} bytes of `framework_info`",
+        info.encoded_len()
+    );
+    let accepted = format!("at most {} MiB in all; launch fewer at a time", COPIES_BYTES_MAX >> 20);
+    Err(Rejection::new("accept.operations", problem, accepted))
+}
+
+/// Secrets of other roles are refused later, and do not count.
+fn of_secrets(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    framework: FrameworkSlot,
+    accept: &mut Accept,
+) -> Result<(), Rejection> {
+    let roles = &leader.frameworks[framework].framework_roles;
+    let is_own = |name: &&str| secrets::role_of(name).is_some_and(|owner| roles.keys().any(|role| covers(owner, role)));
+    let mut total = 0;
+    let mut add = |secret: &mut v1::Secret| {
+        let name = secrets::name_of(secret).filter(is_own);
+        let entry = name.and_then(|name| step.registry.state.get(secrets::NAMESPACE, name));
+        total += entry.map_or(0, |entry| entry.value.len());
+    };
+    for operation in &mut accept.operations {
+        for task in operation.launch.iter_mut().flat_map(|launch| &mut launch.task_infos) {
+            secrets::in_task(task, &mut add);
+        }
+        if let Some(group) = &mut operation.launch_group {
+            secrets::in_executor(&mut group.executor, &mut add);
+            for task in &mut group.task_group.tasks {
+                secrets::in_task(task, &mut add);
+            }
+        }
+    }
+    for task in accept.gang.iter_mut().flat_map(|gang| &mut gang.members) {
+        secrets::in_task(task, &mut add);
+    }
+    if total <= SECRETS_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!("refers to secrets of {total} bytes in all");
+    let accepted = format!("at most {} MiB; launch fewer tasks at a time", SECRETS_BYTES_MAX >> 20);
+    Err(Rejection::new("accept", problem, accepted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_of_a_large_framework_are_limited() {
+        let framework = |bytes| v1::FrameworkInfo {
+            name: "n".repeat(bytes),
+            ..Default::default()
+        };
+        let accept = Accept {
+            operations: vec![v1::offer::Operation::default(); 10_000],
+            ..Default::default()
+        };
+        assert_eq!(of_copies(&framework(4_000), &accept), Ok(()));
+        let rejection = of_copies(&framework(400_000), &accept).unwrap_err();
+        assert_eq!(rejection.field, "accept.operations");
+    }
+
+    #[test]
+    fn a_gang_member_may_have_large_data_but_no_large_metadata() {
+        let mut info = v1::TaskInfo {
+            data: Some(vec![0; 1 << 20]),
+            ..Default::default()
+        };
+        assert_eq!(member(&info), Ok(()));
+        info.name = "n".repeat(100_000);
+        assert_eq!(member(&info).unwrap_err().field, "name");
+    }
+}

@@ -1,0 +1,51 @@
+//! The messages of agents, but the first of each.
+
+use proffer_proto::link::{self, agent_message};
+
+use crate::calls::LeaderState;
+use crate::cluster::{agents, executors, operation_status, status_updates};
+use crate::state::input::ConnectionId;
+use crate::state::step::Step;
+use crate::state::{scheduler_events, send};
+
+/// Any message of an attached agent but its Register.
+pub(crate) fn message(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    connection: ConnectionId,
+    message: link::AgentMessage,
+) {
+    let slot = leader.connections.get(&connection).copied();
+    let body = match (message.body, slot) {
+        (Some(agent_message::Body::Register(again)), _) => {
+            return agents::register(leader, step, connection, again, agents::Origin::default());
+        }
+        (Some(body), Some(Some(slot))) => (body, slot),
+        _ => return,
+    };
+    let (body, slot) = body;
+    agents::heard(leader, slot);
+    match body {
+        agent_message::Body::StatusUpdate(update) => status_updates::status_update(leader, step, slot, update),
+        agent_message::Body::Freed(task) => status_updates::freed(leader, slot, &task),
+        agent_message::Body::Conditions(conditions) => {
+            agents::set_disk_full(leader, step, slot, conditions.disk_full())
+        }
+        agent_message::Body::ExecutorMessage(message) => {
+            let id = leader.agents[slot].id.clone();
+            let event = scheduler_events::message(id, message.executor_id, message.data);
+            if let Some(framework) = leader.framework_ids.get(&message.framework_id) {
+                send::event(leader, step, *framework, event);
+            }
+        }
+        agent_message::Body::ExecutorExited(exited) => executors::exited(leader, step, slot, exited),
+        agent_message::Body::Unregister(_) => agents::leave(leader, step, slot, connection),
+        agent_message::Body::Resources(resources) => {
+            agents::resize(leader, step, slot, connection, resources.total);
+        }
+        agent_message::Body::LayoutApplied(applied) => operation_status::applied(leader, step, slot, applied),
+        agent_message::Body::Pong(link::Pong { usage: Some(usage), .. }) => leader.agents[slot].usage = Some(usage),
+        agent_message::Body::Pong(_) => {}
+        agent_message::Body::Register(_) => {}
+    }
+}

@@ -1,0 +1,395 @@
+//! What administrators order: principals, their grants and tokens, and whether the cluster is closed.
+//!
+//! An order is checked against the registry and proposed as one change. One is on its way at a time: the next is checked against what
+//! the one before left. Tokens are made by whoever asks for them, so no secret comes here.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use proffer_proto::Rejection;
+use proffer_proto::access::{
+    self as wire, AddPrincipal, ApplyGrants, ChangeGrants, Changes, Done, Grants, Principal, RenewToken, SwitchMode,
+    Token, UnknownCaller, answer, call,
+};
+use proffer_proto::registry::change::Body;
+use proffer_proto::registry::{SetAccess, SetPrincipals};
+
+use super::permissions::Permissions;
+use super::{call_table, grant_editing, permit, scoped_tokens, task_tokens, unauthenticated};
+use crate::calls::LeaderState;
+use crate::calls::pending_calls::{Pending, propose};
+use crate::cluster::event_recording;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::feature_level;
+use crate::state::input::RequestId;
+use crate::state::registry::{Access, Registry};
+use crate::state::step::Step;
+
+/// The level of the registry that introduced principals.
+const LEVEL: u32 = 4;
+/// So many tokens a principal has, with those that ended. The oldest are forgotten.
+const TOKENS_MAX: usize = 8;
+/// So many principals there are.
+const PRINCIPALS_MAX: usize = 10_000;
+const SHA256_BYTES: usize = 32;
+
+/// Orders that wait.
+#[derive(Debug, Default)]
+pub(super) struct Orders {
+    /// A change is proposed; what comes meanwhile waits in the queue.
+    in_flight: bool,
+    queue: VecDeque<(RequestId, Caller, wire::Call)>,
+}
+
+impl Orders {
+    pub(super) fn waiting(&self) -> impl Iterator<Item = RequestId> {
+        self.queue.iter().map(|(request, ..)| *request)
+    }
+}
+
+/// What an order comes to.
+enum Outcome {
+    /// It changes nothing.
+    Answer(answer::Body),
+    Change(Box<Body>, answer::Body),
+}
+
+/// A call about callers.
+pub(crate) fn call(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    request: RequestId,
+    caller: &Caller,
+    call: wire::Call,
+) {
+    let Some(body) = &call.body else {
+        let rejection = Rejection::missing("body");
+        return step.effects.answer(request, Answer::Rejected(rejection));
+    };
+    if let Err(refusal) = permit(&step.registry.access, caller, call_table::access(body)) {
+        return step.effects.answer(request, refusal.into());
+    }
+    match body {
+        call::Body::Whoami(_) => {
+            let me = whoami(&step.registry.access, caller);
+            return respond(step, request, answer::Body::Me(me));
+        }
+        // The transport makes the code.
+        call::Body::Page(page) => return respond(step, request, answer::Body::Page(page.clone())),
+        call::Body::Show(asked) => {
+            let state = show(leader, step, &asked.seen);
+            return respond(step, request, answer::Body::State(state));
+        }
+        call::Body::Pass(asked) => {
+            return match scoped_tokens::check(leader, step, caller, asked) {
+                Ok(pass) => respond(step, request, answer::Body::Pass(pass)),
+                Err(refusal) => step.effects.answer(request, refusal),
+            };
+        }
+        call::Body::Task(task) => {
+            return match task_tokens::check(step, caller, task) {
+                Ok(()) => respond(step, request, answer::Body::Task(task.clone())),
+                Err(refusal) => step.effects.answer(request, refusal),
+            };
+        }
+        _ => {}
+    }
+    if let Err(why) = feature_level::check_at(step, LEVEL, "principals and tokens are kept") {
+        return step.effects.answer(request, Answer::Refused(why));
+    }
+    if leader.access.orders.in_flight {
+        let orders = &mut leader.access.orders;
+        return orders.queue.push_back((request, caller.clone(), call));
+    }
+    match carry_out(leader, step, body) {
+        Ok(Outcome::Answer(body)) => respond(step, request, body),
+        Ok(Outcome::Change(change, answer)) => {
+            leader.access.orders.in_flight = true;
+            let event = match &*change {
+                Body::SetAccess(set) => {
+                    let kind = if set.access.closed() {
+                        "access-closed"
+                    } else {
+                        "access-opened"
+                    };
+                    Some(Box::new(event_recording::event(step, kind, caller.name())))
+                }
+                _ => None,
+            };
+            let pending = Pending::Access(request, Box::new(answer));
+            propose(leader, step, *change, event, pending);
+        }
+        Err(refusal) => step.effects.answer(request, refusal),
+    }
+}
+
+fn respond(step: &mut Step<'_>, request: RequestId, body: answer::Body) {
+    step.effects.answer(request, answered(body));
+}
+
+/// The answer of a master that does not lead, if it has one.
+pub(crate) fn call_anywhere(registry: &Registry, caller: &Caller, call: &wire::Call) -> Option<Answer> {
+    let Some(call::Body::Pass(asked)) = &call.body else {
+        return None;
+    };
+    let checked = scoped_tokens::check_anywhere(registry, caller, asked)?;
+    Some(checked.map_or_else(|refusal| refusal, |pass| answered(answer::Body::Pass(pass))))
+}
+
+fn answered(body: answer::Body) -> Answer {
+    Answer::Access(Box::new(wire::Answer { body: Some(body) }))
+}
+
+/// The registry has what was proposed.
+pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
+    respond(step, request, body);
+    settled(leader, step);
+}
+
+/// No order is on its way any more: the next one is carried out.
+pub(crate) fn settled(leader: &mut LeaderState, step: &mut Step<'_>) {
+    leader.access.orders.in_flight = false;
+    while !leader.access.orders.in_flight
+        && let Some((request, caller, waiting)) = leader.access.orders.queue.pop_front()
+    {
+        call(leader, step, request, &caller, waiting);
+    }
+}
+
+fn carry_out(leader: &LeaderState, step: &Step<'_>, body: &call::Body) -> Result<Outcome, Answer> {
+    match body {
+        call::Body::Switch(switch) => switched(leader, step, switch),
+        other => edited(&step.registry.access, other, step.now.as_millis_i64()).map_err(Answer::Rejected),
+    }
+}
+
+/// What an order makes of the principals.
+fn edited(known: &Access, body: &call::Body, now_ms: i64) -> Result<Outcome, Rejection> {
+    let done = || answer::Body::Done(Done {});
+    let principal = match body {
+        call::Body::Add(add) => added(known, add, now_ms)?,
+        call::Body::Renew(renew) => renewed(known, renew, now_ms)?,
+        call::Body::Change(change) => {
+            let before = find(known, &change.name)?;
+            let principal = changed(before, change)?;
+            if principal.grants == before.grants {
+                return Ok(Outcome::Answer(done()));
+            }
+            principal
+        }
+        call::Body::Apply(apply) => return applied(known, apply, now_ms),
+        call::Body::Remove(remove) => {
+            find(known, &remove.name)?;
+            let set = SetPrincipals {
+                principals: Vec::new(),
+                removed: vec![remove.name.clone()],
+            };
+            return Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), done()));
+        }
+        // They change no principals.
+        call::Body::Whoami(_)
+        | call::Body::Show(_)
+        | call::Body::Switch(_)
+        | call::Body::Task(_)
+        | call::Body::Pass(_)
+        | call::Body::Page(_) => {
+            return Ok(Outcome::Answer(done()));
+        }
+    };
+    let set = SetPrincipals {
+        principals: vec![principal],
+        removed: Vec::new(),
+    };
+    Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), done()))
+}
+
+fn changed(before: &Principal, change: &ChangeGrants) -> Result<Principal, Rejection> {
+    let mut principal = before.clone();
+    if let Some(more) = &change.add {
+        grant_editing::add(&mut principal.grants, &grant_editing::checked(more)?);
+    }
+    if let Some(less) = &change.remove {
+        grant_editing::remove(&mut principal.grants, &grant_editing::checked(less)?)?;
+    }
+    Ok(principal)
+}
+
+fn renewed(known: &Access, renew: &RenewToken, now_ms: i64) -> Result<Principal, Rejection> {
+    let mut principal = find(known, &renew.name)?.clone();
+    let end = now_ms.saturating_add(renew.grace_ms.max(0));
+    for token in &mut principal.tokens {
+        token.ends_ms = Some(token.ends_ms.map_or(end, |earlier| earlier.min(end)));
+    }
+    principal.tokens.push(issued(known, &renew.token, now_ms)?);
+    let excess = principal.tokens.len().saturating_sub(TOKENS_MAX);
+    principal.tokens.drain(..excess);
+    Ok(principal)
+}
+
+fn whoami(known: &Access, caller: &Caller) -> wire::Me {
+    let grants = match Permissions::of(known, caller) {
+        Permissions::Of(principal) => principal.grants.clone(),
+        Permissions::All => grant_editing::everything(),
+        Permissions::Task(_) | Permissions::None => Grants::default(),
+    };
+    wire::Me {
+        name: (!caller.is_unknown()).then(|| caller.name().to_owned()),
+        grants,
+        closed: known.is_closed(),
+        // The transport knows which token was shown, and the key of the cluster.
+        ends_ms: None,
+        pin: None,
+    }
+}
+
+fn show(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> wire::State {
+    let principals = step.registry.access.principals().cloned();
+    let without_hashes = |mut principal: Principal| {
+        principal.tokens.iter_mut().for_each(|token| token.sha256.clear());
+        principal
+    };
+    wire::State {
+        closed: step.registry.access.is_closed(),
+        principals: principals.map(without_hashes).collect(),
+        unknown: unauthenticated::list(leader, step, seen),
+        // The transport knows the key.
+        outdated: Vec::new(),
+    }
+}
+
+fn find<'a>(known: &'a Access, name: &str) -> Result<&'a Principal, Rejection> {
+    known.principal(name).ok_or_else(|| {
+        let problem = format!("is {name:?}, which names no principal");
+        Rejection::new("name", problem, "a name that \"proffer access ls\" lists")
+    })
+}
+
+fn added(known: &Access, add: &AddPrincipal, now_ms: i64) -> Result<Principal, Rejection> {
+    grant_editing::check_name(&add.name)?;
+    if known.principal(&add.name).is_some() {
+        let problem = format!("is {:?}, which is there already", add.name);
+        let accepted = format!(
+            "another name; \"proffer access renew {}\" prints another token",
+            add.name
+        );
+        return Err(Rejection::new("name", problem, accepted));
+    }
+    if known.principals().count() >= PRINCIPALS_MAX {
+        let problem = format!("is one more than the {PRINCIPALS_MAX} principals that there are");
+        return Err(Rejection::new(
+            "name",
+            problem,
+            "a new principal when another is removed",
+        ));
+    }
+    Ok(Principal {
+        name: add.name.clone(),
+        grants: grant_editing::checked(&add.grants).map_err(|rejection| rejection.within("grants"))?,
+        tokens: vec![issued(known, &add.token, now_ms)?],
+        created_ms: now_ms,
+    })
+}
+
+fn issued(known: &Access, token: &wire::NewToken, now_ms: i64) -> Result<Token, Rejection> {
+    if token.id.is_empty() || token.id.len() > 64 || known.token(&token.id).is_some() {
+        let accepted = "1 to 64 random bytes";
+        return Err(Rejection::new("token.id", "is empty, too long, or in use", accepted));
+    }
+    if token.sha256.len() != SHA256_BYTES {
+        let problem = format!("has {} bytes", token.sha256.len());
+        return Err(Rejection::new("token.sha256", problem, "the 32 bytes of a SHA-256"));
+    }
+    if token.valid_ms.is_some_and(|valid| valid <= 0) {
+        return Err(Rejection::new(
+            "token.valid_ms",
+            "is not positive",
+            "1 or more, or none",
+        ));
+    }
+    Ok(Token {
+        id: token.id.clone(),
+        sha256: token.sha256.clone(),
+        issued_ms: now_ms,
+        ends_ms: token.valid_ms.map(|valid| now_ms.saturating_add(valid)),
+    })
+}
+
+/// Makes everything as it is wanted, or nothing where a part of it is wrong.
+fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, Rejection> {
+    let mut wanted = BTreeMap::new();
+    for (index, named) in apply.principals.iter().enumerate() {
+        let at = |rejection: Rejection| rejection.at(index).within("principals");
+        grant_editing::check_name(&named.name).map_err(at)?;
+        let grants = grant_editing::checked(&named.grants).map_err(|rejection| at(rejection.within("grants")))?;
+        if wanted.insert(named.name.clone(), grants).is_some() {
+            let problem = format!("is {:?} again", named.name);
+            return Err(at(Rejection::new("name", problem, "each principal once")));
+        }
+    }
+    if wanted.len() > PRINCIPALS_MAX {
+        let problem = format!("has {} principals", wanted.len());
+        return Err(Rejection::new(
+            "principals",
+            problem,
+            format!("at most {PRINCIPALS_MAX}"),
+        ));
+    }
+    let names: BTreeSet<&String> = known.principals().map(|principal| &principal.name).collect();
+    let gone = names.into_iter().filter(|name| !wanted.contains_key(*name));
+    let mut changes = Changes {
+        removed: gone.cloned().collect(),
+        ..Changes::default()
+    };
+    let mut principals = Vec::new();
+    for (name, grants) in wanted {
+        let present = known.principal(&name);
+        if present.is_some_and(|present| present.grants == grants) {
+            continue;
+        }
+        let list = match present {
+            Some(_) => &mut changes.changed,
+            None => &mut changes.added,
+        };
+        list.push(name.clone());
+        let fresh = || Principal {
+            name,
+            created_ms: now_ms,
+            ..Principal::default()
+        };
+        principals.push(Principal {
+            grants,
+            ..present.cloned().unwrap_or_else(fresh)
+        });
+    }
+    let is_same = changes == Changes::default();
+    let removed = changes.removed.clone();
+    let answer = answer::Body::Changes(changes);
+    if is_same || apply.dry_run() {
+        return Ok(Outcome::Answer(answer));
+    }
+    let set = SetPrincipals { principals, removed };
+    Ok(Outcome::Change(Box::new(Body::SetPrincipals(set)), answer))
+}
+
+fn switched(leader: &LeaderState, step: &Step<'_>, switch: &SwitchMode) -> Result<Outcome, Answer> {
+    let done = answer::Body::Done(Done {});
+    if step.registry.access.is_closed() == switch.closed {
+        return Ok(Outcome::Answer(done));
+    }
+    let unknown = unauthenticated::list(leader, step, &switch.seen);
+    if switch.closed && !switch.force() && !unknown.is_empty() {
+        let named = |caller: &UnknownCaller| match &caller.address {
+            Some(address) => format!("{} from {address}", caller.name),
+            None => caller.name.clone(),
+        };
+        let why = format!(
+            "callers without a credential came within a day: {}. Give them credentials; with --force they are refused from now on",
+            event_recording::names(unknown.iter().map(named))
+        );
+        return Err(Answer::Refused(why));
+    }
+    let access = wire::Access {
+        closed: Some(switch.closed),
+    };
+    Ok(Outcome::Change(Box::new(Body::SetAccess(SetAccess { access })), done))
+}

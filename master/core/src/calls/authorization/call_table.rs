@@ -1,0 +1,213 @@
+//! What each call needs. The table is complete: a type of call without a row does not compile, and a method without one fails a test.
+
+// Deprecated calls need rights, too.
+#![allow(deprecated)]
+
+use proffer_proto::agent_rights::right_for;
+use proffer_proto::authorization::{Right, call as access};
+use proffer_proto::state::call as state;
+use proffer_proto::v1::{agent, executor, master, scheduler};
+
+use super::required_permission::RequiredPermission;
+
+/// The methods of the gRPC services.
+pub const METHODS: &[(&str, RequiredPermission)] = &[
+    ("/proffer.api.v1.Scheduler/Subscribe", RequiredPermission::Run),
+    ("/proffer.api.v1.Scheduler/Submit", RequiredPermission::Stream),
+    ("/proffer.api.v1.Scheduler/SubmitMany", RequiredPermission::Stream),
+    ("/proffer.api.v1.Operator/Submit", RequiredPermission::Content),
+    (
+        "/proffer.api.v1.Operator/Subscribe",
+        RequiredPermission::Some(Right::List),
+    ),
+    ("/proffer.api.v1.State/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.State/SubmitMany", RequiredPermission::Content),
+    ("/proffer.api.v1.State/Watch", RequiredPermission::State(Right::Read)),
+    ("/proffer.api.v1.Masters/List", RequiredPermission::Some(Right::List)),
+    (
+        "/proffer.api.v1.Masters/Add",
+        RequiredPermission::Cluster(Right::Operate),
+    ),
+    (
+        "/proffer.api.v1.Masters/Remove",
+        RequiredPermission::Cluster(Right::Operate),
+    ),
+    (
+        "/proffer.api.v1.Masters/Transfer",
+        RequiredPermission::Cluster(Right::Operate),
+    ),
+    // It holds everything that the masters keep, of every role.
+    (
+        "/proffer.api.v1.Backups/Take",
+        RequiredPermission::Cluster(Right::Admin),
+    ),
+    ("/proffer.api.v1.Access/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.Keys/Rotate", RequiredPermission::Cluster(Right::Admin)),
+    ("/proffer.api.v1.Keys/Next", RequiredPermission::Known),
+    ("/proffer.api.v1.Keys/Stage", RequiredPermission::Master),
+    ("/proffer.api.v1.Keys/Renew", RequiredPermission::Agent),
+    // The token to join with is in the call.
+    ("/proffer.api.v1.Joining/Join", RequiredPermission::Nothing),
+    ("/proffer.api.v1.AgentLink/Attach", RequiredPermission::Agent),
+    ("/proffer.api.v1.Raft/Deliver", RequiredPermission::Master),
+    ("/proffer.api.v1.Raft/SendSnapshot", RequiredPermission::Master),
+    ("/proffer.api.v1.Raft/Introduce", RequiredPermission::Master),
+    ("/proffer.api.v1.Raft/Found", RequiredPermission::Master),
+    ("/proffer.api.v1.Raft/Join", RequiredPermission::Master),
+    // At agents.
+    ("/proffer.api.v1.AgentOperator/Submit", RequiredPermission::Content),
+    ("/proffer.api.v1.AgentOperator/Output", RequiredPermission::Content),
+    ("/proffer.api.v1.AgentOperator/Input", RequiredPermission::Content),
+    ("/proffer.api.v1.Executor/Subscribe", RequiredPermission::Content),
+    ("/proffer.api.v1.Executor/Submit", RequiredPermission::Content),
+];
+
+/// What a method needs, by its path; nothing for what is no method.
+pub fn method(path: &str) -> Option<RequiredPermission> {
+    let row = METHODS.iter().find(|(known, _)| *known == path);
+    row.map(|(_, need)| *need)
+}
+
+/// What a call of the operator API of masters needs.
+pub fn operator(kind: master::call::Type) -> RequiredPermission {
+    use master::call::Type;
+    match kind {
+        Type::GetHealth => RequiredPermission::Nothing,
+        Type::Unknown | Type::GetVersion | Type::GetMaster => RequiredPermission::Known,
+        Type::GetFlags | Type::GetLoggingLevel | Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile => {
+            RequiredPermission::Cluster(Right::Operate)
+        }
+        Type::GetMetrics => RequiredPermission::ClusterMetrics,
+        Type::GetState
+        | Type::GetAgents
+        | Type::GetFrameworks
+        | Type::GetExecutors
+        | Type::GetOperations
+        | Type::GetTasks
+        | Type::GetRoles
+        | Type::GetWeights
+        | Type::GetQuota
+        | Type::GetLoans
+        | Type::GetEvents
+        | Type::GetSubjects
+        // The method of the request tells what else it needs.
+        | Type::Ask
+        | Type::Explain
+        | Type::Subscribe
+        | Type::GetMaintenanceStatus
+        | Type::GetMaintenanceSchedule => RequiredPermission::Some(Right::List),
+        Type::UpdateWeights
+        | Type::UpdateQuota
+        | Type::SetQuota
+        | Type::RemoveQuota
+        | Type::ReserveResources
+        | Type::UnreserveResources
+        | Type::CreateVolumes
+        | Type::DestroyVolumes
+        | Type::GrowVolume
+        | Type::ShrinkVolume => RequiredPermission::Each(Right::Manage),
+        Type::Teardown | Type::KillTask => RequiredPermission::EachOrOwn(Right::Manage),
+        Type::UpdateMaintenanceSchedule
+        | Type::StartMaintenance
+        | Type::StopMaintenance
+        | Type::DrainAgent
+        | Type::DeactivateAgent
+        | Type::ReactivateAgent
+        | Type::MarkAgentGone => RequiredPermission::Cluster(Right::Operate),
+    }
+}
+
+/// What a call of a scheduler needs.
+pub fn scheduler(kind: scheduler::call::Type) -> RequiredPermission {
+    use scheduler::call::Type;
+    match kind {
+        Type::Subscribe | Type::UpdateFramework | Type::Accept => RequiredPermission::Run,
+        Type::Unknown
+        | Type::Teardown
+        | Type::Decline
+        | Type::AcceptInverseOffers
+        | Type::DeclineInverseOffers
+        | Type::Revive
+        | Type::Kill
+        | Type::Shutdown
+        | Type::Acknowledge
+        | Type::AcknowledgeOperationStatus
+        | Type::Reconcile
+        | Type::ReconcileOperations
+        | Type::Message
+        | Type::Request
+        | Type::Suppress
+        | Type::Report
+        | Type::Publish
+        | Type::Answer => RequiredPermission::Stream,
+    }
+}
+
+/// What a call about the frameworks' state needs.
+pub(super) fn state(body: &state::Body) -> RequiredPermission {
+    match body {
+        state::Body::Get(_) | state::Body::List(_) => RequiredPermission::State(Right::Read),
+        state::Body::Put(_) | state::Body::Delete(_) => RequiredPermission::State(Right::Manage),
+    }
+}
+
+/// What a call about callers needs.
+pub(super) fn access(body: &authorization::Body) -> RequiredPermission {
+    match body {
+        // What a pass is for is looked at where it is issued.
+        authorization::Body::Whoami(_) | authorization::Body::Pass(_) | authorization::Body::Page(_) => {
+            RequiredPermission::Known
+        }
+        authorization::Body::Task(_) => RequiredPermission::Run,
+        authorization::Body::Show(_)
+        | authorization::Body::Add(_)
+        | authorization::Body::Remove(_)
+        | authorization::Body::Change(_)
+        | authorization::Body::Renew(_)
+        | authorization::Body::Apply(_)
+        | authorization::Body::Switch(_) => RequiredPermission::Cluster(Right::Admin),
+    }
+}
+
+/// What a call of the operator API of agents needs; the role is that of the task.
+pub fn agent_operator(kind: agent::call::Type) -> RequiredPermission {
+    match right_for(kind) {
+        None if kind == agent::call::Type::GetHealth => RequiredPermission::Nothing,
+        None => RequiredPermission::Known,
+        Some(Right::Operate) => RequiredPermission::Cluster(Right::Operate),
+        Some(Right::List) => RequiredPermission::Some(Right::List),
+        Some(right) => RequiredPermission::EachOrOwn(right),
+    }
+}
+
+/// What a call of an executor needs: the token that its agent gave it.
+pub fn executor(kind: executor::call::Type) -> RequiredPermission {
+    use executor::call::Type;
+    match kind {
+        Type::Unknown | Type::Subscribe | Type::Update | Type::Message | Type::Heartbeat => RequiredPermission::Known,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn every_method_has_a_row_and_every_row_a_method() {
+        let files = prost_types::FileDescriptorSet::decode(proffer_proto::DESCRIPTORS).unwrap();
+        let mut methods = BTreeSet::new();
+        for file in &files.file {
+            for service in &file.service {
+                let path = |method: &str| format!("/{}.{}/{method}", file.package(), service.name());
+                methods.extend(service.method.iter().map(|method| path(method.name())));
+            }
+        }
+        let rows: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
+        assert_eq!(rows, methods);
+        assert_eq!(rows.len(), METHODS.len(), "a method has two rows");
+    }
+}

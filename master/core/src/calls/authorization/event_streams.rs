@@ -1,0 +1,88 @@
+//! Whose the streams of events are, so that they end when their readers may not have them any more.
+
+use std::collections::BTreeMap;
+
+use proffer_proto::access::Right;
+
+use super::namespaces::{Keys, may_use};
+use super::{call_table, permit, schedulers};
+use crate::calls::LeaderState;
+use crate::state::caller::Caller;
+use crate::state::input::StreamId;
+use crate::state::step::Step;
+
+/// The streams of operators, and the watches of the frameworks' state.
+#[derive(Debug, Default)]
+pub(super) struct Streams(BTreeMap<StreamId, Reader>);
+
+#[derive(Debug)]
+struct Reader {
+    caller: Caller,
+    /// The namespace that is watched; none for an operator.
+    watched: Option<String>,
+}
+
+/// Streams whose readers may not have them any more.
+#[derive(Debug, Default)]
+pub(crate) struct Lost {
+    pub(crate) schedulers: Vec<StreamId>,
+    pub(crate) operators: Vec<StreamId>,
+    pub(crate) watches: Vec<StreamId>,
+}
+
+impl Streams {
+    pub(super) fn subscribe(&mut self, stream: StreamId, caller: &Caller) {
+        let reader = Reader {
+            caller: caller.clone(),
+            watched: None,
+        };
+        self.0.insert(stream, reader);
+    }
+
+    pub(super) fn watch(&mut self, stream: StreamId, caller: &Caller, namespace: &str) {
+        let reader = Reader {
+            caller: caller.clone(),
+            watched: Some(namespace.to_owned()),
+        };
+        self.0.insert(stream, reader);
+    }
+
+    pub(super) fn remove(&mut self, stream: StreamId) {
+        self.0.remove(&stream);
+    }
+
+    pub(super) fn caller(&self, stream: StreamId) -> Option<&Caller> {
+        self.0.get(&stream).map(|reader| &reader.caller)
+    }
+}
+
+impl Lost {
+    /// What the registry as it is now does not allow.
+    pub(crate) fn find(leader: &LeaderState, step: &Step<'_>) -> Self {
+        let mut lost = Lost::default();
+        for (_, framework) in leader.frameworks.iter() {
+            if let (Some(stream), Some(caller)) = (framework.stream(), &framework.caller)
+                && !schedulers::may_stay(&step.registry.access, caller, &framework.info)
+            {
+                lost.schedulers.push(stream);
+            }
+        }
+        for (stream, reader) in &leader.access.streams.0 {
+            let caller = &reader.caller;
+            match &reader.watched {
+                Some(namespace) => {
+                    if may_use(step, caller, Right::Read, namespace, Keys::Many).is_err() {
+                        lost.watches.push(*stream);
+                    }
+                }
+                None => {
+                    let need = call_table::operator(proffer_proto::v1::master::call::Type::Subscribe);
+                    if permit(&step.registry.access, caller, need).is_err() {
+                        lost.operators.push(*stream);
+                    }
+                }
+            }
+        }
+        lost
+    }
+}

@@ -1,0 +1,57 @@
+//! Authorization of ASK: requests that the masters forward to a scheduler.
+
+use std::borrow::Cow;
+
+use proffer_proto::access::{Grants, Right};
+use proffer_proto::permissions::{NotForwarded, Recipient, subject_role};
+use proffer_proto::v1::FrameworkInfo;
+use proffer_proto::v1::master::call;
+use proffer_proto::v1::scheduler::event;
+
+use super::permissions::{ALL, Permissions};
+use super::{call_table, permit};
+use crate::calls::LeaderState;
+use crate::cluster::frameworks;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::registry::Access;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+
+/// Checks a request by the rule that control ports use too, and returns an event with the caller's name and permissions.
+pub(crate) fn ask(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    slot: FrameworkSlot,
+    call: &call::Ask,
+) -> Result<event::Ask, Answer> {
+    let access = &step.registry.access;
+    permit(access, caller, call_table::operator(call::Type::Ask))?;
+    let (name, grants) = match Permissions::of(access, caller) {
+        Permissions::All => (None, Cow::Owned(Grants::unrestricted())),
+        Permissions::Of(principal) => (Some(principal.name.as_str()), Cow::Borrowed(&principal.grants)),
+        Permissions::Task(_) | Permissions::None => (None, Cow::Owned(Grants::default())),
+    };
+    let framework = &leader.frameworks[slot];
+    let subjects = framework.subjects.iter().map(|published| &*published.subject);
+    let recipient = Recipient {
+        framework: &framework.info,
+        served: &served_roles(access, &framework.info),
+        subject_role: subject_role(subjects, &call.path),
+    };
+    let forwarded = grants.forward(name, &call.method, recipient);
+    forwarded.map_err(|refusal| match refusal {
+        NotForwarded::Hidden => Answer::Rejected(frameworks::unknown(&call.framework_id).within("ask")),
+        NotForwarded::Forbidden(why) => Answer::Forbidden(why),
+    })
+}
+
+/// The roles in which a framework may run workloads: those of its principal, or every role if it has none.
+pub(crate) fn served_roles<'a>(access: &'a Access, framework: &FrameworkInfo) -> Vec<&'a str> {
+    match access.principal(framework.principal()) {
+        Some(principal) => principal.grants.roles(Right::Run).collect(),
+        None if framework.principal().is_empty() || !access.is_closed() => vec![ALL],
+        None => Vec::new(),
+    }
+}

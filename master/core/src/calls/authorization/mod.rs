@@ -1,0 +1,224 @@
+//! Permissions: who may make which call.
+//!
+//! The transport finds out who a caller is ([`Caller`](crate::state::caller::Caller)). This module decides what the
+//! caller may do, because frameworks, roles and users are known here, and it uses the registry as it is at that moment.
+//! [`Visibility`](crate::view::Visibility) decides what an answer shows. The masters' processes ask [`permit`] about calls that never reach the core.
+
+mod admin_calls;
+mod call_table;
+mod event_streams;
+mod forwarded_requests;
+mod grant_editing;
+mod namespaces;
+mod ownership;
+mod permissions;
+mod required_permission;
+mod schedulers;
+mod scoped_tokens;
+pub(crate) mod secrets;
+mod task_tokens;
+mod unauthenticated;
+
+use proffer_proto::access::Right;
+use proffer_proto::v1::Resource;
+use proffer_proto::v1::master::Call;
+use proffer_proto::v1::master::call::Type;
+
+pub(crate) use admin_calls::{call, call_anywhere, committed, settled};
+pub use call_table::{
+    METHODS, agent_operator, executor, method, operator as operator_need, scheduler as scheduler_need,
+};
+pub(crate) use event_streams::Lost;
+pub(crate) use forwarded_requests::{ask, served_roles};
+pub(crate) use namespaces::{state, watch};
+pub use permissions::{ALL, Permissions, covers};
+pub use required_permission::{RequiredPermission, WITHOUT_CREDENTIAL, name as right_name};
+pub use schedulers::user_of;
+pub(crate) use schedulers::{describe, run_as, run_executor_as, subscribe};
+
+use crate::calls::LeaderState;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::input::{RequestId, StreamId};
+use crate::state::registry::Access as Known;
+use crate::state::step::Step;
+
+/// What a leader knows of callers beside the registry.
+#[derive(Debug, Default)]
+pub(crate) struct Access {
+    orders: admin_calls::Orders,
+    streams: event_streams::Streams,
+}
+
+impl Access {
+    /// Every request that waits for a change of another.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
+        self.orders.waiting()
+    }
+
+    /// Forgets the stream of an operator or a watch.
+    pub(crate) fn forget(&mut self, stream: StreamId) {
+        self.streams.remove(stream);
+    }
+
+    /// Who is at the other end of an operator's stream.
+    pub(crate) fn reader(&self, stream: StreamId) -> Option<&Caller> {
+        self.streams.caller(stream)
+    }
+}
+
+/// Why a call is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// The caller needs a credential.
+    Unidentified,
+    /// The caller is known, and lacks a right.
+    Forbidden(String),
+}
+
+impl From<Refusal> for Answer {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Unidentified => Answer::Unidentified,
+            Refusal::Forbidden(why) => Answer::Forbidden(why),
+        }
+    }
+}
+
+/// Checks a call that is about nothing but the cluster, or whose answer is filtered.
+///
+/// # Errors
+/// The caller may not make it.
+pub fn permit(known: &Known, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
+    let powers = Permissions::of(known, caller);
+    let lacks = |right| {
+        Err(Refusal::Forbidden(required_permission::refusal(
+            caller.name(),
+            right,
+            None,
+        )))
+    };
+    match (need, powers) {
+        (RequiredPermission::Nothing, _) | (_, Permissions::All) => Ok(()),
+        (_, Permissions::None) => Err(Refusal::Unidentified),
+        (
+            RequiredPermission::Known
+            | RequiredPermission::Stream
+            | RequiredPermission::Content
+            | RequiredPermission::State(_),
+            _,
+        ) => Ok(()),
+        (RequiredPermission::ClusterMetrics, powers)
+            if [Right::Metrics, Right::List, Right::Run]
+                .iter()
+                .any(|right| powers.has(*right)) =>
+        {
+            Ok(())
+        }
+        (RequiredPermission::ClusterMetrics, _) => lacks(Right::Metrics),
+        (RequiredPermission::Some(right), powers)
+            if powers.has(right) || powers.has(Right::Run) && right == Right::List =>
+        {
+            Ok(())
+        }
+        (RequiredPermission::EachOrOwn(right), powers) if powers.has(right) || powers.has(Right::Run) => Ok(()),
+        (RequiredPermission::Each(right) | RequiredPermission::Cluster(right), powers) if powers.has(right) => Ok(()),
+        (RequiredPermission::Run, powers) if powers.has(Right::Run) => Ok(()),
+        (
+            RequiredPermission::Some(right)
+            | RequiredPermission::Each(right)
+            | RequiredPermission::EachOrOwn(right)
+            | RequiredPermission::Cluster(right),
+            _,
+        ) => lacks(right),
+        (RequiredPermission::Run, _) => lacks(Right::Run),
+        // Machines show certificates, which are no business of the core's.
+        (RequiredPermission::Master | RequiredPermission::Agent, _) => Err(Refusal::Unidentified),
+    }
+}
+
+/// Checks an operator's call.
+pub(crate) fn operator(leader: &LeaderState, step: &Step<'_>, caller: &Caller, call: &Call) -> Result<(), Answer> {
+    let (kind, known) = (call.r#type(), &step.registry.access);
+    let need = call_table::operator(kind);
+    permit(known, caller, need)?;
+    let powers = Permissions::of(known, caller);
+    if !powers.is_limited() {
+        return Ok(());
+    }
+    match need {
+        RequiredPermission::Each(right) => {
+            let role = roles_named(call).into_iter().find(|role| !powers.may(right, role));
+            role.map_or(Ok(()), |role| Err(forbidden(caller, right, &role)))
+        }
+        _ => match (kind, &call.teardown, &call.kill_task) {
+            (Type::Teardown, Some(teardown), _) => ownership::teardown(leader, step.registry, caller, teardown),
+            (Type::KillTask, _, Some(kill)) => ownership::kill_task(leader, step.registry, caller, kill),
+            _ => Ok(()),
+        },
+    }
+}
+
+fn forbidden(caller: &Caller, right: Right, role: &str) -> Answer {
+    Answer::Forbidden(required_permission::refusal(caller.name(), right, Some(role)))
+}
+
+/// The roles that a call is about which changes something of roles or reservations.
+#[allow(deprecated)]
+fn roles_named(call: &Call) -> Vec<String> {
+    let reserved = |resources: &[Resource]| -> Vec<String> {
+        let layers = resources.iter().flat_map(|resource| &resource.reservations);
+        layers.filter_map(|layer| layer.role.clone()).collect()
+    };
+    let older = |resources: &[Resource]| -> Vec<String> {
+        resources.iter().filter_map(|resource| resource.role.clone()).collect()
+    };
+    let both = |resources: &[Resource]| [reserved(resources), older(resources)].concat();
+    let mut roles = Vec::new();
+    if let Some(update) = &call.update_quota {
+        roles.extend(update.quota_configs.iter().map(|config| config.role.clone()));
+    }
+    if let Some(set) = &call.set_quota {
+        roles.push(set.quota_request.role().to_owned());
+    }
+    if let Some(remove) = &call.remove_quota {
+        roles.push(remove.role.clone());
+    }
+    if let Some(update) = &call.update_weights {
+        roles.extend(update.weight_infos.iter().map(|weight| weight.role().to_owned()));
+    }
+    if let Some(reserve) = &call.reserve_resources {
+        roles.extend(both(&reserve.resources));
+        roles.extend(both(&reserve.source));
+    }
+    if let Some(unreserve) = &call.unreserve_resources {
+        roles.extend(both(&unreserve.resources));
+    }
+    if let Some(create) = &call.create_volumes {
+        roles.extend(both(&create.volumes));
+    }
+    if let Some(destroy) = &call.destroy_volumes {
+        roles.extend(both(&destroy.volumes));
+    }
+    if let Some(grow) = &call.grow_volume {
+        roles.extend(both(&[grow.volume.clone(), grow.addition.clone()]));
+    }
+    if let Some(shrink) = &call.shrink_volume {
+        roles.extend(both(std::slice::from_ref(&shrink.volume)));
+    }
+    // Unreserved resources are everybody's.
+    roles.retain(|role| role != proffer_proto::roles::ANY || call.update_weights.is_some());
+    roles
+}
+
+/// Checks the subscription of an operator.
+pub(crate) fn operator_stream(
+    leader: &mut LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    stream: StreamId,
+) -> Result<(), Answer> {
+    permit(&step.registry.access, caller, call_table::operator(Type::Subscribe))?;
+    leader.access.streams.subscribe(stream, caller);
+    Ok(())
+}

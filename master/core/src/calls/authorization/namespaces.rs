@@ -1,0 +1,110 @@
+//! Authorization of calls about the frameworks' state, by namespace.
+
+use proffer_proto::access::Right;
+use proffer_proto::permissions::shell_word;
+use proffer_proto::secrets::NAMESPACE;
+use proffer_proto::state::call::Body;
+use proffer_proto::v1::FrameworkId;
+use proffer_proto::{Rejection, state};
+
+use super::permissions::Permissions;
+use super::required_permission::RequiredPermission;
+use super::{call_table, permit, secrets};
+use crate::calls::LeaderState;
+use crate::state::caller::{Caller, TaskScope};
+use crate::state::effect::Answer;
+use crate::state::input::StreamId;
+use crate::state::registry::{OWNED_PREFIX, Registry};
+use crate::state::step::Step;
+
+/// The keys of a namespace that a call uses.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Keys<'a> {
+    One(&'a str),
+    Many,
+}
+
+/// Checks a read or a write.
+pub(crate) fn state(step: &Step<'_>, caller: &Caller, call: &state::Call) -> Result<(), Answer> {
+    let Some(body) = &call.body else { return Ok(()) };
+    let RequiredPermission::State(right) = call_table::state(body) else {
+        return Ok(());
+    };
+    let keys = match body {
+        Body::Get(get) => Keys::One(&get.key),
+        Body::Put(put) => Keys::One(&put.key),
+        Body::Delete(delete) => Keys::One(&delete.key),
+        Body::List(_) => Keys::Many,
+    };
+    match call.namespace == NAMESPACE {
+        true => secrets::may_use(&step.registry.access, caller, keys),
+        false => may_use(step, caller, right, &call.namespace, keys),
+    }
+}
+
+/// Checks a watch. Its stream ends when the caller loses the permission.
+pub(crate) fn watch(
+    leader: &mut LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    stream: StreamId,
+    watch: &state::Watch,
+) -> Result<(), Answer> {
+    may_use(step, caller, Right::Read, &watch.namespace, Keys::Many)?;
+    leader.access.streams.watch(stream, caller, &watch.namespace);
+    Ok(())
+}
+
+/// Checks that the caller may read (`Right::Read`) or write (`Right::Manage`) keys of a namespace.
+///
+/// Only administrators pass for the secrets, so nobody else watches them or gives them to a task token.
+pub(super) fn may_use(
+    step: &Step<'_>,
+    caller: &Caller,
+    right: Right,
+    namespace: &str,
+    keys: Keys<'_>,
+) -> Result<(), Answer> {
+    let registry = step.registry;
+    if namespace == NAMESPACE {
+        return permit(&registry.access, caller, RequiredPermission::Cluster(Right::Admin)).map_err(Answer::from);
+    }
+    let name = caller.name();
+    let accepted = match Permissions::of(&registry.access, caller) {
+        Permissions::None => return Err(Answer::Unidentified),
+        Permissions::Task(scope) if is_in_scope(registry, scope, namespace, keys) => return Ok(()),
+        Permissions::Task(_) => "the keys of the task's token, while its scheduler may write them".to_owned(),
+        powers if is_granted(registry, powers, right, namespace) => return Ok(()),
+        _ => format!(
+            "a namespace that {name} has: an administrator can run \"proffer access grant {name} --namespace {}\"",
+            shell_word(namespace)
+        ),
+    };
+    let verb = if right == Right::Read { "read" } else { "write" };
+    let problem = format!("is {namespace:?}, where {name} may not {verb}");
+    Err(Answer::Forbidden(
+        Rejection::new("namespace", problem, accepted).to_string(),
+    ))
+}
+
+fn is_granted(registry: &Registry, powers: Permissions<'_>, right: Right, namespace: &str) -> bool {
+    let id = namespace.strip_prefix(OWNED_PREFIX);
+    let framework = id.and_then(|id| registry.frameworks.get(&FrameworkId::from(id)));
+    powers.keeps_state_in(namespace)
+        || framework.is_some_and(|framework| powers.owns_framework(&framework.info))
+        || powers.may_all(right)
+}
+
+/// A task token has no expiry. It is valid while its framework exists and the framework's principal may write the namespace.
+fn is_in_scope(registry: &Registry, scope: &TaskScope, namespace: &str, keys: Keys<'_>) -> bool {
+    let Some(framework) = registry.frameworks.get(&scope.framework) else {
+        return false;
+    };
+    let name = framework.info.principal();
+    let is_backed = match registry.access.principal(name) {
+        Some(principal) => is_granted(registry, Permissions::Of(principal), Right::Manage, namespace),
+        None => name.is_empty() || !registry.access.is_closed(),
+    };
+    let is_own = matches!(keys, Keys::One(key) if scope.keys.iter().any(|own| own == key));
+    is_backed && is_own && scope.namespace == namespace
+}

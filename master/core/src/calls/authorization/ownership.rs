@@ -1,0 +1,219 @@
+//! Ownership of frameworks, and the checks of calls that name a framework or a task by its id.
+//!
+//! The checks use only what the masters have stored about the framework, never what the call says about it.
+//!
+//! The stored owner is a name, and an administrator can give the name of a removed principal to a new one. A principal that is
+//! younger than its framework therefore owns it only while it may run in each role that the framework uses.
+
+use std::collections::BTreeSet;
+
+use proffer_proto::access::{Principal, Right};
+use proffer_proto::permissions::{framework_roles, is_shared, shell_word};
+use proffer_proto::v1::master::call::{KillTask, Teardown};
+use proffer_proto::v1::{FrameworkId, FrameworkInfo};
+
+use super::forbidden;
+use super::forwarded_requests::served_roles;
+use super::permissions::{ALL, Permissions};
+use crate::calls::{LeaderState, kill};
+use crate::cluster::frameworks;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::framework::Framework;
+use crate::state::registry::{OWNED_PREFIX, Registry};
+
+/// A framework, and a caller who names it.
+pub(super) struct Target<'a> {
+    caller: &'a Caller,
+    powers: Permissions<'a>,
+    info: &'a FrameworkInfo,
+    /// The roles that a shared scheduler serves; empty for other frameworks.
+    served: Vec<&'a str>,
+    /// Every role in which the framework may have had tasks.
+    roles: BTreeSet<&'a str>,
+}
+
+/// The reason why a caller may not act on a role of a framework.
+pub(super) enum Denial<'a> {
+    /// The caller may list this role, and lacks the right for it.
+    Role(&'a str),
+    /// The caller may list the framework, but not one of the roles.
+    HiddenRole,
+    /// The caller may not list the framework.
+    HiddenFramework,
+}
+
+impl<'a> Target<'a> {
+    /// A framework that is registered.
+    pub(super) fn new(registry: &'a Registry, caller: &'a Caller, framework: &'a Framework) -> Self {
+        let mut target = Self::described(registry, caller, &framework.info);
+        target
+            .roles
+            .extend(framework.framework_roles.keys().map(String::as_str));
+        target
+    }
+
+    /// A framework of which only the description is left.
+    pub(super) fn described(registry: &'a Registry, caller: &'a Caller, info: &'a FrameworkInfo) -> Self {
+        let served = match is_shared(info) {
+            true => served_roles(&registry.access, info),
+            false => Vec::new(),
+        };
+        Self {
+            caller,
+            powers: Permissions::of(&registry.access, caller),
+            info,
+            roles: framework_roles(info).chain(served.iter().copied()).collect(),
+            served,
+        }
+    }
+
+    /// Checks a right for the whole framework. One without any role needs the right for every role.
+    pub(super) fn check_all(&self, right: Right) -> Result<(), Denial<'a>> {
+        match self.roles.is_empty() {
+            true => self.check(right, [ALL]),
+            false => self.check(right, self.roles.iter().copied()),
+        }
+    }
+
+    /// Checks a right for some roles. The framework's principal has it in the roles in which it may run.
+    pub(super) fn check(&self, right: Right, roles: impl IntoIterator<Item = &'a str>) -> Result<(), Denial<'a>> {
+        let is_principal = self.powers.owns(self.info.principal());
+        let is_allowed = |role: &str| self.powers.may(right, role) || is_principal && self.powers.may(Right::Run, role);
+        let denied: Vec<&str> = roles.into_iter().filter(|role| !is_allowed(role)).collect();
+        match denied.first() {
+            None => Ok(()),
+            Some(_) if !self.is_visible() => Err(Denial::HiddenFramework),
+            Some(role) if denied.iter().all(|role| self.lists(role)) => Err(Denial::Role(role)),
+            Some(_) => Err(Denial::HiddenRole),
+        }
+    }
+
+    fn lists(&self, role: &str) -> bool {
+        self.powers.may(Right::List, role) || self.powers.may(Right::Run, role)
+    }
+
+    fn is_visible(&self) -> bool {
+        let is_served = matches!(self.powers, Permissions::Of(principal) if principal.grants.overlaps(&self.served));
+        is_served || self.powers.may_all(Right::List) || self.roles.iter().any(|role| self.lists(role))
+    }
+
+    /// The answer to a call about the whole framework. `field` is the part of the call that names it.
+    pub(super) fn refuse(&self, right: Right, denial: &Denial<'_>, field: &str) -> Answer {
+        match denial {
+            Denial::Role(role) => forbidden(self.caller, right, role),
+            Denial::HiddenRole => forbidden(self.caller, right, ALL),
+            Denial::HiddenFramework => {
+                let id = self.info.id.clone().unwrap_or_default();
+                Answer::Rejected(frameworks::unknown(&id).within(field))
+            }
+        }
+    }
+}
+
+/// Checks the id in a principal's SUBSCRIBE.
+pub(super) fn subscribe(
+    leader: &LeaderState,
+    registry: &Registry,
+    caller: &Caller,
+    id: &FrameworkId,
+) -> Result<(), Answer> {
+    let Permissions::Of(principal) = Permissions::of(&registry.access, caller) else {
+        return Ok(());
+    };
+    let namespace = format!("{OWNED_PREFIX}{id}");
+    let is_handed_over = principal.grants.namespaces.contains(&namespace);
+    let unknown = || Answer::Rejected(frameworks::unknown(id));
+    let Some(slot) = leader.framework_ids.get(id) else {
+        // A Mesos scheduler may choose its id. With that of a forgotten framework it would get passes for the sandboxes.
+        let is_reserved = is_of_this_cluster(leader, id) && !registry.is_completed(id);
+        return match is_reserved && !is_handed_over {
+            true => Err(unknown()),
+            false => Ok(()),
+        };
+    };
+    let framework = &leader.frameworks[*slot];
+    let owner = registry.access.principal(framework.info.principal());
+    let other_owner = owner.filter(|owner| owner.name != principal.name);
+    let is_adopted = || owner.is_none() && !registry.access.is_closed() && may_run_all(leader, principal, framework);
+    if other_owner.is_none() && (is_handed_over || is_owner(leader, registry, principal, framework) || is_adopted()) {
+        return Ok(());
+    }
+    if !Target::new(registry, caller, framework).is_visible() {
+        return Err(unknown());
+    }
+    let name = &principal.name;
+    Err(Answer::Forbidden(match other_owner {
+        Some(owner) => format!("the framework {id} belongs to {}, not to {name}", owner.name),
+        None => format!(
+            "the framework {id} does not belong to {name}; an administrator can run \"proffer access grant {name} --namespace {}\"",
+            shell_word(&namespace)
+        ),
+    }))
+}
+
+/// Checks an operator's TEARDOWN.
+pub(super) fn teardown(
+    leader: &LeaderState,
+    registry: &Registry,
+    caller: &Caller,
+    call: &Teardown,
+) -> Result<(), Answer> {
+    let Some(slot) = leader.framework_ids.get(&call.framework_id) else {
+        return Ok(());
+    };
+    let framework = &leader.frameworks[*slot];
+    let target = Target::new(registry, caller, framework);
+    if matches!(target.powers, Permissions::Of(principal) if is_owner(leader, registry, principal, framework)) {
+        return Ok(());
+    }
+    let checked = target.check_all(Right::Manage);
+    checked.map_err(|denial| target.refuse(Right::Manage, &denial, "teardown"))
+}
+
+/// Checks an operator's KILL_TASK. A caller who may change a workload of a shared scheduler may also kill its tasks.
+pub(super) fn kill_task(
+    leader: &LeaderState,
+    registry: &Registry,
+    caller: &Caller,
+    call: &KillTask,
+) -> Result<(), Answer> {
+    let Some(slot) = leader.framework_ids.get(&call.framework_id) else {
+        return Ok(());
+    };
+    let framework = &leader.frameworks[*slot];
+    let target = Target::new(registry, caller, framework);
+    let task = framework.tasks.get(&call.task_id);
+    let denial = match task.map(|task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str()) {
+        Some(role) if is_shared(&framework.info) && target.powers.may(Right::Run, role) => return Ok(()),
+        Some(role) => match target.check(Right::Manage, [role]) {
+            Ok(()) => return Ok(()),
+            Err(denial) => denial,
+        },
+        None if target.is_visible() => Denial::HiddenRole,
+        None => Denial::HiddenFramework,
+    };
+    Err(match denial {
+        Denial::HiddenRole => Answer::Rejected(kill::unknown(&call.task_id).within("kill_task")),
+        denial => target.refuse(Right::Manage, &denial, "kill_task"),
+    })
+}
+
+fn is_owner(leader: &LeaderState, registry: &Registry, principal: &Principal, framework: &Framework) -> bool {
+    let stored = registry.frameworks.get(&framework.id);
+    let is_older = stored.is_some_and(|stored| principal.created_ms <= stored.registered_ms);
+    Permissions::Of(principal).owns(framework.info.principal())
+        && (is_older || may_run_all(leader, principal, framework))
+}
+
+/// Returns whether the principal may run in the framework's roles, and in former roles that still have tasks.
+fn may_run_all(leader: &LeaderState, principal: &Principal, framework: &Framework) -> bool {
+    let of_task = |task| leader.framework_roles[leader.tasks[task].framework_role].role.as_str();
+    let mut roles = framework_roles(&framework.info).chain(framework.tasks.iter().map(of_task));
+    roles.all(|role| principal.grants.may(Right::Run, role))
+}
+
+/// Returns whether an id has the prefix of the ids that this cluster's masters generate.
+fn is_of_this_cluster(leader: &LeaderState, id: &FrameworkId) -> bool {
+    id.value.split('-').next() == leader.incarnation.split('-').next()
+}

@@ -1,0 +1,188 @@
+//! What schedulers may subscribe with, and as which users their tasks may run.
+
+use proffer_proto::access::{Principal, Right};
+use proffer_proto::permissions::DEFAULT_USER;
+use proffer_proto::v1::{CommandInfo, ContainerInfo, ExecutorInfo, FrameworkInfo, TaskInfo, scheduler};
+use proffer_proto::{Rejection, roles};
+
+use super::permissions::{ALL, Permissions};
+use super::required_permission::RequiredPermission;
+use super::{ownership, permit};
+use crate::allocation::offer_preferences;
+use crate::calls::LeaderState;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::registry::Access;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+
+/// Checks a SUBSCRIBE, and fills in what the caller's credential says.
+pub(crate) fn subscribe(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    caller: &Caller,
+    call: &mut scheduler::Call,
+) -> Result<(), Answer> {
+    permit(&step.registry.access, caller, RequiredPermission::Run)?;
+    let Some(subscribe) = &mut call.subscribe else {
+        return Ok(());
+    };
+    if let Some(id) = &subscribe.framework_info.id {
+        ownership::subscribe(leader, step.registry, caller, id)?;
+    }
+    let described = describe(step, caller, &mut subscribe.framework_info);
+    described.map_err(|rejection| Answer::Rejected(rejection.within("subscribe")))
+}
+
+/// Checks how a framework describes itself: its principal, its roles, and the user of its tasks.
+pub(crate) fn describe(step: &Step<'_>, caller: &Caller, info: &mut FrameworkInfo) -> Result<(), Rejection> {
+    if *caller == Caller::Administrator && info.user.is_empty() {
+        info.user = DEFAULT_USER.to_owned();
+    }
+    let (Caller::Principal(name), Permissions::Of(principal)) =
+        (caller, Permissions::of(&step.registry.access, caller))
+    else {
+        return Ok(());
+    };
+    let within = |rejection: Rejection| rejection.within("framework_info");
+    match info.principal() {
+        "" => info.principal = Some(name.to_string()),
+        own if own == &**name => {}
+        other => {
+            let problem = format!("is {other:?}, but the credential is that of {name}");
+            let rejection = Rejection::new("principal", problem, format!("{name:?}, or none"));
+            return Err(within(rejection));
+        }
+    }
+    may_have_roles(principal, info).map_err(within)?;
+    let known = info.id.as_ref().and_then(|id| step.registry.frameworks.get(id));
+    // What the framework first subscribed with stays. Each launch is checked.
+    if known.is_none() {
+        if info.user.is_empty() {
+            info.user = principal.grants.default_user().to_owned();
+        }
+        if !principal.grants.may_run_as(&info.user) {
+            return Err(within(not_as(principal, "user", &info.user)));
+        }
+    }
+    Ok(())
+}
+
+fn may_have_roles(principal: &Principal, info: &FrameworkInfo) -> Result<(), Rejection> {
+    let powers = Permissions::Of(principal);
+    let Some(role) = offer_preferences::roles_of(info)
+        .into_iter()
+        .find(|role| !powers.may(Right::Run, role))
+    else {
+        return Ok(());
+    };
+    let field = match info.roles.iter().position(|own| *own == role) {
+        Some(index) => format!("roles[{index}]"),
+        None => "role".to_owned(),
+    };
+    let granted = principal.grants.roles(Right::Run);
+    let granted: Vec<String> = granted
+        .map(|granted| match granted {
+            ALL | roles::ANY => granted.to_owned(),
+            granted => format!("{granted} and below"),
+        })
+        .collect();
+    let accepted = format!("for {}: {}", principal.name, granted.join(", "));
+    Err(Rejection::new(field, format!("is {role:?}"), accepted))
+}
+
+/// Whether a scheduler that subscribed as this caller may stay.
+pub(super) fn may_stay(access: &Access, caller: &Caller, info: &FrameworkInfo) -> bool {
+    match Permissions::of(access, caller) {
+        Permissions::All => true,
+        Permissions::Of(principal) => may_have_roles(principal, info).is_ok(),
+        Permissions::Task(_) | Permissions::None => false,
+    }
+}
+
+fn not_as(principal: &Principal, field: &str, user: &str) -> Rejection {
+    principal.grants.user_refusal(&principal.name, field, user)
+}
+
+/// The principal whose grants limit the framework, if there is one.
+fn limiting<'a>(leader: &LeaderState, step: &Step<'a>, slot: FrameworkSlot) -> Option<&'a Principal> {
+    match &leader.frameworks[slot].caller {
+        Some(Caller::Principal(name)) => step.registry.access.principal(name),
+        _ => None,
+    }
+}
+
+/// Checks the user of a task that is about to be launched, and names the default where the task names none.
+pub(crate) fn run_as(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    slot: FrameworkSlot,
+    info: &mut TaskInfo,
+) -> Result<(), Rejection> {
+    let Some(principal) = limiting(leader, step, slot) else {
+        return Ok(());
+    };
+    let of_framework = &leader.frameworks[slot].info.user;
+    if let Some(command) = &mut info.command
+        && !has_image(info.container.as_deref())
+    {
+        check(principal, of_framework, command).map_err(|rejection| rejection.within("command"))?;
+    }
+    match &mut info.executor {
+        Some(executor) => {
+            let checked = run_executor_as(leader, step, slot, executor);
+            checked.map_err(|rejection| rejection.within("executor"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The same for an executor.
+pub(crate) fn run_executor_as(
+    leader: &LeaderState,
+    step: &Step<'_>,
+    slot: FrameworkSlot,
+    info: &mut ExecutorInfo,
+) -> Result<(), Rejection> {
+    let Some(principal) = limiting(leader, step, slot) else {
+        return Ok(());
+    };
+    if has_image(info.container.as_deref()) {
+        return Ok(());
+    }
+    let of_framework = &leader.frameworks[slot].info.user;
+    match &mut info.command {
+        Some(command) => check(principal, of_framework, command).map_err(|rejection| rejection.within("command")),
+        // The agent's own runs as the framework's user.
+        None if principal.grants.may_run_as(of_framework) => Ok(()),
+        None => Err(not_as(principal, "command.user", of_framework)),
+    }
+}
+
+fn check(principal: &Principal, of_framework: &str, command: &mut CommandInfo) -> Result<(), Rejection> {
+    let named = command.user.as_deref();
+    if let Some(default) = principal.grants.check_user(&principal.name, named, of_framework)? {
+        command.user = Some(default.to_owned());
+    }
+    Ok(())
+}
+
+/// The Unix user as whom a task runs that may be launched; none where its image says that.
+pub fn user_of<'a>(framework: &'a FrameworkInfo, task: &'a TaskInfo) -> Option<&'a str> {
+    let (command, container) = match (&task.command, &task.executor) {
+        (None, Some(executor)) => (&executor.command, &executor.container),
+        (command, _) => (command, &task.container),
+    };
+    let named = command.as_ref().and_then(|command| command.user.as_deref());
+    match named.filter(|user| !user.is_empty()) {
+        None if has_image(container.as_deref()) => None,
+        named => Some(named.unwrap_or(&framework.user)),
+    }
+}
+
+/// The users of an image are not those of the host.
+fn has_image(container: Option<&ContainerInfo>) -> bool {
+    container.is_some_and(|container| {
+        container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
+    })
+}

@@ -1,0 +1,50 @@
+//! Callers that show no credential while the cluster is open: whoever closes it has to know them.
+
+use std::time::Duration;
+
+use proffer_proto::access::UnknownCaller;
+use proffer_proto::registry::Agent;
+
+use crate::calls::LeaderState;
+use crate::state::caller::Caller;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+
+/// Who came before is not told of any more.
+const REMEMBERED: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Those of the last day: the frameworks, the agents, and whom else the master has seen.
+pub(super) fn list(leader: &LeaderState, step: &Step<'_>, seen: &[UnknownCaller]) -> Vec<UnknownCaller> {
+    let now = step.now;
+    let frameworks = leader.frameworks.iter().filter_map(|(_, framework)| {
+        let Some(Caller::Unknown(address)) = &framework.caller else {
+            return None;
+        };
+        let connected = framework.stream().is_some();
+        let last = if connected { now } else { framework.left };
+        (now.since(last) < REMEMBERED).then(|| UnknownCaller {
+            name: format!("framework {}", framework.info.name),
+            address: address.map(|address| address.to_string()),
+            last_ms: last.as_millis_i64(),
+            connected,
+        })
+    });
+    let agents = agents(step.registry.agents.values().map(AsRef::as_ref), now);
+    frameworks.chain(agents).chain(seen.iter().cloned()).collect()
+}
+
+/// The agents without a certificate as one caller: there may be thousands.
+fn agents<'a>(agents: impl Iterator<Item = &'a Agent>, now: Timestamp) -> Option<UnknownCaller> {
+    let mut agents = agents.filter(|agent| agent.credential.is_none() && agent.unreachable_ms.is_none());
+    let first = agents.next()?;
+    let name = match agents.count() {
+        0 => format!("agent {}", first.info.hostname),
+        others => format!("agent {} and {others} others without certificates", first.info.hostname),
+    };
+    Some(UnknownCaller {
+        name,
+        address: None,
+        last_ms: now.as_millis_i64(),
+        connected: true,
+    })
+}

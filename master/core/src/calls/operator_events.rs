@@ -1,0 +1,193 @@
+//! The operators' streams of events: the state of the cluster, and then what changes of tasks, agents and frameworks.
+
+use std::collections::BTreeSet;
+
+use proffer_proto::redact;
+use proffer_proto::v1::master::Event;
+use proffer_proto::v1::master::event::{
+    AgentAdded, AgentRemoved, FrameworkAdded, FrameworkRemoved, FrameworkUpdated, TaskAdded, Type,
+};
+
+use crate::calls::view::{Detail, Filter, Visibility};
+use crate::calls::{LeaderState, authorization, view};
+use crate::state::caller::Caller;
+use crate::state::change_tracking::Noted;
+use crate::state::effect::{Answer, Effect, Effects};
+use crate::state::input::{RequestId, StreamId};
+use crate::state::step::Step;
+
+/// More streams than these are refused: each may hold much of what its reader has not taken.
+const STREAMS_MAX: usize = 100;
+
+/// Who hears of changes.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribers(BTreeSet<StreamId>);
+
+impl Subscribers {
+    pub(crate) fn close(self, effects: &mut Effects) {
+        for stream in self.0 {
+            effects.push(Effect::CloseStream { stream });
+        }
+    }
+}
+
+/// An operator subscribes. The driver begins the stream with the view of this moment.
+pub(crate) fn subscribe(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    request: RequestId,
+    caller: &Caller,
+    stream: StreamId,
+) {
+    if leader.subscribers.0.len() >= STREAMS_MAX {
+        let reason = format!("{STREAMS_MAX} operators have subscribed already; one of them must leave first");
+        return step.effects.answer(request, Answer::Exhausted(reason));
+    }
+    if let Err(refusal) = authorization::operator_stream(leader, step, caller, stream) {
+        return step.effects.answer(request, refusal);
+    }
+    // Earlier subscribers have yet to hear of what is in the state.
+    tell(leader, step);
+    step.effects.answer(request, Answer::Accepted);
+    leader.subscribers.0.insert(stream);
+    leader.changes.are_told = true;
+}
+
+/// The stream of an operator ended.
+pub(crate) fn left(leader: &mut LeaderState, stream: StreamId) {
+    leader.subscribers.0.remove(&stream);
+    leader.access.forget(stream);
+    leader.changes.are_told = !leader.subscribers.0.is_empty();
+}
+
+/// Tells subscribers what changed.
+pub(crate) fn tell(leader: &mut LeaderState, step: &mut Step<'_>) {
+    let changes = leader.changes.take();
+    if changes.is_empty() {
+        return;
+    }
+    let leader = &*leader;
+    let (registry, access) = (step.registry.image(), step.registry.access.clone());
+    let streams = leader.subscribers.0.iter();
+    let streams = streams.filter_map(|stream| Some((*stream, Visibility::of(&access, leader.access.reader(*stream)?))));
+    let streams: Vec<(StreamId, Visibility)> = streams.collect();
+    for noted in changes {
+        let role = match &noted {
+            Noted::TaskAdded(_, role) | Noted::TaskUpdated(_, role) => role.clone(),
+            _ => String::new(),
+        };
+        let Some(event) = event(leader, noted) else { continue };
+        for (stream, visibility) in &streams {
+            let filter = Filter {
+                visibility,
+                allocation: leader,
+                registry: &registry,
+                access: &access,
+            };
+            if let Some(event) = filtered(filter, event.clone(), &role) {
+                step.effects.send_operator(*stream, event);
+            }
+        }
+    }
+}
+
+/// An event as one subscriber sees it. `role` is that of the event's task.
+fn filtered(filter: Filter<'_>, mut event: Event, role: &str) -> Option<Event> {
+    let Event {
+        r#type: _,
+        subscribed: _,
+        task_added,
+        task_updated,
+        agent_added,
+        agent_removed: _,
+        framework_added,
+        framework_updated,
+        framework_removed,
+    } = &mut event;
+    if let Some(TaskAdded { task }) = task_added {
+        match filter.detail(&task.framework_id, role) {
+            Detail::Hidden => return None,
+            Detail::Redacted => redact::task(task),
+            Detail::Full => {}
+        }
+    }
+    if let Some(updated) = task_updated {
+        match filter.detail(&updated.framework_id, role) {
+            Detail::Hidden => return None,
+            Detail::Redacted => redact::status(&mut updated.status),
+            Detail::Full => {}
+        }
+    }
+    if let Some(added) = agent_added {
+        filter.agent(&mut added.agent);
+    }
+    let added = framework_added.as_mut().map(|added| &mut added.framework);
+    if let Some(framework) = added.or(framework_updated.as_mut().map(|updated| &mut updated.framework)) {
+        if !filter.shows(&framework.framework_info) {
+            return None;
+        }
+        filter.framework(framework);
+    }
+    if let Some(FrameworkRemoved { framework_info }) = framework_removed {
+        if !filter.shows(framework_info) {
+            return None;
+        }
+        filter.framework_info(framework_info);
+    }
+    Some(event)
+}
+
+fn of(kind: Type) -> Event {
+    Event {
+        r#type: Some(kind as i32),
+        ..Event::default()
+    }
+}
+
+/// None for what has gone again within the step.
+fn event(leader: &LeaderState, noted: Noted) -> Option<Event> {
+    let agent = |id| {
+        let slot = *leader.agent_ids.get(id)?;
+        Some(view::agent_of(leader, slot))
+    };
+    let framework = |id| {
+        let slot = *leader.framework_ids.get(id)?;
+        Some(view::framework_of(leader, slot))
+    };
+    Some(match noted {
+        Noted::TaskAdded(task, _) => Event {
+            task_added: Some(TaskAdded { task: *task }),
+            ..of(Type::TaskAdded)
+        },
+        Noted::TaskUpdated(updated, _) => Event {
+            task_updated: Some(*updated),
+            ..of(Type::TaskUpdated)
+        },
+        Noted::AgentAdded(id) => Event {
+            agent_added: Some(AgentAdded { agent: agent(&id)? }),
+            ..of(Type::AgentAdded)
+        },
+        Noted::AgentRemoved(agent_id) => Event {
+            agent_removed: Some(AgentRemoved { agent_id }),
+            ..of(Type::AgentRemoved)
+        },
+        Noted::FrameworkAdded(id) => Event {
+            framework_added: Some(FrameworkAdded {
+                framework: framework(&id)?,
+            }),
+            ..of(Type::FrameworkAdded)
+        },
+        Noted::FrameworkUpdated(id) => Event {
+            framework_updated: Some(FrameworkUpdated {
+                framework: framework(&id)?,
+            }),
+            ..of(Type::FrameworkUpdated)
+        },
+        Noted::FrameworkRemoved(framework_info) => Event {
+            framework_removed: Some(FrameworkRemoved {
+                framework_info: *framework_info,
+            }),
+            ..of(Type::FrameworkRemoved)
+        },
+    })
+}

@@ -1,0 +1,102 @@
+//! Events that frameworks report, such as deployments: few and small, as every master keeps them.
+
+use std::time::Duration;
+
+use proffer_proto::Rejection;
+use proffer_proto::registry::Event;
+use proffer_proto::v1::scheduler::call::Report;
+
+use crate::calls::LeaderState;
+use crate::cluster::proposals;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+
+const KIND_BYTES_MAX: usize = 32;
+const SUBJECT_BYTES_MAX: usize = 255;
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// A framework may report so many events at once,
+const BURST: u32 = 100;
+/// and one more each time that this has passed.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether a framework may report an event now; `idle_at` is when it may have reported nothing at all, for what counts now.
+fn is_allowed(idle_at: &mut Timestamp, now: Timestamp) -> bool {
+    let next = (*idle_at).max(now).plus(INTERVAL);
+    let allowed = next.since(now) <= INTERVAL * BURST;
+    if allowed {
+        *idle_at = next;
+    }
+    allowed
+}
+
+/// A scheduler's REPORT. The caller is not told that too much is dropped: it could do nothing about it.
+pub(crate) fn report(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    slot: FrameworkSlot,
+    request: RequestId,
+    call: Report,
+) -> Result<(), Rejection> {
+    check(&call)?;
+    step.effects.answer(request, Answer::Accepted);
+    let framework = &mut leader.frameworks[slot];
+    if !is_allowed(&mut framework.reports_idle_at, step.now) {
+        return Ok(());
+    }
+    let event = Event {
+        at_ms: step.now.as_millis_i64(),
+        role: framework
+            .subjects
+            .role_of(&call.subject, call.kind == "removed")
+            .map(str::to_owned),
+        kind: call.kind,
+        subject: call.subject,
+        message: call.message.filter(|message| !message.is_empty()),
+        agent_id: None,
+        framework_id: Some(framework.id.clone()),
+        framework_name: Some(framework.info.name.clone()),
+    };
+    proposals::note(leader, step, event);
+    Ok(())
+}
+
+fn check(call: &Report) -> Result<(), Rejection> {
+    let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    if call.kind.is_empty() || call.kind.len() > KIND_BYTES_MAX || !is_word(&call.kind) {
+        let problem = format!("is {:?}", call.kind.chars().take(KIND_BYTES_MAX).collect::<String>());
+        let accepted = format!("1 to {KIND_BYTES_MAX} lower-case letters and hyphens");
+        return Err(Rejection::new("kind", problem, accepted));
+    }
+    let length = |field: &str, text: &str, min: usize, max: usize| {
+        if (min..=max).contains(&text.len()) {
+            return Ok(());
+        }
+        let problem = format!("is {} bytes long", text.len());
+        Err(Rejection::new(field, problem, format!("{min} to {max} bytes")))
+    };
+    length("subject", &call.subject, 1, SUBJECT_BYTES_MAX)?;
+    length("message", call.message(), 0, MESSAGE_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_framework_that_reports_much_is_heard_once_a_second() {
+        let mut idle_at = Timestamp::default();
+        let mut heard = |now: u64, times: usize| {
+            let now = Timestamp(1_000_000 + now);
+            (0..times).filter(|_| is_allowed(&mut idle_at, now)).count()
+        };
+        assert_eq!(heard(0, 1000), 100);
+        assert_eq!(heard(999, 1000), 0);
+        assert_eq!(heard(1000, 1000), 1);
+        assert_eq!(heard(3500, 1000), 2);
+        assert_eq!(heard(1_000_000, 1000), 100);
+    }
+}

@@ -1,0 +1,233 @@
+//! ASK and ANSWER: requests that masters hand on to schedulers.
+//!
+//! A request goes to the scheduler on its stream of events, and its answer comes back as a call. So whoever reaches the masters reaches
+//! every scheduler, and the masters alone decide who may ask for what.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proffer_proto::Rejection;
+use proffer_proto::v1::DurationInfo;
+use proffer_proto::v1::master::{Response, call, response};
+use proffer_proto::v1::scheduler;
+
+use crate::calls::{LeaderState, authorization};
+use crate::cluster::frameworks;
+use crate::state::caller::Caller;
+use crate::state::effect::Answer;
+use crate::state::input::{RequestId, StreamId};
+use crate::state::scheduler_events;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
+
+const PATH_BYTES_MAX: usize = 8 << 10;
+const BODY_BYTES_MAX: usize = 2 << 20;
+/// So many requests wait for one scheduler,
+const WAITING_MAX: usize = 256;
+/// with so much in their bodies: a scheduler for which much waits is disconnected.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+/// The only encoding that answers may have.
+const GZIP: &str = "gzip";
+const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+
+/// The requests that schedulers have not answered.
+#[derive(Debug, Default)]
+pub(crate) struct Asks {
+    /// How many there have been.
+    count: u64,
+    open: BTreeMap<FrameworkSlot, Open>,
+}
+
+/// Those of one scheduler.
+#[derive(Debug)]
+struct Open {
+    /// Where they went. With the stream they are over.
+    stream: StreamId,
+    waiting: BTreeMap<u64, Waiting>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    request: RequestId,
+    until: Timestamp,
+    bytes: usize,
+}
+
+impl Asks {
+    /// Every caller who waits for a scheduler.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
+        let all = self.open.values().flat_map(|open| open.waiting.values());
+        all.map(|waiting| waiting.request)
+    }
+}
+
+/// An operator's ASK.
+pub(crate) fn ask(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    request: RequestId,
+    caller: &Caller,
+    call: call::Ask,
+) -> Result<(), Rejection> {
+    let timeout = check(&call)?;
+    let slot = frameworks::find(leader, step, &call.framework_id)?;
+    let asker = match authorization::ask(leader, step, caller, slot, &call) {
+        Ok(asker) => asker,
+        Err(refusal) => {
+            step.effects.answer(request, refusal);
+            return Ok(());
+        }
+    };
+    let framework = &leader.frameworks[slot];
+    let name = framework.info.name.clone();
+    let refused = |why: &str| Answer::Refused(format!("the scheduler of {name} {why}"));
+    let stream = match framework.stream() {
+        Some(stream) if framework.takes_requests => stream,
+        Some(_) => {
+            step.effects
+                .answer(request, refused("takes no requests through the masters"));
+            return Ok(());
+        }
+        None => {
+            step.effects.answer(request, refused("is not connected"));
+            return Ok(());
+        }
+    };
+    let bytes = call.body().len();
+    let open = leader.asks.open.entry(slot).or_insert_with(|| Open {
+        stream,
+        waiting: BTreeMap::new(),
+        bytes: 0,
+    });
+    if open.waiting.len() >= WAITING_MAX || open.bytes + bytes > WAITING_BYTES_MAX {
+        step.effects
+            .answer(request, refused("has not answered many other requests; try again"));
+        return Ok(());
+    }
+    leader.asks.count += 1;
+    let (id, until) = (leader.asks.count, step.now.plus(timeout));
+    open.bytes += bytes;
+    open.waiting.insert(id, Waiting { request, until, bytes });
+    let event = scheduler::event::Ask {
+        id,
+        method: call.method,
+        path: call.path,
+        body: call.body,
+        accept_encoding: call.accept_encoding.filter(|encoding| encoding == GZIP),
+        ..asker
+    };
+    step.effects.send_event(stream, scheduler_events::ask(event));
+    if leader.timers.at(Timer::Asks).is_none_or(|at| at > until) {
+        leader.timers.set(Timer::Asks, until);
+    }
+    Ok(())
+}
+
+fn check(call: &call::Ask) -> Result<Duration, Rejection> {
+    let is_method = !call.method.is_empty() && call.method.len() <= 16;
+    if !is_method || !call.method.bytes().all(|byte| byte.is_ascii_uppercase()) {
+        let problem = format!("is {:?}", call.method.chars().take(16).collect::<String>());
+        return Err(Rejection::new("method", problem, "a method of HTTP, such as GET"));
+    }
+    let is_path = call.path.starts_with('/') && call.path.len() <= PATH_BYTES_MAX;
+    if !is_path || !call.path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let accepted = format!("`/` and up to {PATH_BYTES_MAX} visible ASCII characters");
+        return Err(Rejection::new("path", "is no path", accepted));
+    }
+    if call.body().len() > BODY_BYTES_MAX {
+        let problem = format!("has {} bytes", call.body().len());
+        return Err(Rejection::new("body", problem, format!("up to {BODY_BYTES_MAX}")));
+    }
+    let Some(DurationInfo { nanoseconds }) = call.timeout else {
+        return Ok(TIMEOUT);
+    };
+    let timeout = u64::try_from(nanoseconds).map(Duration::from_nanos);
+    timeout
+        .ok()
+        .filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX)
+        .ok_or_else(|| {
+            let problem = format!("is {nanoseconds}");
+            let accepted = format!("1 to {}", TIMEOUT_MAX.as_nanos());
+            Rejection::new("timeout.nanoseconds", problem, accepted)
+        })
+}
+
+/// A scheduler's ANSWER. Nobody may wait for it any more.
+pub(crate) fn answer(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    slot: FrameworkSlot,
+    request: RequestId,
+    call: scheduler::call::Answer,
+) -> Result<(), Rejection> {
+    if !(100..600).contains(&call.status) {
+        return Err(Rejection::new(
+            "status",
+            format!("is {}", call.status),
+            "a status of HTTP",
+        ));
+    }
+    step.effects.answer(request, Answer::Accepted);
+    let Some(open) = leader.asks.open.get_mut(&slot) else {
+        return Ok(());
+    };
+    let Some(waiting) = open.waiting.remove(&call.id) else {
+        return Ok(());
+    };
+    open.bytes -= waiting.bytes;
+    if open.waiting.is_empty() {
+        leader.asks.open.remove(&slot);
+    }
+    let response = Response {
+        r#type: Some(response::Type::Ask as i32),
+        ask: Some(response::Ask {
+            status: call.status,
+            body: call.body,
+            content_type: call.content_type,
+            content_encoding: call.content_encoding,
+        }),
+        ..Response::default()
+    };
+    step.effects
+        .answer(waiting.request, Answer::Response(Box::new(response)));
+    Ok(())
+}
+
+/// Tells those who wait for a scheduler that has left. It may have done before what they wanted.
+pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>) {
+    let LeaderState { asks, cluster, .. } = leader;
+    asks.open.retain(|slot, open| {
+        let present = cluster.frameworks.get(*slot).and_then(|framework| framework.stream());
+        let is_there = present == Some(open.stream);
+        if !is_there {
+            let why = "the scheduler left before it answered; a change may have been made";
+            for waiting in open.waiting.values() {
+                step.effects.answer(waiting.request, Answer::Refused(why.to_owned()));
+            }
+        }
+        is_there
+    });
+}
+
+/// Some may have waited for too long.
+pub(crate) fn expire(leader: &mut LeaderState, step: &mut Step<'_>) {
+    let mut next: Option<Timestamp> = None;
+    leader.asks.open.retain(|_, open| {
+        let late = open.waiting.extract_if(.., |_, waiting| waiting.until <= step.now);
+        for (_, waiting) in late {
+            open.bytes -= waiting.bytes;
+            let why = "the scheduler did not answer in time; a change may still be made";
+            step.effects.answer(waiting.request, Answer::Refused(why.to_owned()));
+        }
+        let first = open.waiting.values().map(|waiting| waiting.until).min();
+        next = next.into_iter().chain(first).min();
+        !open.waiting.is_empty()
+    });
+    if let Some(next) = next {
+        leader.timers.set(Timer::Asks, next);
+    }
+}

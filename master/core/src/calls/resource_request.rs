@@ -1,0 +1,86 @@
+//! REQUEST: what a framework says it waits for.
+
+use proffer_proto::resources::Resources;
+use proffer_proto::v1::scheduler::call::Request;
+use proffer_proto::{Rejection, v1};
+
+use crate::allocation::allocator::{Quantities, Shape};
+use crate::allocation::demand::{self, Wanted};
+use crate::calls::LeaderState;
+use crate::state::effect::Answer;
+use crate::state::input::RequestId;
+use crate::state::slots::FrameworkSlot;
+use crate::state::step::Step;
+
+/// More shapes than these are not taken of one framework: each is asked of every agent.
+const SHAPES_MAX: usize = 64;
+
+/// A scheduler's REQUEST.
+pub(crate) fn request(
+    leader: &mut LeaderState,
+    step: &mut Step<'_>,
+    slot: FrameworkSlot,
+    request: RequestId,
+    call: &Request,
+) -> Result<(), Rejection> {
+    if call.requests.len() > SHAPES_MAX {
+        let problem = format!("holds {} requests", call.requests.len());
+        return Err(Rejection::new("requests", problem, format!("up to {SHAPES_MAX}")));
+    }
+    let mut wanted = Vec::new();
+    for (index, one) in call.requests.iter().enumerate() {
+        let checked = check(leader, slot, one);
+        wanted.push(checked.map_err(|rejection| rejection.at(index).within("requests"))?);
+    }
+    step.effects.answer(request, Answer::Accepted);
+    demand::declare(leader, slot, wanted);
+    Ok(())
+}
+
+fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<Wanted, Rejection> {
+    if request.resources.is_empty() {
+        return Err(Rejection::new("resources", "is empty", "what is wanted at least"));
+    }
+    let resources = Resources::from_wire(&request.resources).map_err(|rejection| rejection.within("resources"))?;
+    let mut roles = resources.iter().map(|entry| entry.key().allocation_role());
+    let role = roles.next().flatten();
+    if roles.any(|other| other != role) {
+        let accepted = "the same role in all resources of a request, or none for all roles of the framework";
+        return Err(Rejection::new("resources", "are for different roles", accepted));
+    }
+    let framework_roles = &leader.frameworks[slot].framework_roles;
+    let is_role = |role: &str| {
+        framework_roles
+            .get(role)
+            .is_some_and(|framework_role| leader.framework_roles[*framework_role].subscribed)
+    };
+    if let Some(role) = role.filter(|role| !is_role(role)) {
+        let problem = format!("is {role:?}, which is no role of the framework");
+        return Err(Rejection::new(
+            "resources[0].allocation_info.role",
+            problem,
+            "a role of the framework",
+        ));
+    }
+    let agent = match &request.agent_id {
+        None => None,
+        Some(id) => match leader.agent_ids.get(id) {
+            Some(agent) => Some(*agent),
+            None => {
+                let problem = format!("is {:?}, which names no agent", id.value);
+                return Err(Rejection::new("agent_id", problem, "the id of an admitted agent"));
+            }
+        },
+    };
+    if request.count() == 0 {
+        return Err(Rejection::new("count", "is 0", "1 or more"));
+    }
+    Ok(Wanted {
+        role: role.map(str::to_owned),
+        shape: Shape {
+            agent,
+            resources: Quantities::of(&resources),
+            count: request.count(),
+        },
+    })
+}

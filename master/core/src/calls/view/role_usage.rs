@@ -1,0 +1,92 @@
+//! What agents and frameworks have in use, by role.
+
+use std::collections::BTreeMap;
+
+use proffer_proto::resources::Resources;
+
+use crate::allocation::{Allocation, offers};
+use crate::cluster::executors;
+use crate::state::agent::Agent;
+use crate::state::framework::Framework;
+use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
+use crate::state::task::Task;
+
+/// What is offered and what is allocated, each with its role.
+#[derive(Default)]
+pub(super) struct Sums {
+    pub(super) offered: Resources,
+    pub(super) allocated: Resources,
+}
+
+impl Sums {
+    /// `held` is what its tasks hold.
+    pub(super) fn of_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
+        let own = &allocation.in_use[slot];
+        let mut sums = Sums::of(
+            allocation,
+            own.offers.iter().map(|offer| &allocation.offers[offer]),
+            held,
+        );
+        let parked = own.parked.iter().filter_map(|number| allocation.parked.get(number));
+        for (resources, owner) in parked.map(|parked| (parked.resources.clone(), parked.owner)) {
+            sums.offered += match owner {
+                Some((_, framework_role)) => resources.allocate(&allocation.framework_roles[framework_role].role),
+                None => resources,
+            };
+        }
+        for executor in agent.executors.values() {
+            sums.allocated += executor.resources.clone().allocate(&executor.role);
+        }
+        for orphan in agent.orphans.values() {
+            sums.allocated += orphan.resources.clone().allocate(&orphan.role);
+        }
+        sums
+    }
+
+    /// `held` is what its tasks hold.
+    pub(super) fn of_framework(
+        allocation: &Allocation,
+        slot: FrameworkSlot,
+        framework: &Framework,
+        held: Resources,
+    ) -> Self {
+        let offers = allocation.bidders[slot]
+            .offers
+            .iter()
+            .map(|offer| &allocation.offers[offer]);
+        let mut sums = Sums::of(allocation, offers, held);
+        for executor in executors::of(allocation, &framework.id) {
+            sums.allocated += executor.resources.clone().allocate(&executor.role);
+        }
+        sums
+    }
+
+    fn of<'a>(allocation: &Allocation, offers: impl Iterator<Item = &'a offers::Offer>, held: Resources) -> Self {
+        Sums {
+            offered: allocated(allocation, offers.map(|offer| (offer.framework_role, &offer.resources))),
+            allocated: held,
+        }
+    }
+}
+
+/// What tasks hold, with its roles.
+pub(super) fn held_by<'a>(allocation: &Allocation, tasks: impl Iterator<Item = &'a Task>) -> Resources {
+    let tasks = tasks.filter(|task| task.held);
+    allocated(allocation, tasks.map(|task| (task.framework_role, &task.resources)))
+}
+
+/// The sum of resources, each with its role, which is added once: there are many tasks and few roles.
+pub(super) fn allocated<'a>(
+    allocation: &Allocation,
+    all: impl Iterator<Item = (FrameworkRoleSlot, &'a Resources)>,
+) -> Resources {
+    let mut by_role: BTreeMap<&str, Resources> = BTreeMap::new();
+    for (framework_role, resources) in all {
+        *by_role
+            .entry(&allocation.framework_roles[framework_role].role)
+            .or_default() += resources;
+    }
+    let sums = by_role.into_iter();
+    let sums = sums.map(|(role, resources)| resources.allocate(role));
+    sums.reduce(|sum, more| sum + &more).unwrap_or_default()
+}

@@ -1,0 +1,25 @@
+//! What agents with a certificate are told of those who call their ports.
+
+use proffer_proto::link::{Access, master_message};
+
+use crate::cluster::Cluster;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+
+/// Tells an attached agent. `removed` are the principals that are not there any more since it was told last.
+pub(crate) fn tell(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, removed: &[String]) {
+    let agent = &cluster.agents[slot];
+    let Some(connection) = agent.connection() else { return };
+    let known = step.registry.agents.get(&agent.id);
+    if known.is_none_or(|known| known.credential.is_none()) {
+        return;
+    }
+    let access = Access {
+        closed: step.registry.access.is_closed(),
+        now_ms: step.now.as_millis_i64(),
+        metrics: step.registry.access.figures_tokens().collect(),
+        removed: removed.to_vec(),
+    };
+    step.effects
+        .send_agent(connection, master_message::Body::Access(access));
+}

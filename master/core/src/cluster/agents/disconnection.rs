@@ -1,0 +1,138 @@
+//! Agents whose stream ends, or that do not answer: their offers end at once, their tasks when they are unreachable.
+
+use proffer_proto::registry::change::Body;
+use proffer_proto::v1::TaskState;
+use proffer_proto::v1::task_status::Reason;
+use proffer_proto::{link, registry as wire};
+
+use super::{registration, timeout};
+use crate::allocation;
+use crate::cluster::proposals::{Proposal, RETRY, propose};
+use crate::cluster::{Cluster, executors, orphans, pending_accept, tasks};
+use crate::state::agent::{Agent, Phase};
+use crate::state::change_tracking::Noted;
+use crate::state::config::PlantedBug;
+use crate::state::input::ConnectionId;
+use crate::state::slots::AgentSlot;
+use crate::state::step::Step;
+use crate::state::time::Timestamp;
+use crate::state::timers::Timer;
+use crate::state::{scheduler_events, send};
+
+pub(super) fn await_return(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    if cluster.agents[slot].phase != Phase::Recovered {
+        cluster.agents[slot].away_since = step.now;
+    }
+    timeout::schedule(cluster, step, slot);
+}
+
+/// A stream ended.
+pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
+    if let Some(Some(slot)) = cluster.connections.remove(&connection) {
+        detach(cluster, step, slot);
+    }
+}
+
+/// The agent has no stream any more: its offers end at once, its tasks do not.
+pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    let agent = &mut cluster.agents[slot];
+    (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
+    timeout::detached(cluster);
+    cluster.timers.cancel(Timer::Ping(slot));
+    await_return(cluster, step, slot);
+    allocation::agent_left(cluster, step, slot);
+    pending_accept::give_up_waiting(cluster, step, slot);
+    if step.config.plants(PlantedBug::WrittenOffAtOnce) {
+        let end = tasks::End {
+            state: TaskState::TaskGone,
+            reason: Reason::AgentDisconnected,
+            message: "the agent has gone away",
+        };
+        tasks::end_all(cluster, step, slot, end);
+    }
+}
+
+/// The next ping of an agent is due.
+pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    let Some(Agent {
+        phase: Phase::Attached(link),
+        ..
+    }) = cluster.agents.get_mut(slot)
+    else {
+        return;
+    };
+    let connection = link.connection;
+    if link.unanswered >= step.config.ping_misses {
+        detach(cluster, step, slot);
+        registration::close(cluster, step, connection);
+        cluster.timers.cancel(Timer::AgentAway(slot));
+        let agent = &mut cluster.agents[slot];
+        (agent.away_since, agent.is_missed) = (step.now.minus(step.config.agent_timeout), true);
+        away_too_long(cluster, step, slot);
+        return;
+    }
+    link.sequence += 1;
+    link.unanswered += 1;
+    let ping = link::Ping {
+        sequence: link.sequence,
+        now_ms: Some(step.now.as_millis_i64()),
+    };
+    step.effects
+        .send_agent(connection, link::master_message::Body::Ping(ping));
+    let at = step.now.plus(step.config.ping_interval);
+    cluster.timers.set(Timer::Ping(slot), at);
+}
+
+/// Any message of an agent shows that it lives.
+pub(crate) fn heard(cluster: &mut Cluster, slot: AgentSlot) {
+    if let Phase::Attached(link) = &mut cluster.agents[slot].phase {
+        link.unanswered = 0;
+    }
+}
+
+/// The timer of an agent without a stream is due. If its time is up, the registry is the first to hear that it is unreachable.
+pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    let Some(agent) = cluster.agents.get(slot) else {
+        return;
+    };
+    if !matches!(agent.phase, Phase::Recovered | Phase::Disconnected) || !timeout::expire(cluster, step, slot) {
+        return;
+    }
+    let agent = &mut cluster.agents[slot];
+    if agent.in_flight {
+        cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
+        return;
+    }
+    agent.in_flight = true;
+    let change = wire::MarkUnreachable {
+        agent_id: agent.id.clone(),
+        at_ms: step.now.as_millis_i64(),
+    };
+    propose(
+        cluster,
+        step,
+        Body::MarkUnreachable(change),
+        Proposal::Unreachable(slot),
+    );
+}
+
+/// The registry knows that the agent is unreachable; now its frameworks hear it.
+pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+    let agent = &mut cluster.agents[slot];
+    let since = step
+        .registry
+        .agents
+        .get(&agent.id)
+        .and_then(|known| known.unreachable_ms);
+    let since = since.map_or(step.now, Timestamp::from_millis_i64);
+    (agent.phase, agent.is_missed) = (Phase::Unreachable { since }, false);
+    let id = agent.id.clone();
+    cluster.timers.cancel(Timer::AgentAway(slot));
+    tasks::agent_unreachable(cluster, step, slot, since);
+    orphans::forget(cluster, slot);
+    executors::forget(cluster, slot);
+    allocation::agent_lost(cluster, slot);
+    cluster.changes.note(|| Noted::AgentRemoved(id.clone()));
+    send::event_to_all(cluster, step, &scheduler_events::failure(id, None));
+    super::settled(cluster, step, slot);
+}

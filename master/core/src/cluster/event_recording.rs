@@ -1,0 +1,174 @@
+//! What operators are told of changes of the registry, and of what changes nothing there.
+
+use proffer_proto::registry as wire;
+use proffer_proto::registry::Event;
+use proffer_proto::registry::change::Body;
+use proffer_proto::v1::MachineId;
+
+use crate::cluster::proposals::{Proposal, Removal};
+use crate::cluster::{Cluster, maintenance};
+use crate::state::agent::{Agent, Phase};
+use crate::state::framework::Phase::Away;
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::state::step::Step;
+
+/// The longest list of names in one event, in bytes.
+const NAMES_BYTES_MAX: usize = 200;
+
+/// An event of this moment.
+pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> Event {
+    Event {
+        at_ms: step.now.as_millis_i64(),
+        kind: kind.to_owned(),
+        subject: subject.into(),
+        ..Event::default()
+    }
+}
+
+/// What operators are told of a change that is about to be proposed.
+pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal: &Proposal) -> Option<Box<Event>> {
+    let event = match (body, proposal) {
+        (Body::AdmitAgent(admit), _) => Event {
+            agent_id: admit.agent.id.clone(),
+            ..event(step, "agent-joined", &admit.agent.hostname)
+        },
+        (Body::MarkReachable(_), Proposal::Return(slot, _)) => {
+            let since = cluster.agents[*slot].unreachable_since()?;
+            let message = format!("it was unreachable for {} s", step.now.since(since).as_secs());
+            of_agent(cluster, step, *slot, "agent-back", &message)
+        }
+        (_, Proposal::Unreachable(slot)) => {
+            let message = match cluster.agents[*slot].phase {
+                Phase::Recovered => "it has not come back since the master was elected",
+                _ => "it does not answer",
+            };
+            of_agent(cluster, step, *slot, "agent-unreachable", message)
+        }
+        (_, Proposal::Gone(slot, request)) => {
+            let agent = &cluster.agents[*slot];
+            let message = match request {
+                Some(_) => "by an operator",
+                None if agent.standing.drain.is_some_and(|drain| drain.drained()) => "it was drained for that",
+                None => "its machine is down for maintenance",
+            };
+            of_agent(cluster, step, *slot, "agent-gone", message)
+        }
+        (_, Proposal::Leave(slot)) => of_agent(cluster, step, *slot, "agent-left", ""),
+        (Body::SetStanding(set), Proposal::Stand(slot, _)) => {
+            let kind = standing(&cluster.agents[*slot], &set.standing)?;
+            of_agent(cluster, step, *slot, kind, "")
+        }
+        (Body::PutFramework(put), Proposal::Found(..)) => Event {
+            framework_id: put.framework.id.clone(),
+            ..event(step, "framework-joined", &put.framework.name)
+        },
+        (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].is_missed => {
+            of_framework(cluster, step, *slot, "framework-back", "")
+        }
+        (_, Proposal::Deadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
+            let timeout = cluster.frameworks[*slot].failover_timeout().as_secs();
+            let message = format!("its scheduler has {timeout} s to come back");
+            of_framework(cluster, step, *slot, "framework-away", &message)
+        }
+        (_, Proposal::Remove(slot, removal)) => {
+            let message = match removal {
+                Removal::Teardown(_) => "by its scheduler",
+                Removal::Operator(_) => "by an operator",
+                Removal::Timeout => "its scheduler did not come back in time",
+            };
+            of_framework(cluster, step, *slot, "framework-removed", message)
+        }
+        (Body::SetMaintenance(set), _) => {
+            let (kind, machines) = maintained(&step.registry.maintenance, &set.maintenance)?;
+            event(step, kind, names(machines.iter().map(maintenance::show)))
+        }
+        _ => return None,
+    };
+    Some(Box::new(event))
+}
+
+/// An operator has a task killed.
+pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Event {
+    let task = &cluster.tasks[slot];
+    let framework = &cluster.frameworks[task.framework];
+    Event {
+        message: Some("by an operator".to_owned()),
+        agent_id: Some(cluster.agents[task.agent].id.clone()),
+        framework_id: Some(framework.id.clone()),
+        framework_name: Some(framework.info.name.clone()),
+        role: Some(cluster.framework_roles[task.framework_role].role.clone()),
+        ..event(step, "task-killed", task.record.id().value)
+    }
+}
+
+pub(super) fn of_agent(cluster: &Cluster, step: &Step<'_>, slot: AgentSlot, kind: &str, message: &str) -> Event {
+    let agent = &cluster.agents[slot];
+    Event {
+        message: (!message.is_empty()).then(|| message.to_owned()),
+        agent_id: Some(agent.id.clone()),
+        ..event(step, kind, &agent.info.hostname)
+    }
+}
+
+fn of_framework(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind: &str, message: &str) -> Event {
+    let framework = &cluster.frameworks[slot];
+    Event {
+        message: (!message.is_empty()).then(|| message.to_owned()),
+        framework_id: Some(framework.id.clone()),
+        ..event(step, kind, &framework.info.name)
+    }
+}
+
+/// What becomes of an agent by a new standing.
+fn standing(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
+    let old = &agent.standing;
+    Some(match (&old.drain, &new.drain) {
+        (_, Some(drain)) if drain.drained() => "agent-drained",
+        (old, Some(new)) if old.as_ref() != Some(new) => "agent-draining",
+        _ if new.deactivated() && !old.deactivated() => "agent-deactivated",
+        _ if old.deactivated() && !new.deactivated() => "agent-reactivated",
+        _ => return None,
+    })
+}
+
+/// What becomes of which machines by a new plan of maintenance.
+fn maintained(old: &wire::Maintenance, new: &wire::Maintenance) -> Option<(&'static str, Vec<MachineId>)> {
+    let planned = |plan: &wire::Maintenance| -> Vec<MachineId> {
+        let windows = plan.schedule.iter().flat_map(|schedule| &schedule.windows);
+        windows.flat_map(|window| window.machine_ids.clone()).collect()
+    };
+    let less = |of: &[MachineId], without: &[MachineId]| -> Vec<MachineId> {
+        of.iter()
+            .filter(|machine| !without.contains(machine))
+            .cloned()
+            .collect()
+    };
+    let (before, after) = (planned(old), planned(new));
+    let kinds = [
+        ("machine-down", less(&new.down, &old.down)),
+        ("machine-up", less(&old.down, &new.down)),
+        ("maintenance-planned", less(&after, &before)),
+        ("maintenance-cancelled", less(&before, &after)),
+        ("maintenance-moved", after),
+    ];
+    kinds.into_iter().find(|(_, machines)| !machines.is_empty())
+}
+
+/// As many names as fit.
+pub(crate) fn names(all: impl Iterator<Item = String>) -> String {
+    let mut text = String::new();
+    let mut omitted = 0;
+    for name in all {
+        if text.is_empty() {
+            text = name;
+        } else if omitted == 0 && text.len() + name.len() < NAMES_BYTES_MAX {
+            text = text + ", " + &name;
+        } else {
+            omitted += 1;
+        }
+    }
+    match omitted {
+        0 => text,
+        omitted => format!("{text} and {omitted} more"),
+    }
+}

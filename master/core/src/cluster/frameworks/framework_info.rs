@@ -1,0 +1,177 @@
+//! What a framework says of itself: roles, capabilities, wishes, constraints; what is accepted, and what may change later.
+
+use std::collections::BTreeSet;
+
+use proffer_proto::v1::framework_info::capability::Type as Capability;
+use proffer_proto::v1::scheduler::attribute_constraint::predicate::Predicate;
+use proffer_proto::v1::{self, scheduler};
+use proffer_proto::{Rejection, limits, roles};
+
+use crate::allocation::offer_preferences::{self, Terms};
+
+/// The largest encoded description. The registry stores it, and every launch carries it to an agent.
+const INFO_BYTES_MAX: usize = 512 << 10;
+/// `LOGIN_NAME_MAX` of Linux. Every task's record repeats the user.
+const USER_BYTES_MAX: usize = 256;
+/// The regular expressions in the offer constraints of all roles. Each may compile to thousands of times its length.
+const REGEXES_MAX: usize = 256;
+const REGEX_BYTES_MAX: usize = 8 << 10;
+
+/// Checks what SUBSCRIBE and UPDATE_FRAMEWORK share.
+pub(super) fn check(
+    info: &v1::FrameworkInfo,
+    suppressed: Vec<String>,
+    constraints: Option<scheduler::OfferConstraints>,
+) -> Result<Terms, Rejection> {
+    check_info(info).map_err(|rejection| rejection.within("framework_info"))?;
+    let roles = offer_preferences::roles_of(info);
+    for (index, role) in suppressed.iter().enumerate() {
+        if !roles.contains(role) {
+            let problem = format!("is {role:?}, which is no role of the framework");
+            let field = format!("suppressed_roles[{index}]");
+            return Err(Rejection::new(field, problem, "a role that `framework_info` names"));
+        }
+    }
+    let compile = |stated| check_constraints(stated).and_then(|()| offer_preferences::compile(stated, &roles));
+    let compiled = constraints.as_ref().map(compile);
+    let compiled = compiled
+        .transpose()
+        .map_err(|rejection| rejection.within("offer_constraints"))?;
+    Ok(Terms {
+        suppressed: suppressed.into_iter().collect(),
+        constraints: compiled.unwrap_or_default(),
+        stated: constraints,
+    })
+}
+
+/// Checks the size of offer constraints before they are compiled.
+fn check_constraints(stated: &scheduler::OfferConstraints) -> Result<(), Rejection> {
+    limits::check_size(stated, "a set of constraints", limits::DESCRIPTION_BYTES_MAX)?;
+    let groups = stated.role_constraints.values().flat_map(|of_role| &of_role.groups);
+    let constraints = groups.flat_map(|group| &group.attribute_constraints);
+    let lengths = constraints.filter_map(|constraint| match &constraint.predicate.predicate {
+        Some(Predicate::TextMatches(matches)) => Some(matches.regex.len()),
+        Some(Predicate::TextNotMatches(matches)) => Some(matches.regex.len()),
+        _ => None,
+    });
+    let (count, longest) = (lengths.clone().count(), lengths.max().unwrap_or(0));
+    if count <= REGEXES_MAX && longest <= REGEX_BYTES_MAX {
+        return Ok(());
+    }
+    let problem = format!("hold {count} regular expressions, the longest of {longest} bytes");
+    let accepted = format!("up to {REGEXES_MAX} for all roles together, of up to {REGEX_BYTES_MAX} bytes each");
+    Err(Rejection::new("role_constraints", problem, accepted))
+}
+
+fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
+    limits::check_size(info, "a framework", INFO_BYTES_MAX)?;
+    if info.user.len() > USER_BYTES_MAX {
+        let problem = format!("has {} bytes", info.user.len());
+        return Err(Rejection::new("user", problem, format!("up to {USER_BYTES_MAX} bytes")));
+    }
+    let timeout = info.failover_timeout();
+    if timeout.is_nan() || timeout < 0.0 {
+        let problem = format!("is {timeout}");
+        return Err(Rejection::new("failover_timeout", problem, "seconds, 0 or more"));
+    }
+    let multi_role = info
+        .capabilities
+        .iter()
+        .any(|own| own.r#type == Some(Capability::MultiRole as i32));
+    #[allow(deprecated)]
+    let role = info.role.as_deref();
+    if multi_role && role.is_some_and(|role| role != roles::ANY) {
+        let accepted = "`roles` alone, for a framework with the capability MULTI_ROLE";
+        return Err(Rejection::new("role", "is set", accepted));
+    }
+    if !multi_role && !info.roles.is_empty() {
+        let accepted = "`role`, or the capability MULTI_ROLE";
+        return Err(Rejection::new("roles", "is set", accepted));
+    }
+    if let Some(role) = role {
+        roles::check(role, "role")?;
+    }
+    let mut seen = BTreeSet::new();
+    for (index, role) in info.roles.iter().enumerate() {
+        let field = format!("roles[{index}]");
+        roles::check(role, &field)?;
+        if !seen.insert(role) {
+            return Err(Rejection::new(field, format!("is {role:?} again"), "each role once"));
+        }
+    }
+    for (role, filters) in &info.offer_filters {
+        offer_preferences::minimum(filters)
+            .map_err(|rejection| rejection.within(format!("offer_filters[{role:?}]")))?;
+    }
+    Ok(())
+}
+
+/// Keeps what can no longer change as it was when the framework first subscribed: refusing a scheduler that says otherwise would
+/// lock the framework out, and end its tasks.
+pub(super) fn keep_fixed(old: &v1::FrameworkInfo, new: &mut v1::FrameworkInfo) {
+    new.user.clone_from(&old.user);
+    new.checkpoint = old.checkpoint;
+}
+
+/// What may never change in a description.
+pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> Result<(), Rejection> {
+    let fixed = |field: &str, old: String, new: String| {
+        Err(Rejection::new(
+            field,
+            format!("changes from {old} to {new}"),
+            "what the framework first subscribed with",
+        ))
+    };
+    // A framework from before there were credentials gains its principal once.
+    if old.principal != new.principal && !old.principal().is_empty() {
+        let text = |info: &v1::FrameworkInfo| format!("{:?}", info.principal());
+        return fixed("principal", text(old), text(new));
+    }
+    if old.user != new.user {
+        return fixed("user", format!("{:?}", old.user), format!("{:?}", new.user));
+    }
+    if old.checkpoint() != new.checkpoint() {
+        return fixed("checkpoint", old.checkpoint().to_string(), new.checkpoint().to_string());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use scheduler::attribute_constraint::{self, predicate::TextMatches};
+    use scheduler::offer_constraints::{RoleConstraints, role_constraints::Group};
+
+    use super::*;
+
+    /// Constraints for so many roles, with one regular expression each.
+    fn constraints(roles: usize, regex: &str) -> scheduler::OfferConstraints {
+        let predicate = Some(Predicate::TextMatches(TextMatches { regex: regex.into() }));
+        let attribute_constraints = vec![scheduler::AttributeConstraint {
+            predicate: attribute_constraint::Predicate { predicate },
+            ..Default::default()
+        }];
+        let groups = vec![Group { attribute_constraints }];
+        let of_role = |role| (format!("r{role}"), RoleConstraints { groups: groups.clone() });
+        scheduler::OfferConstraints {
+            role_constraints: (0..roles).map(of_role).collect(),
+        }
+    }
+
+    #[test]
+    fn a_long_user_is_refused() {
+        let info = v1::FrameworkInfo {
+            user: "u".repeat(257),
+            ..Default::default()
+        };
+        assert_eq!(check_info(&info).unwrap_err().field, "user");
+    }
+
+    #[test]
+    fn regular_expressions_are_limited_across_roles() {
+        assert_eq!(check_constraints(&constraints(256, "a.*")), Ok(()));
+        for stated in [constraints(257, "a.*"), constraints(1, &"a".repeat(9_000))] {
+            let rejection = check(&v1::FrameworkInfo::default(), Vec::new(), Some(stated)).err();
+            assert_eq!(rejection.unwrap().field, "offer_constraints.role_constraints");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What all other folders of the core build on: the registry, ids and slots, time, and plain records of agents,
+//! frameworks and tasks.
+
+pub(crate) mod agent;
+pub(crate) mod agent_info;
+pub(crate) mod call_error;
+pub(crate) mod caller;
+pub(crate) mod change_tracking;
+pub(crate) mod completed_tasks;
+pub(crate) mod config;
+pub(crate) mod effect;
+pub(crate) mod event_history;
+pub(crate) mod executor;
+pub(crate) mod feature_level;
+pub(crate) mod framework;
+pub(crate) mod input;
+pub(crate) mod lookup;
+pub(crate) mod registry;
+pub(crate) mod scheduler_events;
+pub(crate) mod send;
+pub(crate) mod sequence_numbers;
+pub(crate) mod slots;
+pub(crate) mod step;
+pub(crate) mod task;
+pub(crate) mod task_index;
+pub(crate) mod task_record;
+pub(crate) mod time;
+pub(crate) mod timers;
+pub(crate) mod workloads;
+
+use std::collections::BTreeMap;
+
+use proffer_proto::v1::{self, TaskState};
+
+use agent::Agent;
+use change_tracking::Changes;
+use framework::{Framework, FrameworkRole};
+use input::ConnectionId;
+use lookup::Lookup;
+use slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, Slots, TaskSlot};
+use task::Task;
+use time::Timestamp;
+use timers::Timers;
+
+/// Who is there, and what runs where.
+#[derive(Debug)]
+pub(crate) struct BaseState {
+    pub(crate) incarnation: String,
+    pub(crate) elected: Timestamp,
+    pub(crate) made: Counters,
+    pub(crate) agents: Slots<AgentSlot, Agent>,
+    pub(crate) agent_ids: Lookup<v1::AgentId, AgentSlot>,
+    /// The open link streams; `None` for one whose registration is still under way.
+    pub(crate) connections: Lookup<ConnectionId, Option<AgentSlot>>,
+    pub(crate) frameworks: Slots<FrameworkSlot, Framework>,
+    pub(crate) framework_ids: Lookup<v1::FrameworkId, FrameworkSlot>,
+    pub(crate) framework_roles: Slots<FrameworkRoleSlot, FrameworkRole>,
+    pub(crate) tasks: Slots<TaskSlot, Task>,
+    pub(crate) timers: Timers,
+    pub(crate) changes: Changes,
+}
+
+/// How many ids of each kind were made in this incarnation, and how many tasks came and went.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) frameworks: u64,
+    pub(crate) agents: u64,
+    pub(crate) offers: u64,
+    pub(crate) parked: u64,
+    pub(crate) tasks: u64,
+    /// By their last states.
+    pub(crate) ended_tasks: BTreeMap<TaskState, u64>,
+}
+
+impl BaseState {
+    /// Nobody is there yet. Ids go on from those that were made before in the incarnation.
+    pub(crate) fn new(incarnation: String, made: Counters, elected: Timestamp) -> Self {
+        BaseState {
+            incarnation,
+            elected,
+            made,
+            agents: Slots::default(),
+            agent_ids: Lookup::default(),
+            connections: Lookup::default(),
+            frameworks: Slots::default(),
+            framework_ids: Lookup::default(),
+            framework_roles: Slots::default(),
+            tasks: Slots::default(),
+            timers: Timers::default(),
+            changes: Changes::default(),
+        }
+    }
+
+    /// What readers need of it, as it is now. What is large is shared.
+    pub(crate) fn picture(&self) -> Self {
+        BaseState {
+            agents: self.agents.picture(),
+            frameworks: self.frameworks.picture_of(Framework::picture),
+            framework_ids: self.framework_ids.clone(),
+            framework_roles: self.framework_roles.picture(),
+            tasks: self.tasks.picture(),
+            ..BaseState::new(self.incarnation.clone(), Counters::default(), self.elected)
+        }
+    }
+}

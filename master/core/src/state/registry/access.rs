@@ -1,0 +1,243 @@
+//! Who may call the cluster: whether it is closed, the principals with their permissions and tokens, join tokens that were used, and
+//! the certificates that are not accepted any more.
+
+use std::sync::Arc;
+
+use proffer_proto::access::{self, Principal, Right, Token};
+use proffer_proto::link::FiguresToken;
+use proffer_proto::permissions::ROOT;
+use proffer_proto::registry as wire;
+
+use super::SharedMap;
+use crate::state::caller::Caller;
+
+/// A join token is remembered for so long after its end: the clocks of masters differ.
+const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// What the registry knows of callers. A copy costs next to nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Access {
+    closed: bool,
+    principals: SharedMap<String, Arc<Principal>>,
+    /// The names of the principals, by the ids of their tokens.
+    owners: SharedMap<Vec<u8>, Arc<str>>,
+    /// The names of those that may read figures and nothing else.
+    readers: SharedMap<String, ()>,
+    spent: SharedMap<Vec<u8>, wire::SpentToken>,
+    revoked: SharedMap<String, ()>,
+}
+
+/// What is known of a join token after it was used once more, or revoked; nothing where it may not be used.
+pub fn spend(known: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
+    let mut token = known.unwrap_or_else(|| wire::SpentToken {
+        id: spend.id.clone(),
+        ends_ms: spend.ends_ms,
+        ..wire::SpentToken::default()
+    });
+    if spend.uses_max == 0 {
+        token.revoked = Some(true);
+        return Some(token);
+    }
+    let may_be_used = !token.revoked() && token.uses < spend.uses_max;
+    token.uses += 1;
+    may_be_used.then_some(token)
+}
+
+/// Whether a join token ended so long ago that nothing of it need be known.
+pub fn is_forgotten(token: &wire::SpentToken, now_ms: i64) -> bool {
+    token
+        .ends_ms
+        .is_some_and(|end| end.saturating_add(REMEMBERED_MS) < now_ms)
+}
+
+impl Access {
+    pub(super) fn from_wire(
+        access: Option<access::Access>,
+        principals: Vec<Principal>,
+        spent: Vec<wire::SpentToken>,
+        revoked: Vec<String>,
+    ) -> Self {
+        let mut known = Access {
+            closed: access.is_some_and(|access| access.closed()),
+            ..Access::default()
+        };
+        principals.into_iter().for_each(|principal| known.put(principal));
+        for token in spent {
+            known.spent.insert(token.id.to_vec(), token);
+        }
+        for credential in revoked {
+            known.revoked.insert(credential, ());
+        }
+        known
+    }
+
+    /// Absent where the cluster is open.
+    pub(super) fn to_wire(&self) -> Option<access::Access> {
+        self.closed.then_some(access::Access { closed: Some(true) })
+    }
+
+    /// Whether every caller needs a credential.
+    pub fn is_closed(&self) -> bool {
+        self.closed
+    }
+
+    /// Sorted by name.
+    pub fn principals(&self) -> impl Iterator<Item = &Principal> {
+        self.principals.values().map(|principal| &**principal)
+    }
+
+    /// The principal of that name.
+    pub fn principal(&self, name: &str) -> Option<&Principal> {
+        self.principals.get(name).map(|principal| &**principal)
+    }
+
+    /// A token that was issued, and whose it is. It may have ended.
+    pub fn token(&self, id: &[u8]) -> Option<(&Principal, &Token)> {
+        let principal = self.principal(self.owners.get(id)?)?;
+        let token = principal.tokens.iter().find(|token| token.id == id)?;
+        Some((principal, token))
+    }
+
+    /// The tokens of programs that may read figures and nothing else. Agents know them, as such programs get no passes.
+    pub(crate) fn figures_tokens(&self) -> impl Iterator<Item = FiguresToken> {
+        let readers = self.readers.iter().filter_map(|(name, ())| self.principal(name));
+        readers.flat_map(|reader| {
+            reader.tokens.iter().map(|token| FiguresToken {
+                principal: reader.name.clone(),
+                id: token.id.clone(),
+                sha256: token.sha256.clone(),
+                ends_ms: token.ends_ms,
+            })
+        })
+    }
+
+    /// Whether the tasks of a caller may not run as root, whatever name root has on an agent.
+    pub(crate) fn is_kept_from_root(&self, caller: Option<&Caller>) -> bool {
+        let Some(Caller::Principal(name)) = caller else {
+            return false;
+        };
+        let users = self.principal(name).map(|principal| &principal.grants.users);
+        users.is_none_or(|users| !users.iter().any(|user| user == ROOT))
+    }
+
+    /// What is known of a join token that was used or revoked.
+    pub fn spent(&self, id: &[u8]) -> Option<&wire::SpentToken> {
+        self.spent.get(id)
+    }
+
+    /// Whether a machine's certificate is not accepted any more.
+    pub fn is_revoked(&self, credential: &str) -> bool {
+        self.revoked.contains_key(credential)
+    }
+
+    /// Sorted by id.
+    pub(super) fn all_spent(&self) -> impl Iterator<Item = &wire::SpentToken> {
+        self.spent.values()
+    }
+
+    /// Sorted.
+    pub(super) fn all_revoked(&self) -> impl Iterator<Item = &String> {
+        self.revoked.iter().map(|(credential, ())| credential)
+    }
+
+    pub(super) fn set(&mut self, access: &access::Access) {
+        self.closed = access.closed();
+    }
+
+    pub(super) fn set_principals(&mut self, set: &wire::SetPrincipals) {
+        for name in &set.removed {
+            self.remove(name);
+        }
+        for principal in &set.principals {
+            self.put(principal.clone());
+        }
+    }
+
+    /// Counts the use of a join token, if it may be used once more.
+    pub(super) fn spend(&mut self, change: &wire::SpendToken) {
+        let forgotten = self.spent.values().filter(|token| is_forgotten(token, change.at_ms));
+        let forgotten: Vec<_> = forgotten.map(|token| token.id.clone()).collect();
+        for id in forgotten {
+            self.spent.remove(&id[..]);
+        }
+        if let Some(token) = spend(self.spent.get(&change.id[..]).cloned(), change) {
+            self.spent.insert(token.id.to_vec(), token);
+        }
+    }
+
+    pub(super) fn revoke(&mut self, credential: &str) {
+        self.revoked.insert(credential.to_owned(), ());
+    }
+
+    fn put(&mut self, principal: Principal) {
+        self.remove(&principal.name);
+        let name: Arc<str> = principal.name.as_str().into();
+        for token in &principal.tokens {
+            self.owners.insert(token.id.clone(), name.clone());
+        }
+        if matches!(&principal.grants.rights[..], [only] if only.right() == Right::Metrics) {
+            self.readers.insert(principal.name.clone(), ());
+        }
+        self.principals.insert(principal.name.clone(), Arc::new(principal));
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.readers.remove(name);
+        let principal = self.principals.remove(name);
+        for token in principal.iter().flat_map(|principal| &principal.tokens) {
+            self.owners.remove(&token.id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn use_of(id: &str, uses_max: u32, at_ms: i64) -> wire::SpendToken {
+        wire::SpendToken {
+            id: id.to_owned().into(),
+            uses_max,
+            at_ms,
+            ends_ms: Some(1000),
+        }
+    }
+
+    #[test]
+    fn a_join_token_is_used_as_often_as_it_may_and_forgotten_after_its_end() {
+        let mut access = Access::default();
+        let mut uses = |id: &str, uses_max: u32| {
+            access.spend(&use_of(id, uses_max, 0));
+            access.spent(id.as_bytes()).map(|token| token.uses)
+        };
+        assert_eq!([2, 2, 2].map(|max| uses("a", max)), [Some(1), Some(2), Some(2)]);
+        assert_eq!(uses("b", 0), Some(0), "it is revoked");
+        assert_eq!(uses("b", 9), Some(0));
+        access.spend(&use_of("c", 1, 1001 + REMEMBERED_MS));
+        let known: Vec<_> = access.all_spent().map(|token| &token.id[..]).collect();
+        assert_eq!(known, [b"c"]);
+    }
+
+    #[test]
+    fn a_token_is_found_as_long_as_its_owner_has_it() {
+        let mut access = Access::default();
+        let principal = |tokens: &[&str]| Principal {
+            name: "anna".to_owned(),
+            tokens: tokens
+                .iter()
+                .map(|id| Token {
+                    id: (*id).into(),
+                    ..Token::default()
+                })
+                .collect(),
+            ..Principal::default()
+        };
+        let found = |access: &Access| ["t1", "t2"].map(|id| access.token(id.as_bytes()).is_some());
+        access.put(principal(&["t1"]));
+        assert_eq!(found(&access), [true, false]);
+        access.put(principal(&["t2"]));
+        assert_eq!(found(&access), [false, true]);
+        access.remove("anna");
+        assert_eq!(found(&access), [false, false]);
+    }
+}

@@ -1,0 +1,51 @@
+//! Messages to schedulers and agents, as far as they are there to hear them.
+
+use proffer_proto::link::{self, master_message};
+use proffer_proto::v1::{self, KillPolicy, scheduler};
+
+use crate::state::BaseState;
+use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
+use crate::state::step::Step;
+
+/// Sends to a framework if it is connected.
+pub(crate) fn event(base: &BaseState, step: &mut Step<'_>, slot: FrameworkSlot, event: scheduler::Event) {
+    if let Some(stream) = base.frameworks[slot].stream() {
+        step.effects.send_event(stream, event);
+    }
+}
+
+/// Sends to every connected framework.
+pub(crate) fn event_to_all(base: &BaseState, step: &mut Step<'_>, event: &scheduler::Event) {
+    for (_, framework) in base.frameworks.iter() {
+        if let Some(stream) = framework.stream() {
+            step.effects.send_event(stream, event.clone());
+        }
+    }
+}
+
+/// Tells an agent to kill a task, now or when it is back.
+pub(crate) fn kill(base: &mut BaseState, step: &mut Step<'_>, slot: TaskSlot, kill_policy: Option<KillPolicy>) {
+    let task = &mut base.tasks[slot];
+    let Some(connection) = base.agents[task.agent].connection() else {
+        task.kill = Some(Box::new(kill_policy));
+        return;
+    };
+    let kill = link::Kill {
+        framework_id: base.frameworks[task.framework].id.clone(),
+        task_id: task.record.id(),
+        kill_policy,
+        drain: None,
+    };
+    step.effects.send_agent(connection, master_message::Body::Kill(kill));
+}
+
+/// Tells an agent to kill all tasks of a framework.
+pub(crate) fn shut_down_framework(base: &BaseState, step: &mut Step<'_>, agent: AgentSlot, id: &v1::FrameworkId) {
+    if let Some(connection) = base.agents[agent].connection() {
+        let shutdown = link::ShutdownFramework {
+            framework_id: id.clone(),
+        };
+        step.effects
+            .send_agent(connection, master_message::Body::ShutdownFramework(shutdown));
+    }
+}

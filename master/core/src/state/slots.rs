@@ -1,0 +1,292 @@
+//! Dense storage: what lives is kept in an array and named by its index.
+//!
+//! An index is used again after its entry is removed, so whoever removes an entry removes every index of it too.
+//!
+//! A picture of the whole is made at once, because it shares the entries: as long as it is there, an entry is copied before it
+//! changes for the first time. Nothing is copied while there is none.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Index, IndexMut};
+use std::sync::Arc;
+
+/// A typed index.
+pub trait Slot: Copy + Ord + fmt::Debug {
+    /// The slot of an index.
+    fn from_index(index: u32) -> Self;
+    /// Its index.
+    fn index(self) -> usize;
+}
+
+macro_rules! slot {
+    ($(#[$doc:meta])* $visibility:vis $name:ident) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        $visibility struct $name(u32);
+
+        impl Slot for $name {
+            fn from_index(index: u32) -> Self {
+                $name(index)
+            }
+
+            fn index(self) -> usize {
+                self.0 as usize
+            }
+        }
+    };
+}
+
+slot!(
+    /// An agent that is in the registry.
+    pub AgentSlot
+);
+slot!(
+    /// A framework that is in the registry.
+    pub(crate) FrameworkSlot
+);
+slot!(
+    /// One role of one framework: what is offered to.
+    pub FrameworkRoleSlot
+);
+slot!(
+    /// A task that is not yet forgotten.
+    pub(crate) TaskSlot
+);
+
+/// So many neighbours share a counter of who uses them.
+const CHUNK: usize = 32;
+
+/// Entries by small numbers.
+struct Rows<T>(Vec<Arc<[Option<Arc<T>>; CHUNK]>>);
+
+impl<T> Default for Rows<T> {
+    fn default() -> Self {
+        Rows(Vec::new())
+    }
+}
+
+impl<T> Clone for Rows<T> {
+    fn clone(&self) -> Self {
+        Rows(self.0.clone())
+    }
+}
+
+impl<T> Rows<T> {
+    #[inline]
+    fn get(&self, index: usize) -> Option<&T> {
+        self.0.get(index / CHUNK)?[index % CHUNK].as_deref()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
+        let rows = self.0.iter().flat_map(|chunk| chunk.iter()).enumerate();
+        rows.filter_map(|(index, row)| Some((index, row.as_deref()?)))
+    }
+}
+
+impl<T: Clone> Rows<T> {
+    #[inline]
+    fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        let chunk = self.0.get_mut(index / CHUNK)?;
+        Arc::make_mut(chunk)[index % CHUNK].as_mut().map(Arc::make_mut)
+    }
+
+    /// Puts an entry in the place of another, or of none, and gives that back.
+    fn replace(&mut self, index: usize, row: Option<T>) -> Option<T> {
+        while self.0.len() <= index / CHUNK {
+            self.0.push(Arc::new([const { None }; CHUNK]));
+        }
+        let place = &mut Arc::make_mut(&mut self.0[index / CHUNK])[index % CHUNK];
+        std::mem::replace(place, row.map(Arc::new)).map(Arc::unwrap_or_clone)
+    }
+}
+
+/// An array of what lives.
+pub(crate) struct Slots<K, T> {
+    rows: Rows<T>,
+    /// No index was used that is as large.
+    end: u32,
+    free: Vec<u32>,
+    key: PhantomData<K>,
+}
+
+impl<K, T> Default for Slots<K, T> {
+    fn default() -> Self {
+        Slots {
+            rows: Rows::default(),
+            end: 0,
+            free: Vec::new(),
+            key: PhantomData,
+        }
+    }
+}
+
+impl<K: Slot, T: fmt::Debug> fmt::Debug for Slots<K, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl<K: Slot, T> Slots<K, T> {
+    #[inline]
+    pub(crate) fn get(&self, key: K) -> Option<&T> {
+        self.rows.get(key.index())
+    }
+
+    /// In the order of the indices.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &T)> {
+        self.rows.iter().map(|(index, row)| (K::from_index(index as u32), row))
+    }
+
+    pub(crate) fn keys(&self) -> Vec<K> {
+        self.iter().map(|(key, _)| key).collect()
+    }
+
+    /// As it is now, for who only reads.
+    pub(crate) fn picture(&self) -> Self {
+        Slots {
+            rows: self.rows.clone(),
+            ..Slots::default()
+        }
+    }
+}
+
+impl<K: Slot, T: Clone> Slots<K, T> {
+    /// As it is now, for who only reads, of entries that are costly to share: of each this is there instead.
+    pub(crate) fn picture_of(&self, picture: impl Fn(&T) -> T) -> Self {
+        let mut pictures = Slots::default();
+        for (key, entry) in self.iter() {
+            pictures.rows.replace(key.index(), Some(picture(entry)));
+        }
+        pictures
+    }
+
+    pub(crate) fn insert(&mut self, entry: T) -> K {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.end = self.end.checked_add(1).expect("fewer than 2^32 entries fit in memory");
+            self.end - 1
+        });
+        self.rows.replace(index as usize, Some(entry));
+        K::from_index(index)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut T> {
+        self.rows.get_mut(key.index())
+    }
+
+    pub(crate) fn remove(&mut self, key: K) -> Option<T> {
+        self.get(key)?;
+        let entry = self.rows.replace(key.index(), None);
+        self.free
+            .push(u32::try_from(key.index()).expect("it was made from a u32"));
+        entry
+    }
+}
+
+impl<K: Slot, T> Index<K> for Slots<K, T> {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, key: K) -> &T {
+        self.get(key).expect("the indices of an entry go with the entry")
+    }
+}
+
+impl<K: Slot, T: Clone> IndexMut<K> for Slots<K, T> {
+    #[inline]
+    fn index_mut(&mut self, key: K) -> &mut T {
+        self.get_mut(key).expect("the indices of an entry go with the entry")
+    }
+}
+
+/// What another part knows of the entries of [`Slots`], by the same indices.
+pub(crate) struct Beside<K, T> {
+    rows: Rows<T>,
+    key: PhantomData<K>,
+}
+
+impl<K, T> Default for Beside<K, T> {
+    fn default() -> Self {
+        Beside {
+            rows: Rows::default(),
+            key: PhantomData,
+        }
+    }
+}
+
+impl<K: Slot, T: fmt::Debug> fmt::Debug for Beside<K, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.rows.iter()).finish()
+    }
+}
+
+impl<K: Slot, T> Beside<K, T> {
+    /// As it is now, for who only reads.
+    pub(crate) fn picture(&self) -> Self {
+        Beside {
+            rows: self.rows.clone(),
+            key: PhantomData,
+        }
+    }
+}
+
+impl<K: Slot, T: Clone + Default> Beside<K, T> {
+    /// The entry of this index is new, or removed: nothing is known of it. Gives back what was.
+    pub(crate) fn reset(&mut self, key: K) -> T {
+        self.rows.replace(key.index(), Some(T::default())).unwrap_or_default()
+    }
+}
+
+impl<K: Slot, T> Index<K> for Beside<K, T> {
+    type Output = T;
+
+    #[inline]
+    fn index(&self, key: K) -> &T {
+        let row = self.rows.get(key.index());
+        row.expect("it is reset when its entry is new")
+    }
+}
+
+impl<K: Slot, T: Clone> IndexMut<K> for Beside<K, T> {
+    #[inline]
+    fn index_mut(&mut self, key: K) -> &mut T {
+        let row = self.rows.get_mut(key.index());
+        row.expect("it is reset when its entry is new")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_is_used_again_only_after_its_entry_is_removed() {
+        let mut slots = Slots::<TaskSlot, &str>::default();
+        let (a, b) = (slots.insert("a"), slots.insert("b"));
+        assert_ne!(a, b);
+        assert_eq!(slots.remove(a), Some("a"));
+        assert_eq!(slots.remove(a), None);
+        assert_eq!(slots.get(a), None);
+        assert_eq!(slots.insert("c"), a);
+        assert_eq!(slots.iter().map(|(_, entry)| *entry).collect::<Vec<_>>(), ["c", "b"]);
+    }
+
+    #[test]
+    fn a_picture_stays_as_it_was_and_only_what_changes_is_copied() {
+        let mut slots = Slots::<TaskSlot, String>::default();
+        let keys: Vec<TaskSlot> = (0..100).map(|number| slots.insert(number.to_string())).collect();
+        let picture = slots.picture();
+        slots[keys[40]].push('!');
+        slots.remove(keys[7]);
+        assert_eq!(slots.insert("new".to_owned()), keys[7]);
+        assert!(
+            picture
+                .iter()
+                .map(|(_, entry)| entry.clone())
+                .eq((0..100).map(|number| number.to_string()))
+        );
+        assert_eq!((&*slots[keys[40]], &*slots[keys[7]]), ("40!", "new"));
+        let is_shared = |index: usize| std::ptr::eq(&picture[keys[index]], &slots[keys[index]]);
+        assert!(is_shared(41) && is_shared(99) && !is_shared(40) && !is_shared(7));
+    }
+}

@@ -1,0 +1,36 @@
+//! What handlers have in hand beside what the leader knows.
+
+use proffer_proto::registry::change::Body;
+use proffer_proto::registry::{Change, Event};
+
+use crate::state::config::Config;
+use crate::state::effect::{Effect, Effects};
+use crate::state::event_history::History;
+use crate::state::input::ProposalId;
+use crate::state::registry::Registry;
+use crate::state::time::Timestamp;
+
+/// The registry and the settings, the time, and where effects go.
+pub(crate) struct Step<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) registry: &'a Registry,
+    pub(crate) history: &'a History,
+    pub(crate) proposed: &'a mut u64,
+    pub(crate) asked: &'a mut u64,
+    pub(crate) now: Timestamp,
+    pub(crate) effects: &'a mut Effects,
+}
+
+impl Step<'_> {
+    /// Proposes a change of the registry, with what operators are to hear of it.
+    pub(crate) fn propose(&mut self, body: Body, event: Option<Box<Event>>) -> ProposalId {
+        *self.proposed += 1;
+        let id = ProposalId(*self.proposed);
+        let change = Box::new(Change {
+            body: Some(body),
+            event,
+        });
+        self.effects.push(Effect::Propose { id, change });
+        id
+    }
+}

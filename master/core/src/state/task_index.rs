@@ -1,0 +1,61 @@
+//! The tasks of a framework, found by their ids.
+
+use std::ops::Bound;
+
+use proffer_proto::v1::TaskId;
+
+use crate::state::lookup::Lookup;
+use crate::state::registry::SharedMap;
+use crate::state::slots::TaskSlot;
+
+/// Looked into several times for each update. Who goes through it does so in the order of the slots.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TaskIndex {
+    ids: Lookup<TaskId, TaskSlot>,
+    slots: SharedMap<TaskSlot, ()>,
+}
+
+impl TaskIndex {
+    pub(crate) fn insert(&mut self, id: TaskId, slot: TaskSlot) {
+        if let Some(before) = self.ids.insert(id, slot) {
+            self.slots.remove(&before);
+        }
+        self.slots.insert(slot, ());
+    }
+
+    pub(crate) fn remove(&mut self, id: &TaskId) {
+        if let Some(slot) = self.ids.remove(id) {
+            self.slots.remove(&slot);
+        }
+    }
+
+    pub(crate) fn get(&self, id: &TaskId) -> Option<TaskSlot> {
+        self.ids.get(id).copied()
+    }
+
+    pub(crate) fn contains(&self, id: &TaskId) -> bool {
+        self.ids.contains_key(id)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = TaskSlot> {
+        self.slots.iter().map(|(slot, ())| *slot)
+    }
+
+    /// Those behind one: a task that stays is met once by who goes on from the last that it met, whatever comes and goes meanwhile.
+    pub(crate) fn after(&self, last: Option<TaskSlot>) -> impl Iterator<Item = TaskSlot> {
+        let begin = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        self.slots.range(begin).map(|(slot, ())| *slot)
+    }
+
+    /// As it is now, to go through; nothing is found by its id there.
+    pub(crate) fn picture(&self) -> Self {
+        TaskIndex {
+            ids: Lookup::default(),
+            slots: self.slots.clone(),
+        }
+    }
+}

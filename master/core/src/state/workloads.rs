@@ -1,0 +1,143 @@
+//! What the scheduler of a framework has published of what it runs. It is in memory only, and shared with all who read.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use proffer_proto::v1::scheduler::Subject;
+use prost::Message as _;
+
+use crate::state::time::Timestamp;
+
+/// What was not published again for so long is forgotten.
+pub(crate) const KEPT: Duration = Duration::from_secs(3600);
+
+/// The report of a removal may arrive after the removal. The roles of this many removed subjects are kept for it.
+const REMOVED_MAX: usize = 128;
+
+/// What a scheduler has published, by kind and name.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Subjects {
+    by_name: BTreeMap<Arc<str>, Published>,
+    bytes: usize,
+    /// Names and roles of removed subjects, oldest first.
+    removed: VecDeque<Arc<(String, Option<String>)>>,
+}
+
+/// Something that a scheduler runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Published {
+    pub(crate) subject: Arc<Subject>,
+    pub(crate) at: Timestamp,
+    bytes: usize,
+}
+
+/// Kinds have no spaces.
+fn key(kind: &str, name: &str) -> String {
+    format!("{kind} {name}")
+}
+
+impl Subjects {
+    /// How many bytes there would be with this subject.
+    pub(crate) fn bytes_with(&self, subject: &Subject) -> usize {
+        let before = self.by_name.get(&*key(&subject.kind, &subject.name));
+        self.bytes - before.map_or(0, |published| published.bytes) + subject.encoded_len()
+    }
+
+    pub(crate) fn put(&mut self, subject: Subject, at: Timestamp) {
+        self.take(&subject.kind, &subject.name);
+        let published = Published {
+            bytes: subject.encoded_len(),
+            at,
+            subject: Arc::new(subject),
+        };
+        self.bytes += published.bytes;
+        let key = key(&published.subject.kind, &published.subject.name);
+        self.by_name.insert(key.into(), published);
+    }
+
+    pub(crate) fn remove(&mut self, kind: &str, name: &str) {
+        let Some(published) = self.take(kind, name) else { return };
+        if self.removed.len() == REMOVED_MAX {
+            self.removed.pop_front();
+        }
+        let role = published.subject.role.clone();
+        self.removed.push_back(Arc::new((name.to_owned(), role)));
+    }
+
+    fn take(&mut self, kind: &str, name: &str) -> Option<Published> {
+        let published = self.by_name.remove(&*key(kind, name))?;
+        self.bytes -= published.bytes;
+        Some(published)
+    }
+
+    /// The role of the subject that a report names. Only the report of a removal can be about a removed subject: any other is
+    /// about a new one of that name, perhaps of another role.
+    pub(crate) fn role_of(&self, name: &str, is_removal: bool) -> Option<&str> {
+        if let Some(published) = self.iter().find(|published| published.subject.name == name) {
+            return published.subject.role.as_deref();
+        }
+        let removed = self.removed.iter().rfind(|removed| is_removal && removed.0 == name)?;
+        removed.1.as_deref()
+    }
+
+    /// Forgets what is too old, and tells when something is next.
+    pub(crate) fn expire(&mut self, now: Timestamp) -> Option<Timestamp> {
+        let is_old = |published: &Published| now.since(published.at) >= KEPT;
+        let old = self.by_name.extract_if(.., |_, published| is_old(published));
+        self.bytes -= old.map(|(_, published)| published.bytes).sum::<usize>();
+        let oldest = self.by_name.values().map(|published| published.at).min();
+        oldest.map(|oldest| oldest.plus(KEPT))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Published> {
+        self.by_name.values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn subject(name: &str, text: &str) -> Subject {
+        Subject {
+            kind: "service".to_owned(),
+            name: name.to_owned(),
+            text: Some(text.to_owned()),
+            path: Some(format!("/v1/services/{name}")),
+            ..Subject::default()
+        }
+    }
+
+    #[test]
+    fn their_size_is_that_of_all_that_are_kept() {
+        let mut subjects = Subjects::default();
+        let (long, short) = (subject("web", &"x".repeat(1000)), subject("web", "x"));
+        subjects.put(long, Timestamp(0));
+        assert_eq!(subjects.bytes_with(&short), short.encoded_len());
+        subjects.put(short.clone(), Timestamp(5));
+        subjects.put(subject("db", "x"), Timestamp(7));
+        assert_eq!(subjects.bytes, short.encoded_len() + subject("db", "x").encoded_len());
+        let next = subjects.expire(Timestamp(5).plus(KEPT));
+        assert_eq!(next, Some(Timestamp(7).plus(KEPT)));
+        subjects.remove("service", "db");
+        assert_eq!((subjects.bytes, subjects.iter().count()), (0, 0));
+    }
+
+    #[test]
+    fn only_a_removal_has_the_role_of_a_removed_subject() {
+        let mut subjects = Subjects::default();
+        let role = Some("a".to_owned());
+        subjects.put(
+            Subject {
+                role,
+                ..subject("web", "")
+            },
+            Timestamp(0),
+        );
+        assert_eq!(subjects.role_of("web", false), Some("a"));
+        subjects.remove("service", "web");
+        assert_eq!(subjects.role_of("web", true), Some("a"));
+        assert_eq!(subjects.role_of("web", false), None);
+    }
+}
