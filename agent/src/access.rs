@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
 use proffer_proto::compiled::Compiled as _;
-use proffer_proto::whole_file::write_secretly;
-use proffer_proto::{link, utc};
+use proffer_files::atomic::write_private;
+use proffer_proto::{link};
+use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;
 
@@ -98,7 +99,7 @@ impl Access {
         }
         tracing::info!(closed = access.closed, "heard who may call this agent");
         let file = self.0.file.clone();
-        let written = tokio::task::spawn_blocking(move || write_secretly(&file, access.encoded())).await;
+        let written = tokio::task::spawn_blocking(move || write_private(&file, access.encoded())).await;
         if let Ok(Err(error)) = written {
             let path = self.0.file.display();
             tracing::warn!(%error, %path, "cannot remember who may call this agent: after a restart everybody may until a master answers");
@@ -165,8 +166,8 @@ impl Told {
     /// By the masters' clock; by this host's until a master has told the time.
     fn now_ms(&self) -> i64 {
         match self.time {
-            Some((heard, then)) => then.saturating_add(utc::milliseconds(heard.elapsed())),
-            None => utc::milliseconds(utc::now()),
+            Some((heard, then)) => then.saturating_add(unix_time::milliseconds(heard.elapsed())),
+            None => unix_time::milliseconds(unix_time::now()),
         }
     }
 }

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use proffer_http::guard::Hosts;
 use proffer_network::Networks;
-use proffer_proto::causes::with_causes;
-use proffer_proto::utc;
-use proffer_proto::{v1, whole_file};
+use proffer_errors::with_causes;
+use proffer_units::unix_time;
+use proffer_proto::{v1};
+use proffer_files::atomic;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};
@@ -237,7 +238,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
         events: events.clone(),
         sessions: Arc::default(),
         inputs: Arc::default(),
-        started: utc::now().as_secs_f64(),
+        started: unix_time::now().as_secs_f64(),
         hosts: Hosts::new(launcher.config.page_hosts.iter().chain([&launcher.config.hostname])),
         secret,
         access: access.clone(),
@@ -251,7 +252,7 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     let port = Port::open(listener, access).map_err(system("learn the address listened on"))?;
     let server = proffer_http::serve(port, router, Caller::at_port);
     if let Some(path) = &config.address_file {
-        whole_file::write_whole(path, address.to_string()).map_err(system(format!("write {}", path.display())))?;
+        atomic::write_atomically(path, address.to_string()).map_err(system(format!("write {}", path.display())))?;
     }
     tracing::info!(%address, "listening");
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use proffer_proto::link::master_message::Body;
 use proffer_proto::link::{AgentMessage, agent_message};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
@@ -487,7 +487,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        let wall = utc::now();
+        let wall = unix_time::now();
         Self {
             start: Instant::now(),
             start_wall: u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX),

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE, PUBLIC_DIRECTORY};
+use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE, PUBLIC_DIRECTORY};
 use rustix::fs::Mode;
 
 use crate::checkpoint::layout::{Layout, TASKS};

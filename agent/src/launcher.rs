@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proffer_network::{Network, Networks};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_proto::{permissions, v1};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 

@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use rustix::fs::Mode;
 
 use crate::checkpoint::layout::Layout;

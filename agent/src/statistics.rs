@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1;
 use proffer_proto::v1::cgroup_info::blkio::{self, Operation};
 use proffer_proto::v1::pressure_statistics::Pressure as WirePressure;
@@ -25,7 +25,7 @@ pub(crate) fn of(
     };
     let limit = |name: &str| limits.get(name).map(|limit| limit.value).or_else(|| request(name));
     v1::ResourceStatistics {
-        timestamp: utc::now().as_secs_f64(),
+        timestamp: unix_time::now().as_secs_f64(),
         processes: small(usage.processes),
         threads: small(usage.pids),
         cpus_user_time_secs: seconds(usage.cpu_user_usec),

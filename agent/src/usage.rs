@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use proffer_proto::link::{RoleUsage, Usage};
-use proffer_proto::{utc, v1};
+use proffer_proto::{v1};
+use proffer_units::unix_time;
 use serde::Serialize;
 
 use crate::cgroups::pressure;
@@ -119,7 +120,7 @@ impl Meter {
             (container.clone(), counter)
         };
         let counters = sandboxes.iter().map(count).collect();
-        let at_ms = utc::now().as_millis();
+        let at_ms = unix_time::now().as_millis();
         self.lock().take(Instant::now(), at_ms as u64, counters, waited());
     }
 

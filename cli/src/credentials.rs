@@ -17,7 +17,7 @@ use std::time::Duration;
 use proffer_identity::{Pin, Token};
 use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 use proffer_sdk::Masters;
 
 use crate::commands::DEFAULT_MASTER;
@@ -152,7 +152,7 @@ impl Contexts {
         let _ = lock.lock();
         let mut contexts = Self::parse(&read(&path)?);
         let result = change(&mut contexts)?;
-        write_secretly(&path, contexts.text()).map_err(failed)?;
+        write_private(&path, contexts.text()).map_err(failed)?;
         Ok(result)
     }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use proffer_master::access::administrator;
-use proffer_proto::modes;
+use proffer_files::modes;
 use proffer_proto::permissions::shell_word;
 use proffer_stream_engine::state::SHARED_STORE_MODE;
 

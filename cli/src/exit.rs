@@ -3,7 +3,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 /// Why a command failed; decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use proffer_proto::utc;
+use proffer_units::{format_timestamp, unix_time};
 use proffer_sdk::operator::GroupClient;
 use proffer_sdk::{Credential, Masters};
 use tokio::task::{JoinHandle, JoinSet};
@@ -226,9 +226,9 @@ fn in_use() -> Option<(Context, Masters)> {
 pub(crate) fn warn_of_expiry() {
     let Some((context, _)) = in_use() else { return };
     let seconds = |time: Duration| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
-    let soon = seconds(utc::now())..seconds(utc::now() + EXPIRY_WARNING);
+    let soon = seconds(unix_time::now())..seconds(unix_time::now() + EXPIRY_WARNING);
     if let Some(expires) = context.expires.filter(|expires| soon.contains(expires)) {
-        let (time, user) = (utc::show(expires), context.user.as_deref().unwrap_or("NAME"));
+        let (time, user) = (format_timestamp(expires), context.user.as_deref().unwrap_or("NAME"));
         eprintln!("your token expires at {time}; an administrator can run \"proffer access renew {user}\"");
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use proffer_master_core::{Config, Effects, Input, Master, REMOVED_MEMBERS_MAX, Timestamp};
 use proffer_proto::masters::BackupHead;
 use proffer_proto::registry::{Layout, Member, Registry};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use prost::Message as _;
 
 use crate::driver::{self, Kept};
@@ -87,7 +87,7 @@ pub fn encode(cluster_id: &str, cluster: &str, version: &str, kept: &Kept) -> Ve
 }
 
 fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> BackupHead {
-    let now = utc::now();
+    let now = unix_time::now();
     BackupHead {
         cluster_id: cluster_id.to_owned(),
         cluster: cluster.to_owned(),

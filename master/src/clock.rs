@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use proffer_master_core::Timestamp;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 
 /// By more than this the clock does not differ from the time of day for long: it has to be set.
 const DIFFERENCE_MAX: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ pub struct Clock {
 impl Clock {
     /// Begins with the time of day.
     pub fn start() -> Self {
-        Self::at(Instant::now(), utc::now())
+        Self::at(Instant::now(), unix_time::now())
     }
 
     fn at(now: Instant, time_of_day: Duration) -> Self {
@@ -49,7 +49,7 @@ impl Clock {
 
     /// Follows the time of day. True where that was set far ahead or back, or the machine slept: the clock jumps with it.
     pub fn follow(&mut self) -> bool {
-        self.follow_to(Instant::now(), utc::now())
+        self.follow_to(Instant::now(), unix_time::now())
     }
 
     fn follow_to(&mut self, now: Instant, time_of_day: Duration) -> bool {

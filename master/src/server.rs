@@ -14,12 +14,12 @@ use axum::Router;
 use proffer_http::guard::Hosts;
 use proffer_identity::server::HostCertificate;
 use proffer_identity::{Authority, JoinRefusal, Kind, Machine, Token, client, server as tls};
-use proffer_proto::modes;
+use proffer_files::modes;
 use proffer_proto::raft::Founding;
 use proffer_proto::registry::Member;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::{self, Flag};
-use proffer_proto::whole_file::write_whole;
+use proffer_files::atomic::write_atomically;
 use proffer_settings::Effective;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -117,7 +117,7 @@ impl Server {
             certificates,
             leads,
             routers,
-            started: utc::now().as_secs_f64(),
+            started: unix_time::now().as_secs_f64(),
         };
         let life = plan.begin(directory, ended).await?;
         let port = transport::Port {
@@ -128,7 +128,7 @@ impl Server {
         };
         let accepting = tokio::spawn(transport::serve(listener, port, accepting_ended));
         if let Some(path) = &address_file {
-            write_whole(path, &advertise)
+            write_atomically(path, &advertise)
                 .and_then(|()| modes::set(path, modes::PUBLIC_FILE))
                 .with_context(|| format!("cannot write the address file {}", path.display()))?;
         }

@@ -1,26 +1,21 @@
-//! What all parts of Proffer share: the messages of the v1 API and of the internal protocols, typed ids, exact
-//! arithmetic of resources, JSON, and RecordIO.
-//!
-//! All crates build on this one, so it also has what each of them needs and the standard library lacks. [`causes`]
-//! prints an error with its causes, [`utc`] prints a time, [`settings`] reads durations and other values, and
-//! [`whole_file`] replaces files in one step.
+//! Proffer's protocol: the messages of the v1 API and of the internal protocols, typed ids, exact resource arithmetic, the JSON
+//! mapping and RecordIO framing.
 //!
 //! The feature `grpc` (default) adds the gRPC services. Without it no tokio is in the dependency tree, which the
 //! master's core relies on.
 
 pub mod abridge;
 pub mod agent_rights;
-pub mod causes;
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod compiled;
+mod deprecated;
 pub mod domain;
 pub mod expansion;
 pub mod ids;
 pub mod json;
 pub mod limits;
 pub mod metadata;
-pub mod modes;
 pub mod networks;
 pub mod permissions;
 pub mod recordio;
@@ -30,10 +25,7 @@ pub mod required;
 pub mod resources;
 pub mod roles;
 pub mod secrets;
-pub mod settings;
 pub mod states;
-pub mod utc;
-pub mod whole_file;
 
 /// The messages of the v1 API, by their packages.
 #[allow(missing_docs, deprecated, clippy::all)]
@@ -110,6 +102,7 @@ pub mod proffer {
     }
 }
 
+pub use deprecated::{causes, settings, utc, whole_file};
 pub use rejection::Rejection;
 
 /// The descriptors of every message and service, an encoded `google.protobuf.FileDescriptorSet`.

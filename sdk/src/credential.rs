@@ -83,7 +83,7 @@ impl Credential {
     /// ```
     pub fn read(text: &str) -> Result<Self, InvalidCredential> {
         let token =
-            Token::of_setting(text).map_err(|error| InvalidCredential(proffer_proto::causes::with_causes(&error)))?;
+            Token::of_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
         if matches!(token.kind, Kind::Agent | Kind::Master) {
             let holders = token.kind.holders();
             return Err(InvalidCredential(format!(

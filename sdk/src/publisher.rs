@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::scheduler::call::publish::Name;
 use proffer_proto::v1::scheduler::{Call, Subject, call};
@@ -247,7 +247,7 @@ fn is_same(before: &Subject, subject: &Subject) -> bool {
 }
 
 fn now() -> TimeInfo {
-    let since = utc::now();
+    let since = unix_time::now();
     TimeInfo {
         nanoseconds: i64::try_from(since.as_nanos()).unwrap_or(i64::MAX),
     }

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use proffer_identity::administrators;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::permissions::{ALL, ROOT};
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, Line, Masters};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -40,7 +40,7 @@ pub(crate) fn grants(roles: &[String]) -> Grants {
 
 /// Stores the default token of the cluster in this directory.
 pub(crate) fn set_default(directory: &Path, token: &str) -> std::io::Result<()> {
-    write_secretly(&directory.join(FILE), format!("{token}\n"))
+    write_private(&directory.join(FILE), format!("{token}\n"))
 }
 
 fn administrator_file(masters: &str) -> Option<PathBuf> {

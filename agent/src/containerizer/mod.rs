@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_shim::record;
 
 use self::container::Container;

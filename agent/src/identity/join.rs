@@ -7,7 +7,7 @@ use std::time::Duration;
 use proffer_identity::{Credential, MachineKey, Token, client};
 use proffer_proto::access::JoinRequest;
 use proffer_proto::api::joining_client::JoiningClient;
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 use tonic::Status;
 use tonic::transport::Endpoint;
 
@@ -47,7 +47,7 @@ pub(super) async fn join(endpoint: &Endpoint, token: &Token, file: PathBuf) -> R
     }
     let text = credential.to_pem();
     let path = file.display().to_string();
-    let written = tokio::task::spawn_blocking(move || write_secretly(&file, text)).await;
+    let written = tokio::task::spawn_blocking(move || write_private(&file, text)).await;
     let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
     written.map_err(|error| JoinError::Unreached(format!("cannot write {path}: {error}")))?;
     Ok(credential)

@@ -10,7 +10,7 @@ use std::{fs, io};
 use proffer_identity::{Credential, MachineKey, Pin};
 use proffer_proto::access::RenewCertificate;
 use proffer_proto::api::keys_client::KeysClient;
-use proffer_proto::whole_file::{write_durably, write_secretly};
+use proffer_files::atomic::{write_durably, write_private};
 use tonic::transport::Channel;
 
 /// All agents ask at once.
@@ -56,7 +56,7 @@ pub(super) async fn ask(channel: Channel, pin: Pin, certificate: &Path) -> Resul
         return Err("the master answers with no certificate of that key".to_owned());
     }
     let (file, text) = (next_file(certificate), credential.to_pem());
-    write(move || write_secretly(&file, text)).await;
+    write(move || write_private(&file, text)).await;
     Ok(credential)
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn replace(certificate: &Path, earlier: Pin, next: &Credential)
         let file = earlier_file(&certificate);
         let pins = fs::read_to_string(&file).unwrap_or_default();
         write_durably(&file, format!("{pins}{earlier}\n"))?;
-        write_secretly(&certificate, text)?;
+        write_private(&certificate, text)?;
         fs::remove_file(next_file(&certificate))
     })
     .await;

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes::{self, PRIVATE_DIRECTORY};
+use proffer_files::modes::{self, PRIVATE_DIRECTORY};
 use rustix::fs::Mode;
 
 use crate::checkpoint::layout::{SHARED, TASKS};

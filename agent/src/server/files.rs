@@ -14,7 +14,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_proto::v1;
 use proffer_shim::record::Acknowledgement;
 use serde_json::json;

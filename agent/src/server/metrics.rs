@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState;
 use tonic::Status;
@@ -127,7 +127,7 @@ impl Api {
         let failures = self.launcher.launches.failures();
         metrics.push(metric("slave/container_launch_errors", failures as f64));
         let started = std::time::Duration::try_from_secs_f64(self.started).unwrap_or_default();
-        let now = utc::now();
+        let now = unix_time::now();
         metrics.push(metric("slave/uptime_secs", now.saturating_sub(started).as_secs_f64()));
         metrics.extend(of_host());
         Ok(metrics)

@@ -1,6 +1,6 @@
 //! `proffer context`: the clusters and tokens that `proffer login` has stored.
 
-use proffer_proto::utc;
+use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::FormatArgs;
@@ -67,7 +67,7 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
                 user: context.user.clone(),
                 masters: context.addresses.clone(),
                 has_token: context.token.is_some(),
-                token_ends: context.expires.map(utc::show),
+                token_ends: context.expires.map(format_timestamp),
             };
             let mut rows: Vec<ContextRow> = contexts.all.iter().map(row).collect();
             rows.sort_by(|a, b| a.name.cmp(&b.name));

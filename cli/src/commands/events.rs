@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::get_events::Event;
 use proffer_sdk::CallError;
@@ -62,7 +62,7 @@ impl Row for EventRow {
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &EventsArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let since = args.since.map(|span| TimeInfo {
-        nanoseconds: i64::try_from(utc::now().saturating_sub(span).as_nanos()).unwrap_or(i64::MAX),
+        nanoseconds: i64::try_from(unix_time::now().saturating_sub(span).as_nanos()).unwrap_or(i64::MAX),
     });
     let failure = |error| match error {
         CallError::Rejected(text) if text.contains("no type of call") => Failure::new(

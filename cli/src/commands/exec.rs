@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::agent::{Call, call};
 use proffer_proto::v1::{CommandInfo, ContainerId, ContainerInfo, Environment, container_info, environment};
 use proffer_sdk::operator::AgentClient;
@@ -121,7 +121,7 @@ pub(crate) async fn run_in(
 
 /// A name that no other session has.
 fn nested(parent: ContainerId) -> ContainerId {
-    let now = utc::now().as_nanos();
+    let now = unix_time::now().as_nanos();
     ContainerId {
         value: format!("exec-{}-{now}", std::process::id()),
         parent: Some(Box::new(parent)),

@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
 use proffer_identity::administrators;
-use proffer_proto::utc;
+use proffer_units::format_timestamp;
 use proffer_sdk::Credential;
 use proffer_sdk::operator::GroupClient;
 use serde::Serialize;
@@ -42,7 +42,7 @@ pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
     context.learn(&group);
     let addresses = context.addresses.join(",");
     let name = Contexts::update(|contexts| store(contexts, context, selection.context.as_deref(), &group.cluster))?;
-    let until = me.ends_ms.map(|ends| format!(" until {}", utc::show(ends / 1000)));
+    let until = me.ends_ms.map(|ends| format!(" until {}", format_timestamp(ends / 1000)));
     let file = credentials::file().unwrap_or_default();
     let lines = [
         format!(
@@ -149,7 +149,7 @@ pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result
         masters: cluster.master.addresses().to_vec(),
         rights: access::grants::field(&me.grants),
         users: me.grants.users().map(str::to_owned).collect(),
-        token_ends: me.ends_ms.map(|ends| utc::show(ends / 1000)),
+        token_ends: me.ends_ms.map(|ends| format_timestamp(ends / 1000)),
         name: me.name,
     };
     match format.output {

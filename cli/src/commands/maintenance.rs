@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use proffer_proto::permissions::shell_word;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::allocator::inverse_offer_status::Status;
 use proffer_proto::v1::maintenance::{Schedule, Window};
 use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
@@ -88,7 +88,7 @@ impl MachineRow {
     /// How long until the machine goes.
     fn left(&self) -> Option<Duration> {
         let from = Duration::from_millis(u64::try_from(self.from_ms?).ok()?);
-        Some(from.saturating_sub(utc::now()))
+        Some(from.saturating_sub(unix_time::now()))
     }
 
     /// Where it stands, for people.
@@ -135,7 +135,7 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
             force,
         } => {
             let nanoseconds = |span: Duration| i64::try_from(span.as_nanos()).unwrap_or(i64::MAX);
-            let start = utc::now() + Duration::from_secs(delay.into());
+            let start = unix_time::now() + Duration::from_secs(delay.into());
             let unavailability = Unavailability {
                 start: TimeInfo {
                     nanoseconds: nanoseconds(start),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_pages::Model;
 use proffer_pages::findings::{self, Finding, Findings, Headline, Known, Severity};
 use proffer_pages::reading::Answers;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
@@ -92,7 +92,7 @@ pub(super) fn written(said: &Headline, findings: &Findings) -> String {
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
     let masters = group.list().await.map_err(|error| cluster.group_failure(error))?;
-    let at = i64::try_from(utc::now().as_millis()).unwrap_or(i64::MAX);
+    let at = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     if masters.leader.is_none() {
         return Ok(Model::of_masters(at, &masters));
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_pages::text::plain;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::explain::{Claim, Reason};
 use serde::Serialize;
@@ -135,7 +135,7 @@ fn seconds_left(reason: &Reason) -> Option<f64> {
 }
 
 pub(super) fn seconds_until(time: TimeInfo) -> Option<f64> {
-    Some(since_epoch(time)?.saturating_sub(utc::now()).as_secs_f64())
+    Some(since_epoch(time)?.saturating_sub(unix_time::now()).as_secs_f64())
 }
 
 fn since_epoch(time: TimeInfo) -> Option<Duration> {
@@ -144,6 +144,6 @@ fn since_epoch(time: TimeInfo) -> Option<Duration> {
 
 /// A reason in words.
 pub(super) fn detail(reason: &Reason) -> String {
-    let now = i64::try_from(utc::now().as_millis()).unwrap_or(i64::MAX);
+    let now = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     proffer_pages::why::detail(reason, now)
 }

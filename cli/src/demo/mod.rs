@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proffer_examples::load::{self, Load};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::operator::OperatorClient;
 use proffer_services::catalogue::State;
@@ -296,7 +296,7 @@ async fn replaced(stage: &Stage, victim: &Victim) -> Result<f64, Failure> {
 
 /// An instant of this process as milliseconds since the Unix epoch.
 fn unix_ms(instant: Instant) -> f64 {
-    (utc::now().as_secs_f64() - instant.elapsed().as_secs_f64()) * 1e3
+    (unix_time::now().as_secs_f64() - instant.elapsed().as_secs_f64()) * 1e3
 }
 
 /// Binds that were tried and denied.

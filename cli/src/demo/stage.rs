@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_sdk::Masters;
 use proffer_services::spec::PortSpec;
 use proffer_services::{Catalogue, Endpoint, Remote, ServiceSpec};

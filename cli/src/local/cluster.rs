@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use proffer_identity::{Authority, JoinToken, Kind, random};
 use proffer_master::access::keys;
 use proffer_master::access::welcome::AGENTS_JOIN_WITHIN;
-use proffer_proto::modes;
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::modes;
+use proffer_files::atomic::write_private;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
 use rustix::process::Signal;
@@ -310,7 +310,7 @@ fn share_key(options: &ClusterOptions) -> Result<(), LocalError> {
     for index in 0..options.masters {
         let path = key_file(options, index);
         let written = modes::create_directory(path.parent().unwrap_or(&path), modes::PRIVATE_DIRECTORY)
-            .and_then(|()| write_secretly(&path, &key));
+            .and_then(|()| write_private(&path, &key));
         written.map_err(LocalError::file("write", &path))?;
     }
     Ok(())

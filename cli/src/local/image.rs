@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use proffer_images::checksum::{self, Hasher};
-use proffer_proto::modes;
-use proffer_proto::whole_file::write_whole;
+use proffer_files::modes;
+use proffer_files::atomic::write_atomically;
 use serde_json::{Value, json};
 
 /// Makes an image whose command is that program, and returns its size in bytes. An agent finds it if `layout` lies in its `--image-dir`.
@@ -53,8 +53,8 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     });
     let manifest = write(&blobs, "application/vnd.oci.image.manifest.v1+json", &manifest)?;
     let index = json!({ "schemaVersion": 2, "manifests": [manifest] });
-    write_whole(&layout.join("oci-layout"), r#"{"imageLayoutVersion": "1.0.0"}"#)?;
-    write_whole(&layout.join("index.json"), index.to_string())?;
+    write_atomically(&layout.join("oci-layout"), r#"{"imageLayoutVersion": "1.0.0"}"#)?;
+    write_atomically(&layout.join("index.json"), index.to_string())?;
     Ok(size)
 }
 
@@ -75,7 +75,7 @@ fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
 fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
     let text = document.to_string();
     let digest = checksum::of(text.as_bytes());
-    write_whole(&blobs.join(digest.digits()), &text)?;
+    write_atomically(&blobs.join(digest.digits()), &text)?;
     Ok(json!({ "mediaType": kind, "digest": digest, "size": text.len() }))
 }
 

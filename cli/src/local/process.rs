@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use proffer_proto::modes;
+use proffer_files::modes;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// What can go wrong with a process of a local cluster.

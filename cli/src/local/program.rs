@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes;
+use proffer_files::modes;
 
 /// Where this program is, if every user gets to it; else where a copy of it is, below `directory`.
 ///

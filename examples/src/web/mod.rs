@@ -19,7 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
-use proffer_proto::whole_file::write_whole;
+use proffer_files::atomic::write_atomically;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Semaphore;
@@ -75,7 +75,7 @@ async fn run(args: Args) -> anyhow::Result<()> {
     let address = listener.local_addr()?;
     tracing::info!(%address, "web server listens");
     if let Some(path) = &args.address_file {
-        write_whole(path, address.to_string()).with_context(|| format!("write {}", path.display()))?;
+        write_atomically(path, address.to_string()).with_context(|| format!("write {}", path.display()))?;
     }
     serve(listener, log, async move {
         tokio::select! {

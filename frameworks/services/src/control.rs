@@ -36,7 +36,7 @@ use axum::{Json, Router};
 use proffer_http::guard::{Hosts, check_page};
 use proffer_http::metrics::CONTENT_TYPE;
 use proffer_proto::Rejection;
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_sdk::Asker;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_proto::permissions::ALL;
-use proffer_proto::{Rejection, utc};
+use proffer_proto::{Rejection};
+use proffer_units::unix_time;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{Asker, CallError, Masters, Sender};
 use tokio::sync::{oneshot, watch};
@@ -180,7 +181,7 @@ impl Remote {
     pub async fn explained(&self, id: &str) -> Option<ServiceStatus> {
         let catalogue = self.catalogue();
         let mut status = catalogue.services.get(id)?.clone();
-        let now = utc::now();
+        let now = unix_time::now();
         let now = u64::try_from(now.as_millis()).unwrap_or_default();
         let cluster = match preview::needs_masters(&status, now) {
             true => self.cluster().await,

@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use proffer_sdk::proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::typed::Job;
 

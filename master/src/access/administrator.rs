@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use proffer_identity::{Authority, administrators};
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 
 use super::book;
 use crate::driver::Handle;
@@ -24,7 +24,7 @@ pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTim
     let now = SystemTime::now();
     let token = book::administrator(&authority, now + VALID).to_string();
     let file = path.clone();
-    let written = tokio::task::spawn_blocking(move || write_secretly(&file, format!("{token}\n"))).await;
+    let written = tokio::task::spawn_blocking(move || write_private(&file, format!("{token}\n"))).await;
     if let Err(error) = written.ok()? {
         tracing::warn!(%error, path = %path.display(), "the administrator's token cannot be written");
         return None;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use axum::response::Response;
 use http::StatusCode;
 use proffer_master_core::Caller;
-use proffer_proto::utc;
+use proffer_units::{format_timestamp, unix_time};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -131,9 +131,9 @@ impl Audit {
     fn write(&self, name: &str, address: String, call: &str, object: Option<&Value>, mut answer: String) {
         answer.truncate(answer.floor_char_boundary(TEXT_BYTES_MAX));
         let call = &call[..call.floor_char_boundary(TEXT_BYTES_MAX)];
-        let now = utc::now().as_secs();
+        let now = unix_time::now().as_secs();
         let line = Line {
-            time: utc::show(i64::try_from(now).unwrap_or(i64::MAX)),
+            time: format_timestamp(i64::try_from(now).unwrap_or(i64::MAX)),
             name,
             address,
             call,

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use proffer_identity::{Authority, Kind, Purpose, Token};
 use proffer_master_core::{Access, Caller};
-use proffer_proto::utc;
+use proffer_units::{format_timestamp, unix_time};
 
 use super::tasks;
 
@@ -90,11 +90,11 @@ pub(super) fn administrator(authority: &Authority, ends: SystemTime) -> Token {
 }
 
 fn milliseconds(time: SystemTime) -> i64 {
-    utc::milliseconds(utc::since_1970(time))
+    unix_time::milliseconds(unix_time::from_system_time(time))
 }
 
 fn day(ms: i64) -> String {
-    let time = utc::show(ms.div_euclid(1000));
+    let time = format_timestamp(ms.div_euclid(1000));
     time.split('T').next().unwrap_or_default().to_owned()
 }
 

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use proffer_identity::{Authority, JoinRefusal, JoinToken, Kind, Machine, NotAPublicKey, Token, TokenError};
 use proffer_proto::access::{JoinAnswer, JoinRequest};
 use proffer_proto::registry::SpendToken;
-use proffer_proto::utc;
+use proffer_units::{format_timestamp, unix_time};
 
 /// What a machine gets, once its token is spent.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub(super) fn certify_agent(authority: &Authority, public_key: &[u8]) -> Result<
 }
 
 fn show_time(time: &SystemTime) -> String {
-    utc::show(seconds(*time))
+    format_timestamp(seconds(*time))
 }
 
 fn milliseconds(time: SystemTime) -> i64 {
@@ -90,7 +90,7 @@ fn milliseconds(time: SystemTime) -> i64 {
 }
 
 fn seconds(time: SystemTime) -> i64 {
-    i64::try_from(utc::since_1970(time).as_secs()).unwrap_or(i64::MAX)
+    i64::try_from(unix_time::from_system_time(time).as_secs()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proffer_identity::{Authority, KeyError, Pin};
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 
 /// The file's name in the work directory.
 pub const FILE: &str = "cluster.key";
@@ -118,7 +118,7 @@ pub fn read_or_make(path: &Path) -> Result<Arc<Authority>, Error> {
 /// # Errors
 /// The file system failed.
 pub fn write(path: &Path, authority: &Authority) -> Result<(), Error> {
-    write_secretly(path, authority.to_pem()).map_err(io_error("write", path))
+    write_private(path, authority.to_pem()).map_err(io_error("write", path))
 }
 
 pub(super) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {

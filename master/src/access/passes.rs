@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_identity::{Authority, Pass};
 use proffer_proto::access::{PassAnswer, PassRequest};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 
 const VALID: Duration = Duration::from_secs(60);
 
@@ -18,7 +18,7 @@ pub fn issue(
     let (Some(authority), Some(agent), Some(right)) = (authority, &answer.credential, asked.right) else {
         return Some(answer);
     };
-    let ends = utc::now() + VALID;
+    let ends = unix_time::now() + VALID;
     let pass = Pass {
         caller: caller.to_owned(),
         agent: agent.clone(),

@@ -15,7 +15,7 @@ use futures_util::future::{join_all, try_join_all};
 use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_proto::link::{MasterMessage, NextKey, master_message};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{COOKIE, HeaderMap};
 use proffer_identity::{Authority, Purpose};
 use proffer_master_core::{Access, Caller};
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
 
 use super::book::Owner;
@@ -91,7 +91,7 @@ fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
 }
 
 fn milliseconds(time: SystemTime) -> i64 {
-    utc::milliseconds(utc::since_1970(time))
+    unix_time::milliseconds(unix_time::from_system_time(time))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use proffer_proto::access::UnknownCaller;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 
 /// Who came before is not told of any more.
 const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1000;
@@ -47,7 +47,7 @@ impl Strangers {
 }
 
 fn now_ms() -> i64 {
-    utc::milliseconds(utc::now())
+    unix_time::milliseconds(unix_time::now())
 }
 
 #[cfg(test)]

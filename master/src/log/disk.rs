@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes;
+use proffer_files::modes;
 
 const CHUNK: usize = 16 << 10;
 

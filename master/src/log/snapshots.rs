@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes;
+use proffer_files::modes;
 use proffer_replication::eraftpb::Snapshot;
 use proffer_replication::{Position, position};
 use protobuf::Message as _;

@@ -16,7 +16,7 @@ use proffer_identity::client;
 use proffer_proto::api::joining_client::JoiningClient;
 use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::api::raft_client::RaftClient;
-use proffer_proto::causes::{with_causes, with_causes_of};
+use proffer_errors::{with_causes, append_causes};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
@@ -208,5 +208,5 @@ fn reason(error: &(dyn std::error::Error + 'static)) -> String {
 
 /// Why a call failed, for people.
 pub(crate) fn reason_of(status: &tonic::Status) -> String {
-    with_causes_of(status.message(), status)
+    append_causes(status.message(), status)
 }

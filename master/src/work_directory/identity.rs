@@ -8,7 +8,7 @@ use std::path::Path;
 
 use proffer_identity::Pin;
 use proffer_proto::registry::Member;
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 use serde::{Deserialize, Serialize};
 
 use super::{Error, io_error};
@@ -122,7 +122,7 @@ pub(super) fn read(directory: &Path) -> Result<Option<Standing>, Error> {
 pub(super) fn write(directory: &Path, standing: &Standing) -> Result<(), Error> {
     let path = directory.join("identity");
     let text = serde_json::to_vec_pretty(&record(standing)).map_err(io::Error::other);
-    text.and_then(|text| write_secretly(&path, &text))
+    text.and_then(|text| write_private(&path, &text))
         .map_err(io_error("write", &path))
 }
 

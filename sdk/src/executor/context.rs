@@ -1,6 +1,6 @@
 //! What the handlers of an executor may do.
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_proto::v1::executor::event::Subscribed;
 use proffer_proto::v1::{ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus, task_status};
 
@@ -83,7 +83,7 @@ impl<M> Context<M> {
     /// executor, there is nothing to say: that is passed over, with a warning.
     pub fn update(&mut self, mut status: TaskStatus) {
         status.uuid = Some(uuid::Uuid::new_v4().as_bytes().to_vec());
-        status.timestamp.get_or_insert_with(|| utc::now().as_secs_f64());
+        status.timestamp.get_or_insert_with(|| unix_time::now().as_secs_f64());
         let (task_id, state) = (status.task_id.clone(), status.state());
         if !self.outbound.update(status) {
             let state = state.as_str_name();

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use proffer_proto::settings;
 use proffer_proto::v1::{ExecutorId, FrameworkId};
 
 /// How [`run`](super::run) runs an executor.
@@ -71,7 +70,7 @@ impl Options {
         };
         let duration = |name, default| match get(name) {
             None => Ok(default),
-            Some(text) => settings::duration(&text).map_err(|_| BadEnvironment {
+            Some(text) => proffer_parsers::duration(&text).map_err(|_| BadEnvironment {
                 name,
                 problem: format!("is {text:?}, which is no duration as in 1500ms, 5secs or 15mins"),
             }),

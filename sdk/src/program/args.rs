@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
-use proffer_proto::settings;
 use tracing_subscriber::EnvFilter;
 
 use super::Config;
@@ -136,14 +135,14 @@ fn flags(program: &str) -> [Arg; 8] {
             "Time for which tasks run on without a scheduler; `none` for no limit",
         )
         .default_value("7d")
-        .value_parser(settings::duration_or_forever),
+        .value_parser(proffer_parsers::duration_or_forever),
         flag(
             "control",
             "IP:PORT",
             "Address of the control port. Port 0 lets the kernel choose a port",
         )
         .default_value("127.0.0.1:0")
-        .value_parser(settings::listening_address),
+        .value_parser(proffer_parsers::listening_address),
         flag(
             "address_file",
             "FILE",
@@ -156,6 +155,6 @@ fn flags(program: &str) -> [Arg; 8] {
             "What to log: error, warn, info, debug, trace, or directives such as `info,proffer_sdk=debug`",
         )
         .default_value("info")
-        .value_parser(|text: &str| settings::log_level(text, |text| EnvFilter::try_new(text).is_ok())),
+        .value_parser(|text: &str| proffer_parsers::log_level(text, |text| EnvFilter::try_new(text).is_ok())),
     ]
 }

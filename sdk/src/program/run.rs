@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::path::Path;
 
-use proffer_proto::whole_file::write_whole;
+use proffer_files::atomic::write_atomically;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -56,7 +56,7 @@ pub async fn run<P: Program>(
     let mut signals = Signals::new().map_err(Error::Start)?;
     let mut seat = seat.await?;
     if let Some(path) = address_file {
-        let written = write_whole(path, seat.control().to_string());
+        let written = write_atomically(path, seat.control().to_string());
         written.map_err(|source| Error::AddressFile {
             path: path.to_owned(),
             source,

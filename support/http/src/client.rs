@@ -50,7 +50,7 @@ pub enum ClientError {
     #[error("the answer is longer than {0} bytes")]
     TooLong(usize),
     /// The connection broke, or the server speaks something else.
-    #[error("{}", proffer_proto::causes::with_causes(.0))]
+    #[error("{}", proffer_errors::with_causes(.0))]
     Broken(hyper::Error),
     /// The answer is not what was expected.
     #[error("it answers something else: {0}")]

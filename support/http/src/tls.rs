@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::Uri;
 use proffer_identity::{Pin, client};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -6,25 +6,22 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `size` | `128MiB`, `1GB` |
 //! | `log_level` | what is logged |
 //! | `text` | what a file says, in TOML or as plain lines of `name = value` |
 //! | `flags` | which flag a name means, and the value as that flag takes it |
 //! | `program` | the command line of a program, with its file |
 //!
-//! Durations and addresses are read by `proffer_proto::settings`, as frameworks outside of this repository take them, too.
+//! Durations and addresses are read by `proffer_parsers`, as frameworks outside of this repository take them, too.
 
 mod flags;
 mod log_level;
 mod program;
-mod size;
 mod text;
 
 pub use flags::settings;
 pub use log_level::log_level;
-pub use proffer_proto::settings::{
-    FOREVER, OrNever, duration, duration_or_forever, duration_or_none, listening_address, longer_than_zero,
+pub use proffer_parsers::{
+    FOREVER, OrNever, bytes, duration, duration_or_forever, duration_or_none, listening_address, longer_than_zero,
     seconds_or_forever, whole_seconds,
 };
 pub use program::{Effective, Error, Origins, PROGRAMS, Problem, Setting, check, known, parse, with_config, with_file};
-pub use size::bytes;

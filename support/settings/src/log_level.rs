@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 /// # Errors
 /// What would be accepted.
 pub fn log_level(text: &str) -> Result<String, String> {
-    proffer_proto::settings::log_level(text, |text| EnvFilter::try_new(text).is_ok())
+    proffer_parsers::log_level(text, |text| EnvFilter::try_new(text).is_ok())
 }
 
 #[cfg(test)]

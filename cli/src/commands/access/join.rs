@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use proffer_identity::{Authority, JoinToken, Kind, administrators};
 use proffer_master::access::keys;
 use proffer_master::access::welcome::{AGENTS_JOIN_WITHIN, MASTER_JOINS_WITHIN, agent_line, master_line};
-use proffer_proto::utc;
+use proffer_units::{format_timestamp, unix_time};
 use proffer_sdk::Masters;
 use proffer_settings::OrNever;
 use serde::Serialize;
@@ -94,7 +94,7 @@ fn row(args: &JoinArgs, authority: &Authority, now: SystemTime) -> JoinRow {
 }
 
 fn show(time: SystemTime) -> String {
-    utc::show(i64::try_from(utc::since_1970(time).as_secs()).unwrap_or(i64::MAX))
+    format_timestamp(i64::try_from(unix_time::from_system_time(time).as_secs()).unwrap_or(i64::MAX))
 }
 
 pub(super) fn authority(path: &Path) -> Result<Authority, Failure> {

@@ -1,7 +1,7 @@
 //! `proffer access ls`.
 
 use proffer_proto::access::Principal;
-use proffer_proto::utc;
+use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::{AccessArgs, grants};
@@ -55,7 +55,7 @@ impl From<&Principal> for PrincipalRow {
             has_token: latest.is_some(),
             token_ends: latest
                 .and_then(|token| token.ends_ms)
-                .map(|ends| utc::show(ends / 1000)),
+                .map(|ends| format_timestamp(ends / 1000)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `proffer access status`.
 
 use proffer_proto::access::{OutdatedAgent, UnknownCaller};
-use proffer_proto::utc;
+use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::AccessArgs;
@@ -59,7 +59,7 @@ impl From<UnknownCaller> for UnknownRow {
             name: caller.name,
             address: caller.address,
             connected: caller.connected,
-            last: utc::show(caller.last_ms / 1000),
+            last: format_timestamp(caller.last_ms / 1000),
         }
     }
 }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use proffer_master::access::keys;
 use proffer_master::backup::{self, Backup};
-use proffer_proto::causes::with_causes;
-use proffer_proto::whole_file::write_secretly;
+use proffer_errors::with_causes;
+use proffer_files::atomic::write_private;
 use serde::Serialize;
 
 use super::{failure, group};
@@ -75,7 +75,7 @@ pub(super) async fn take(
     let backup = Backup::decode(bytes.clone().into())
         .map_err(|problem| Failure::new(FailureKind::Failed, format!("the backup is incomplete: {problem}")))?;
     // It holds the state of all frameworks, so nobody else may read it.
-    write_secretly(path, &bytes).map_err(|error| {
+    write_private(path, &bytes).map_err(|error| {
         let text = format!("cannot write {}: {error}", path.display());
         Failure::new(FailureKind::Failed, text)
     })?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_pages::text::plain;
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_services::ServiceSpec;
 use serde::Serialize;
 use serde_json::Value;
@@ -267,7 +267,7 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
 /// How long ago something was, from milliseconds since the epoch.
 fn seconds_since(at_ms: &Value) -> Option<f64> {
     let at = Duration::from_millis(at_ms.as_u64().filter(|at_ms| *at_ms > 0)?);
-    Some(utc::now().saturating_sub(at).as_secs_f64())
+    Some(unix_time::now().saturating_sub(at).as_secs_f64())
 }
 
 fn ago(seconds: f64) -> String {

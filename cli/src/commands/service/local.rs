@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::Read as _;
 use std::path::Path;
 
-use proffer_proto::whole_file::write_secretly;
+use proffer_files::atomic::write_private;
 use proffer_services::ServiceSpec;
 use proffer_services::spec::{SCHEMA, marathon};
 
@@ -33,7 +33,7 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
         (Some(directory), _) => {
             for draft in drafts.iter().filter(|draft| !draft.id.is_empty()) {
                 let path = directory.join(&draft.id).with_extension("json");
-                write_secretly(&path, output::encode(Format::Json, draft)?)
+                write_private(&path, output::encode(Format::Json, draft)?)
                     .map_err(|error| Failure::new(FailureKind::Failed, format!("{}: {error}", path.display())))?;
                 print(&format!("{}\n", path.display()))?;
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_services::render::{BUILT_IN, Installed, Output, RenderError, Renderer, Template, TemplateError, Workers};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,6 +1,6 @@
 //! What the scheduler says, as tables for people and as JSON for programs.
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
 use serde::{Deserialize as _, Serialize};
@@ -227,7 +227,7 @@ struct Savepoint {
 impl Row for Savepoint {
     const TITLES: &'static [&'static str] = &["EPOCH", "AGE", "MANIFEST"];
     fn cells(&self) -> Vec<String> {
-        let now = utc::now().as_millis() as u64;
+        let now = unix_time::now().as_millis() as u64;
         let age = i64::try_from(now.saturating_sub(self.at_ms)).unwrap_or_default();
         vec![self.epoch.to_string(), time(age), self.manifest.clone()]
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::STALL_PREFIX;
 use proffer_stream_engine::local::{Handle, Local, LocalError, Outcome};
 use proffer_stream_engine::peek::PeekError;

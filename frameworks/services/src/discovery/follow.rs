@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -68,7 +68,7 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: wat
 
 /// Numbers go on growing over a restart of the scheduler: there are fewer changes than milliseconds.
 fn first_index() -> u64 {
-    let now = utc::now();
+    let now = unix_time::now();
     u64::try_from(now.as_millis()).unwrap_or_default()
 }
 

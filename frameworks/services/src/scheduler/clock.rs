@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proffer_proto::utc;
+use proffer_units::unix_time;
 use tokio::time::Instant;
 
 use crate::plan::Millis;
@@ -16,7 +16,7 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new() -> Self {
-        let since_epoch = utc::now();
+        let since_epoch = unix_time::now();
         Self {
             begun: Instant::now(),
             begun_ms: whole_millis(since_epoch),

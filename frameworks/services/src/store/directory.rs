@@ -19,8 +19,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use proffer_proto::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
-use proffer_proto::whole_file;
+use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE};
+use proffer_files::atomic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -99,14 +99,14 @@ impl Directory {
 
     /// Keeps the id of the framework.
     pub(super) fn keep_framework_id(&self, id: &str) -> Result<(), StoreError> {
-        write_whole(&self.directory.join("framework-id"), id.as_bytes())
+        write_atomically(&self.directory.join("framework-id"), id.as_bytes())
     }
 
     /// Keeps the versions of a service.
     pub(super) fn keep_service(&self, versions: &Versions) -> Result<(), StoreError> {
         let path = self.service_path(&versions.current.spec.id);
         let text = serde_json::to_vec_pretty(versions).map_err(|error| failed("encode", &path)(error.into()))?;
-        write_whole(&path, &text)
+        write_atomically(&path, &text)
     }
 
     /// Drops a specification.
@@ -128,7 +128,7 @@ impl Directory {
     pub(super) fn keep_home(&self, home: &Home) -> Result<(), StoreError> {
         let path = self.home_path(&home.id);
         let text = serde_json::to_vec_pretty(home).map_err(|error| failed("encode", &path)(error.into()))?;
-        write_whole(&path, &text)
+        write_atomically(&path, &text)
     }
 
     /// Drops what is known of persistent volumes that are no more.
@@ -197,7 +197,7 @@ impl Directory {
         for launch in self.live.values() {
             push_line(&mut lines, &Line::Launch(std::borrow::Cow::Borrowed(launch)));
         }
-        write_whole(&path, &lines)?;
+        write_atomically(&path, &lines)?;
         self.log = OpenOptions::new()
             .append(true)
             .open(&path)
@@ -339,8 +339,8 @@ fn push_line(lines: &mut Vec<u8>, line: &Line<'_>) {
 }
 
 /// Replaces a file in one step that a power loss does not undo.
-fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-    whole_file::write_secretly(path, bytes).map_err(failed("replace", path))
+fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+    atomic::write_private(path, bytes).map_err(failed("replace", path))
 }
 
 fn sync_directory(path: &Path) -> Result<(), StoreError> {

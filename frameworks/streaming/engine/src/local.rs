@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use timely::CommunicationConfig;
 
 use crate::dataflow::{

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use proffer_proto::modes;
+use proffer_files::modes;
 
 /// The mode of a file or directory that is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

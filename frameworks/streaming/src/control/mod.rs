@@ -35,7 +35,7 @@ use proffer_http::guard::{Hosts, check_page};
 use proffer_sdk::Asker;
 use proffer_sdk::proto::Rejection;
 use proffer_sdk::proto::access::Right;
-use proffer_sdk::proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_sdk::proto::permissions::ALL;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

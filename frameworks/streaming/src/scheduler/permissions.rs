@@ -4,7 +4,7 @@
 //! role and the Unix user are filled in.
 
 use proffer_sdk::proto::access::Right;
-use proffer_sdk::proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_sdk::proto::roles;
 use proffer_sdk::{Asker, CallError, Context, Forbidden};
 

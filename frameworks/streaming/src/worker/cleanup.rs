@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proffer_sdk::proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_stream_engine::connect::ConnectError;
 use proffer_stream_engine::dataflow::{self, Graph};
 use proffer_stream_engine::state::store::{Store, StoreError};

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proffer_sdk::proto::causes::with_causes;
+use proffer_errors::with_causes;
 use proffer_stream_engine::dataflow::Restore;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::Download;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 use super::graph::{Body, Graph, OpenSink};
 use super::sink::restored_handles;

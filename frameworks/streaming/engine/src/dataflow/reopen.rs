@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::thread;
 use std::time::Duration;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 use super::graph::{Body, Graph, Vertex};
 use crate::connect::ConnectError;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 use super::worker::{PendingCommits, Shared};
 use crate::batch::{END, EventTime, RecordBatch};

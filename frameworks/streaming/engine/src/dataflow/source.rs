@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arrow_array::{Array, RecordBatch, StringArray, TimestampMillisecondArray};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use timely::dataflow::operators::Capability;
 
 use super::graph::{EventTimes, pass};

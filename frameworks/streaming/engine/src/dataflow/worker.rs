@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 use super::credit::Credit;
 use super::losses::Losses;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 
 use super::{Declared, Found, PeekError, name_of, statement};
 use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};

@@ -432,9 +432,9 @@ mod tests {
             let error = read(&old_times(), &schema(columns)).unwrap_err();
             assert!(matches!(error, ConnectError::Hopeless { .. }), "{error}");
             assert!(
-                proffer_proto::causes::with_causes(&error).ends_with(why),
+                proffer_errors::with_causes(&error).ends_with(why),
                 "{}",
-                proffer_proto::causes::with_causes(&error)
+                proffer_errors::with_causes(&error)
             );
         }
     }

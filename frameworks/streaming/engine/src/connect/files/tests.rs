@@ -645,7 +645,7 @@ fn a_file_that_is_not_what_the_job_takes_it_for_ends_the_job_unless_others_may_c
         fs::write(&path, bytes).unwrap();
         let error = rows_of(&path, &CSV).unwrap_err();
         assert!(matches!(error, ConnectError::Hopeless { .. }), "{error}");
-        let told = proffer_proto::causes::with_causes(&error);
+        let told = proffer_errors::with_causes(&error);
         assert_eq!(told, format!("{}: its header is wrong: {why}", path.display()));
 
         let followed = [("path", path.to_str().unwrap()), CSV[0], CSV[1]];

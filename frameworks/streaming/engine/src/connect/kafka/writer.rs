@@ -453,7 +453,7 @@ impl Writer {
                 let slot = self
                     .slot()
                     .await
-                    .map_err(|error| KrafkaError::illegal_state(proffer_proto::causes::with_causes(&error)))?;
+                    .map_err(|error| KrafkaError::illegal_state(proffer_errors::with_causes(&error)))?;
                 self.slots[slot].producer.begin()?;
                 self.slots[slot].stage = Stage::Open;
                 slot

@@ -18,7 +18,7 @@ use krafka::admin::{
 };
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel, TimestampType, TopicPartition};
 use krafka::{ConsumerRecord, KrafkaError};
-use proffer_proto::causes::with_causes;
+use proffer_errors::with_causes;
 use regex::Regex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

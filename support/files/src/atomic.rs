@@ -11,7 +11,7 @@ use crate::modes::{PRIVATE_FILE, PUBLIC_FILE};
 ///
 /// # Errors
 /// The directory is not there, or may not be written to.
-pub fn write_whole(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
+pub fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let unfinished = unfinished(path);
     create(&unfinished, PUBLIC_FILE)?.write_all(content.as_ref())?;
     fs::rename(&unfinished, path)
@@ -29,7 +29,7 @@ pub fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
 ///
 /// # Errors
 /// As those of [`write_durably`].
-pub fn write_secretly(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
+pub fn write_private(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     write_synced(path, content.as_ref(), PRIVATE_FILE)
 }
 
@@ -71,18 +71,18 @@ mod tests {
         fs::create_dir_all(&directory).unwrap();
         let path = directory.join("address");
         fs::write(unfinished(&path), "left of a crash").unwrap();
-        write_secretly(&path, "one").unwrap();
+        write_private(&path, "one").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE_FILE);
         for is_durable in [false, true] {
             let written = match is_durable {
                 true => write_durably(&path, "two"),
-                false => write_whole(&path, "two"),
+                false => write_atomically(&path, "two"),
             };
             written.unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), "two");
             assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
         }
-        assert!(write_whole(&directory.join("none/address"), "three").is_err());
+        assert!(write_atomically(&directory.join("none/address"), "three").is_err());
         fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -1,26 +1,15 @@
-//! An error and what caused it, on one line.
+//! Formatting of an error with its chain of causes, on one line.
 
 use std::error::Error;
 
-/// The text of an error, and behind it the text of each cause.
-///
-/// ```
-/// use proffer_proto::causes::with_causes;
-///
-/// #[derive(Debug, thiserror::Error)]
-/// #[error("cannot read the registry")]
-/// struct Unreadable(#[from] std::io::Error);
-///
-/// let error = Unreadable(std::io::Error::other("the disk is gone"));
-/// assert_eq!(with_causes(&error), "cannot read the registry: the disk is gone");
-/// ```
+/// Formats an error followed by each of its causes: `failed to read the registry: no such device`.
 pub fn with_causes(error: &dyn Error) -> String {
-    with_causes_of(error.to_string(), error)
+    append_causes(error.to_string(), error)
 }
 
-/// A text, and behind it the text of each cause of an error. A cause that the text before it ends with is left out: some errors
-/// say what caused them.
-pub fn with_causes_of(text: impl Into<String>, error: &dyn Error) -> String {
+/// Appends the causes of `error`, but not its own message, to `text`. Skips a cause that the text already ends with, because some
+/// errors include their source in their message.
+pub fn append_causes(text: impl Into<String>, error: &dyn Error) -> String {
     let mut text = text.into();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -46,13 +35,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_said_once() {
+    fn a_repeated_cause_is_printed_once() {
         let chain = ["inner", "inner", "middle: inner", "outer"];
         let error = chain
             .into_iter()
             .fold(None, |source, text| Some(Box::new(Link { text, source })));
         let error = error.unwrap();
         assert_eq!(with_causes(&*error), "outer: middle: inner");
-        assert_eq!(with_causes_of("cannot start", &*error), "cannot start: middle: inner");
+        assert_eq!(append_causes("cannot start", &*error), "cannot start: middle: inner");
     }
 }

@@ -1,0 +1,7 @@
+//! Atomic file writes and file permissions.
+
+pub mod atomic;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
+pub mod modes;

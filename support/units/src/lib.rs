@@ -1,0 +1,10 @@
+//! The Gregorian calendar, Unix time, and formatting of timestamps, durations and sizes.
+
+pub mod calendar;
+mod format;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
+pub mod unix_time;
+
+pub use format::{format_bytes, format_count, format_duration, format_mebibytes, format_thousandths, format_timestamp};
