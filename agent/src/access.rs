@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use proffer_files::atomic::write_private;
 use proffer_identity::{Credential, Inspector, Pass, PassRefusal, Token, server};
 use proffer_proto::compiled::Compiled as _;
-use proffer_files::atomic::write_private;
-use proffer_proto::{link};
+use proffer_proto::link;
 use proffer_units::unix_time;
 use rustls::ServerConfig;
 use tokio::sync::broadcast;

@@ -10,12 +10,12 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use proffer_errors::with_causes;
+use proffer_files::atomic;
 use proffer_http::guard::Hosts;
 use proffer_network::Networks;
-use proffer_errors::with_causes;
+use proffer_proto::v1;
 use proffer_units::unix_time;
-use proffer_proto::{v1};
-use proffer_files::atomic;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use proffer_proto::link::master_message::Body;
 use proffer_proto::link::{AgentMessage, agent_message};
-use proffer_units::unix_time;
 use proffer_proto::v1;
+use proffer_units::unix_time;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::checkpoint::{Checkpoint, Need, journal};

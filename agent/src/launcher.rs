@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proffer_network::{Network, Networks};
 use proffer_errors::with_causes;
+use proffer_network::{Network, Networks};
 use proffer_proto::{permissions, v1};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use proffer_units::unix_time;
 use proffer_proto::v1;
 use proffer_proto::v1::cgroup_info::blkio::{self, Operation};
 use proffer_proto::v1::pressure_statistics::Pressure as WirePressure;
+use proffer_units::unix_time;
 
 use crate::container::{Pressure, Usage};
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use proffer_proto::link::{RoleUsage, Usage};
-use proffer_proto::{v1};
+use proffer_proto::v1;
 use proffer_units::unix_time;
 use serde::Serialize;
 

@@ -14,10 +14,10 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use proffer_files::atomic::write_private;
 use proffer_identity::{Pin, Token};
 use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
-use proffer_files::atomic::write_private;
 use proffer_sdk::Masters;
 
 use crate::commands::DEFAULT_MASTER;

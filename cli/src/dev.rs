@@ -8,8 +8,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use proffer_master::access::administrator;
 use proffer_files::modes;
+use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
 use proffer_stream_engine::state::SHARED_STORE_MODE;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use proffer_units::{format_timestamp, unix_time};
 use proffer_sdk::operator::GroupClient;
 use proffer_sdk::{Credential, Masters};
+use proffer_units::{format_timestamp, unix_time};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::commands::DEFAULT_MASTER;

@@ -11,16 +11,16 @@ use std::time::SystemTime;
 
 use anyhow::Context as _;
 use axum::Router;
+use proffer_files::atomic::write_atomically;
+use proffer_files::modes;
 use proffer_http::guard::Hosts;
 use proffer_identity::server::HostCertificate;
 use proffer_identity::{Authority, JoinRefusal, Kind, Machine, Token, client, server as tls};
-use proffer_files::modes;
 use proffer_proto::raft::Founding;
 use proffer_proto::registry::Member;
-use proffer_units::unix_time;
 use proffer_proto::v1::{self, Flag};
-use proffer_files::atomic::write_atomically;
 use proffer_settings::Effective;
+use proffer_units::unix_time;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

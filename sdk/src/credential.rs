@@ -82,8 +82,7 @@ impl Credential {
     /// assert!(refused.contains("truncated"));
     /// ```
     pub fn read(text: &str) -> Result<Self, InvalidCredential> {
-        let token =
-            Token::of_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
+        let token = Token::of_setting(text).map_err(|error| InvalidCredential(proffer_errors::with_causes(&error)))?;
         if matches!(token.kind, Kind::Agent | Kind::Master) {
             let holders = token.kind.holders();
             return Err(InvalidCredential(format!(

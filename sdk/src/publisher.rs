@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::scheduler::call::publish::Name;
 use proffer_proto::v1::scheduler::{Call, Subject, call};
+use proffer_units::unix_time;
 use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};

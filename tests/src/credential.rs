@@ -7,10 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use proffer_files::atomic::write_private;
 use proffer_identity::administrators;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_proto::permissions::{ALL, ROOT};
-use proffer_files::atomic::write_private;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Credential, Line, Masters};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;

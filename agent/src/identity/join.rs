@@ -4,10 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use proffer_files::atomic::write_private;
 use proffer_identity::{Credential, MachineKey, Token, client};
 use proffer_proto::access::JoinRequest;
 use proffer_proto::api::joining_client::JoiningClient;
-use proffer_files::atomic::write_private;
 use tonic::Status;
 use tonic::transport::Endpoint;
 

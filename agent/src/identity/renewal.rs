@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use proffer_files::atomic::{write_durably, write_private};
 use proffer_identity::{Credential, MachineKey, Pin};
 use proffer_proto::access::RenewCertificate;
 use proffer_proto::api::keys_client::KeysClient;
-use proffer_files::atomic::{write_durably, write_private};
 use tonic::transport::Channel;
 
 /// All agents ask at once.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use proffer_errors::with_causes;
 use proffer_http::channel;
 use proffer_http::tls::{self, Connector, HANDSHAKE_WITHIN};
 use proffer_identity::client;
-use proffer_errors::with_causes;
 use rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 

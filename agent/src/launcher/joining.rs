@@ -1,7 +1,7 @@
 //! The networks that a launch joins: the container's own, and those that the tasks of its pod share.
 
-use proffer_network::{DEFAULT, Network, Request};
 use proffer_errors::with_causes;
+use proffer_network::{DEFAULT, Network, Request};
 use proffer_proto::networks::IF_EXPOSED_LABEL;
 use tokio::sync::mpsc;
 

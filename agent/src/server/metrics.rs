@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use proffer_units::unix_time;
 use proffer_proto::v1;
 use proffer_proto::v1::TaskState;
+use proffer_units::unix_time;
 use tonic::Status;
 
 use super::{Api, blocking, refusal};

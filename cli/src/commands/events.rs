@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::get_events::Event;
 use proffer_sdk::CallError;
+use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
-use proffer_units::unix_time;
 use proffer_proto::v1::agent::{Call, call};
 use proffer_proto::v1::{CommandInfo, ContainerId, ContainerInfo, Environment, container_info, environment};
 use proffer_sdk::operator::AgentClient;
+use proffer_units::unix_time;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -4,9 +4,9 @@ use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
 
 use proffer_identity::administrators;
-use proffer_units::format_timestamp;
 use proffer_sdk::Credential;
 use proffer_sdk::operator::GroupClient;
+use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::context::warn_of_variables;
@@ -42,7 +42,9 @@ pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
     context.learn(&group);
     let addresses = context.addresses.join(",");
     let name = Contexts::update(|contexts| store(contexts, context, selection.context.as_deref(), &group.cluster))?;
-    let until = me.ends_ms.map(|ends| format!(" until {}", format_timestamp(ends / 1000)));
+    let until = me
+        .ends_ms
+        .map(|ends| format!(" until {}", format_timestamp(ends / 1000)));
     let file = credentials::file().unwrap_or_default();
     let lines = [
         format!(

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use proffer_proto::permissions::shell_word;
-use proffer_units::unix_time;
 use proffer_proto::v1::allocator::inverse_offer_status::Status;
 use proffer_proto::v1::maintenance::{Schedule, Window};
 use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
+use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, warn_incomplete};

@@ -6,12 +6,12 @@ use std::time::Duration;
 use proffer_pages::Model;
 use proffer_pages::findings::{self, Finding, Findings, Headline, Known, Severity};
 use proffer_pages::reading::Answers;
-use proffer_units::unix_time;
 use proffer_proto::v1::master::Call;
 use proffer_proto::v1::master::call::Type;
 use proffer_proto::v1::master::response::GetRoles;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{GroupClient, OperatorClient};
+use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::{ClusterArgs, FormatOrJsonArgs};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use proffer_pages::text::plain;
-use proffer_units::unix_time;
 use proffer_proto::v1::TimeInfo;
 use proffer_proto::v1::master::response::explain::{Claim, Reason};
+use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};

@@ -17,11 +17,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use proffer_examples::load::{self, Load};
-use proffer_units::unix_time;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::operator::OperatorClient;
 use proffer_services::catalogue::State;
 use proffer_streaming::scheduler::Outcome;
+use proffer_units::unix_time;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::commands::FormatOrJsonArgs;

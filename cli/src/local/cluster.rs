@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use proffer_files::atomic::write_private;
+use proffer_files::modes;
 use proffer_identity::{Authority, JoinToken, Kind, random};
 use proffer_master::access::keys;
 use proffer_master::access::welcome::AGENTS_JOIN_WITHIN;
-use proffer_files::modes;
-use proffer_files::atomic::write_private;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{CREDENTIAL_VARIABLE, Masters};
 use rustix::process::Signal;

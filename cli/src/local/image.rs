@@ -7,9 +7,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use proffer_images::checksum::{self, Hasher};
-use proffer_files::modes;
 use proffer_files::atomic::write_atomically;
+use proffer_files::modes;
+use proffer_images::checksum::{self, Hasher};
 use serde_json::{Value, json};
 
 /// Makes an image whose command is that program, and returns its size in bytes. An agent finds it if `layout` lies in its `--image-dir`.

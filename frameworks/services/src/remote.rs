@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_proto::Rejection;
 use proffer_proto::permissions::ALL;
-use proffer_proto::{Rejection};
-use proffer_units::unix_time;
 use proffer_sdk::operator::OperatorClient;
 use proffer_sdk::{Asker, CallError, Masters, Sender};
+use proffer_units::unix_time;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use proffer_identity::{Authority, administrators};
 use proffer_files::atomic::write_private;
+use proffer_identity::{Authority, administrators};
 
 use super::book;
 use crate::driver::Handle;

@@ -9,8 +9,8 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use proffer_identity::{Authority, KeyError, Pin};
 use proffer_files::atomic::write_private;
+use proffer_identity::{Authority, KeyError, Pin};
 
 /// The file's name in the work directory.
 pub const FILE: &str = "cluster.key";

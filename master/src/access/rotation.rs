@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
+use proffer_errors::with_causes;
 use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
-use proffer_errors::with_causes;
 use proffer_proto::link::{MasterMessage, NextKey, master_message};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};

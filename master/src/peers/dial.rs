@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use proffer_errors::{append_causes, with_causes};
 use proffer_http::channel::{Duplex, open_by};
 use proffer_http::tls::Connector;
 use proffer_identity::client;
 use proffer_proto::api::joining_client::JoiningClient;
 use proffer_proto::api::keys_client::KeysClient;
 use proffer_proto::api::raft_client::RaftClient;
-use proffer_errors::{with_causes, append_causes};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};

@@ -6,9 +6,9 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use proffer_files::atomic::write_private;
 use proffer_identity::Pin;
 use proffer_proto::registry::Member;
-use proffer_files::atomic::write_private;
 use serde::{Deserialize, Serialize};
 
 use super::{Error, io_error};

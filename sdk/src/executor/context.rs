@@ -1,8 +1,8 @@
 //! What the handlers of an executor may do.
 
-use proffer_units::unix_time;
 use proffer_proto::v1::executor::event::Subscribed;
 use proffer_proto::v1::{ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus, task_status};
+use proffer_units::unix_time;
 
 use super::options::Options;
 use super::outbound::Outbound;

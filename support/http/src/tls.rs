@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use proffer_identity::{Pin, client};
 use proffer_errors::with_causes;
+use proffer_identity::{Pin, client};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};

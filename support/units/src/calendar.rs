@@ -43,7 +43,11 @@ impl Date {
         let is_before_march = self.month <= 2;
         let year = self.year - i64::from(is_before_march);
         let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
-        let month = if is_before_march { self.month + 9 } else { self.month - 3 };
+        let month = if is_before_march {
+            self.month + 9
+        } else {
+            self.month - 3
+        };
         let day = (153 * month + 2) / 5 + self.day - 1;
         era * DAYS_PER_ERA + year * 365 + year / 4 - year / 100 + day - DAYS_BEFORE_EPOCH
     }

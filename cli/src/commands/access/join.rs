@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use proffer_identity::{Authority, JoinToken, Kind, administrators};
 use proffer_master::access::keys;
 use proffer_master::access::welcome::{AGENTS_JOIN_WITHIN, MASTER_JOINS_WITHIN, agent_line, master_line};
-use proffer_units::{format_timestamp, unix_time};
 use proffer_sdk::Masters;
 use proffer_settings::OrNever;
+use proffer_units::{format_timestamp, unix_time};
 use serde::Serialize;
 
 use crate::commands::{DEFAULT_MASTER, OutputArgs};

@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use proffer_master::access::keys;
-use proffer_master::backup::{self, Backup};
 use proffer_errors::with_causes;
 use proffer_files::atomic::write_private;
+use proffer_master::access::keys;
+use proffer_master::backup::{self, Backup};
 use serde::Serialize;
 
 use super::{failure, group};

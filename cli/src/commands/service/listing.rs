@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proffer_pages::text::plain;
-use proffer_units::unix_time;
 use proffer_services::ServiceSpec;
+use proffer_units::unix_time;
 use serde::Serialize;
 use serde_json::Value;
 

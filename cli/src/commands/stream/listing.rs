@@ -1,8 +1,8 @@
 //! What the scheduler says, as tables for people and as JSON for programs.
 
-use proffer_units::unix_time;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
+use proffer_units::unix_time;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 

@@ -3,8 +3,8 @@
 //! The masters check tasks against the scheduler's credential only. So the scheduler checks each job against its caller, after the
 //! role and the Unix user are filled in.
 
-use proffer_sdk::proto::access::Right;
 use proffer_errors::with_causes;
+use proffer_sdk::proto::access::Right;
 use proffer_sdk::proto::roles;
 use proffer_sdk::{Asker, CallError, Context, Forbidden};
 

@@ -64,8 +64,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use proffer_identity::SharedKey;
 use proffer_errors::with_causes;
+use proffer_identity::SharedKey;
 use proffer_sdk::state::State;
 use proffer_sdk::{Masters, program};
 use proffer_stream_engine::dataflow::{self, End, Event, Graph, Order, Restore, Settings, WrittenEpoch};

@@ -7,8 +7,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proffer_faults::Place;
 use proffer_errors::with_causes;
+use proffer_faults::Place;
 use proffer_stream_engine::dataflow::WrittenEpoch;
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_stream_engine::state::manifest::{Manifest, Report};

@@ -16,12 +16,13 @@ use proffer_pages::query::Query;
 use proffer_pages::reading::Answers;
 use proffer_pages::task_source::{Active, TaskSource};
 use proffer_pages::watch::Watch;
+use proffer_proto::expansion;
 use proffer_proto::masters::MastersList;
 use proffer_proto::v1::master::call::{self, Type};
 use proffer_proto::v1::master::response::{self, Explain, GetState, get_events};
 use proffer_proto::v1::master::{Call, Response};
 use proffer_proto::v1::{DurationInfo, FrameworkId, Task};
-use proffer_proto::{expansion, utc};
+use proffer_units::unix_time;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -94,7 +95,7 @@ impl TaskSource for TasksOf {
 
 /// Milliseconds since 1970.
 pub(super) fn now() -> Millis {
-    utc::now().as_millis().try_into().unwrap_or(Millis::MAX)
+    unix_time::now().as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
 impl Site {

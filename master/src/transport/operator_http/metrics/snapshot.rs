@@ -3,8 +3,8 @@
 use proffer_master_core::metrics::ClusterMetrics as Cluster;
 use proffer_master_core::view::Visibility;
 use proffer_pages::reading::metric;
-use proffer_proto::utc;
 use proffer_proto::v1::{FrameworkId, TaskState};
+use proffer_units::unix_time;
 
 use crate::driver::Figures;
 use crate::transport::operator_http::Context;
@@ -20,7 +20,7 @@ pub(super) fn metrics(
 ) -> Vec<Named> {
     let nothing = Cluster::default();
     let cluster = figures.cluster.as_ref().unwrap_or(&nothing);
-    let now = utc::now();
+    let now = unix_time::now();
     let mut metrics = vec![
         ("elected", f64::from(u8::from(context.leads()))),
         ("uptime_secs", now.as_secs_f64() - context.about.started),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use krafka::Record;
-use proffer_identity::{Authority, Machine, provider};
 use proffer_errors::with_causes;
+use proffer_identity::{Authority, Machine, provider};
 use proffer_stream_engine::local::{Handle, Local, Outcome};
 use proffer_stream_engine::sql;
 use rustls::pki_types::pem::PemObject as _;
