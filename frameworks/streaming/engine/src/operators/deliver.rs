@@ -1,8 +1,8 @@
-//! Tells a sink what has changed in an epoch, each row once: rows that came and went are left out, and an old and a new row of one key
-//! are an update.
+//! Changelog consolidation in front of a sink. An insertion and a deletion of the same row within an epoch cancel out.
+//! A deletion and an insertion with the same key become an update.
 //!
-//! Where all changes of a key come one behind the other ([`InOrder`]), nothing waits. Else they are gathered until the epoch ends
-//! ([`Gathered`]); between epochs there is no state.
+//! [`InOrder`] needs the changes of a key to be adjacent, and does not buffer. [`Gathered`] buffers until the end of
+//! the epoch. Neither has state between epochs.
 
 use std::sync::Arc;
 
@@ -16,28 +16,28 @@ use crate::changes::{self, DELETE, INSERT, UPDATE_AFTER, UPDATE_BEFORE};
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
 
-/// So many rows are given out before others have their turn.
+/// The number of rows to emit before yielding to other operators.
 const PART_ROWS: usize = 32 * ROWS_MAX;
 
 fn defect(error: arrow_schema::ArrowError) -> Fault {
     Fault(error.to_string())
 }
 
-/// Rows as bytes, which begin with the bytes of their key.
+/// Encodes rows in the row format, with the key as a prefix.
 #[derive(Debug)]
-struct Keyed {
-    /// The columns of the key, and then the others.
+struct KeyedRowFormat {
+    /// The key columns, then the others.
     columns: Vec<usize>,
-    /// None where all rows have the same.
+    /// `None` if the key is empty.
     key: Option<RowFormat>,
     all: RowFormat,
-    /// How many of the columns make the key.
+    /// The number of key columns.
     count: usize,
 }
 
-impl Keyed {
-    /// Rows of a schema that says what happened to them; that is no part of them. Without a key it is the whole row.
-    fn new(schema: &SchemaRef, keys: Option<&[usize]>) -> Keyed {
+impl KeyedRowFormat {
+    /// `schema` ends with the operation column, which is not encoded. Without `keys`, the key is the whole row.
+    fn new(schema: &SchemaRef, keys: Option<&[usize]>) -> KeyedRowFormat {
         let width = schema.fields().len() - 1;
         let mut columns: Vec<usize> = keys.unwrap_or_default().to_vec();
         let others = (0..width).filter(|column| !columns.contains(column));
@@ -50,7 +50,7 @@ impl Keyed {
                 .map(|&column| (schema.field(column).data_type().clone(), false));
             RowFormat::new(types)
         };
-        Keyed {
+        KeyedRowFormat {
             key: (count > 0).then(|| format(&columns[..count])),
             all: format(&columns),
             count,
@@ -58,7 +58,7 @@ impl Keyed {
         }
     }
 
-    /// The rows of a batch, and their keys.
+    /// Encodes the rows of a batch, and their keys.
     fn rows(&self, batch: &RecordBatch) -> (arrow_row::Rows, Option<arrow_row::Rows>) {
         let columns: Vec<ArrayRef> = self
             .columns
@@ -69,7 +69,7 @@ impl Keyed {
         (self.all.rows(&columns), keys)
     }
 
-    /// The columns of rows, in the order in which batches have them.
+    /// Decodes rows into columns, in schema order.
     fn columns<'a>(&self, rows: impl Iterator<Item = &'a [u8]>) -> Vec<ArrayRef> {
         let mut columns: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(self.all.columns(rows)).collect();
         columns.sort_by_key(|(column, _)| *column);
@@ -77,14 +77,15 @@ impl Keyed {
     }
 }
 
-/// For changes of which those of one key are next to each other, in one batch: the old row, the new one, or both.
+/// Consolidates a changelog in which the changes of a key are adjacent within a batch: the old row, the new row, or
+/// both.
 #[derive(Debug)]
-pub struct InOrder(Keyed);
+pub struct InOrder(KeyedRowFormat);
 
 impl InOrder {
-    /// For rows of a schema that says what happened to them, with a key.
+    /// Creates the operator. `schema` ends with the operation column.
     pub fn new(schema: &SchemaRef, keys: &[usize]) -> InOrder {
-        InOrder(Keyed::new(schema, Some(keys)))
+        InOrder(KeyedRowFormat::new(schema, Some(keys)))
     }
 }
 
@@ -97,7 +98,7 @@ impl Operator for InOrder {
             return Ok(());
         }
         let (rows, keys) = self.0.rows(&batch);
-        let (mut chosen, mut told) = (
+        let (mut chosen, mut outgoing) = (
             Vec::with_capacity(operations.len()),
             Vec::with_capacity(operations.len()),
         );
@@ -109,10 +110,10 @@ impl Operator for InOrder {
                 && keys.as_ref().is_none_or(|keys| keys.row(place) == keys.row(next));
             if !is_update {
                 chosen.push(place as u32);
-                told.push(operations[place]);
+                outgoing.push(operations[place]);
             } else if rows.row(place) != rows.row(next) {
                 chosen.extend([place as u32, next as u32]);
-                told.extend([UPDATE_BEFORE, UPDATE_AFTER]);
+                outgoing.extend([UPDATE_BEFORE, UPDATE_AFTER]);
             }
             place += if is_update { 2 } else { 1 };
         }
@@ -121,13 +122,13 @@ impl Operator for InOrder {
             false => take_record_batch(&batch, &UInt32Array::from(chosen)).map_err(defect)?,
         };
         let mut columns = batch.columns().to_vec();
-        columns[last] = Arc::new(Int8Array::from(told));
+        columns[last] = Arc::new(Int8Array::from(outgoing));
         output.give(RecordBatch::try_new(batch.schema(), columns).map_err(defect)?);
         Ok(())
     }
 }
 
-/// A row that has changed: where its bytes are, how many of them are its key's, and whether it came or went.
+/// A buffered change: its position in the buffer, the length of its key, and +1 or -1.
 #[derive(Debug, Clone, Copy)]
 struct Change {
     begin: usize,
@@ -136,36 +137,37 @@ struct Change {
     sign: i8,
 }
 
-/// For changes that come in any order.
+/// Consolidates a changelog in any order, by buffering it until the end of the epoch.
 #[derive(Debug)]
 pub struct Gathered {
     schema: SchemaRef,
-    rows: Keyed,
-    /// Whether a key has one row at most.
+    rows: KeyedRowFormat,
+    /// True if each key has at most one row.
     is_unique: bool,
-    /// Whether rows that share a key are deletions and insertions, instead of a fault.
+    /// If true, rows that share a key become deletions and insertions instead of an error.
     allows_duplicates: bool,
     bytes: Vec<u8>,
     gathered: Vec<Change>,
-    /// What is to be given out, from the last on.
-    told: Vec<(Change, i8)>,
+    /// The changes left to emit, in reverse order.
+    outgoing: Vec<(Change, i8)>,
 }
 
 impl Gathered {
-    /// For rows of a schema that says what happened to them. Where there is a key, no two rows have the same at the end of an epoch.
+    /// Creates the operator. `schema` ends with the operation column. `keys`, if given, must be unique at the end of
+    /// each epoch.
     pub fn new(schema: &SchemaRef, keys: Option<&[usize]>) -> Gathered {
         Gathered {
-            rows: Keyed::new(schema, keys),
+            rows: KeyedRowFormat::new(schema, keys),
             schema: Arc::clone(schema),
             is_unique: keys.is_some(),
             allows_duplicates: false,
             bytes: Vec::new(),
             gathered: Vec::new(),
-            told: Vec::new(),
+            outgoing: Vec::new(),
         }
     }
 
-    /// For a sink that needs no key. The unmatched rows of both sides of a FULL JOIN have the same key if theirs are NULL.
+    /// For a sink that needs no key. In a FULL JOIN, unmatched rows of both sides share a key if it is NULL.
     pub(crate) fn allowing_duplicates(self, allows_duplicates: bool) -> Gathered {
         Gathered {
             allows_duplicates,
@@ -181,11 +183,11 @@ impl Gathered {
         &self.bytes[change.begin..change.begin + change.key as usize]
     }
 
-    /// Finds out what has changed.
-    fn reckon(&mut self) -> Result<(), Fault> {
+    /// Computes the net changes of the epoch.
+    fn consolidate(&mut self) -> Result<(), Fault> {
         let mut gathered = std::mem::take(&mut self.gathered);
         gathered.sort_unstable_by(|one, other| self.row(one).cmp(self.row(other)));
-        // What is left of equal rows.
+        // The net count of each distinct row.
         let mut left: Vec<(Change, i64)> = Vec::new();
         for equal in gathered.chunk_by(|one, other| self.row(one) == self.row(other)) {
             let count: i64 = equal.iter().map(|change| i64::from(change.sign)).sum();
@@ -193,7 +195,7 @@ impl Gathered {
                 left.push((equal[0], count));
             }
         }
-        let mut told = Vec::new();
+        let mut outgoing = Vec::new();
         for of_key in left.chunk_by(|(one, _), (other, _)| self.key(one) == self.key(other)) {
             let gone = of_key.iter().filter(|(_, count)| *count < 0);
             let come = of_key.iter().filter(|(_, count)| *count > 0);
@@ -203,7 +205,7 @@ impl Gathered {
             ];
             if self.is_unique && counts[1] > 1 && !self.allows_duplicates {
                 return Err(Fault(
-                    "two rows have the same key, of which a sink takes one".to_owned(),
+                    "two rows have the same key, but the sink requires a unique key".to_owned(),
                 ));
             }
             let is_update = self.is_unique && counts == [1, 1];
@@ -214,12 +216,12 @@ impl Gathered {
             for (operation, rows) in [(before, gone.collect::<Vec<_>>()), (after, come.collect())] {
                 for (change, count) in rows {
                     let times = count.unsigned_abs() as usize;
-                    told.extend(std::iter::repeat_n((*change, operation), times));
+                    outgoing.extend(std::iter::repeat_n((*change, operation), times));
                 }
             }
         }
-        told.reverse();
-        self.told = told;
+        outgoing.reverse();
+        self.outgoing = outgoing;
         Ok(())
     }
 }
@@ -231,7 +233,9 @@ impl Operator for Gathered {
         for (place, row) in rows.iter().enumerate() {
             let row = row.as_ref();
             let key = keys.as_ref().map_or(0, |keys| keys.row(place).as_ref().len());
-            let length = |bytes: usize| u32::try_from(bytes).map_err(|_| Fault("a row is too large".to_owned()));
+            let length = |bytes: usize| {
+                u32::try_from(bytes).map_err(|_| Fault("a row exceeds the size limit of 4 GiB".to_owned()))
+            };
             self.gathered.push(Change {
                 begin: self.bytes.len(),
                 length: length(row.len())?,
@@ -244,27 +248,27 @@ impl Operator for Gathered {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
-        if self.told.is_empty() && !self.gathered.is_empty() {
-            self.reckon()?;
+        if self.outgoing.is_empty() && !self.gathered.is_empty() {
+            self.consolidate()?;
         }
         let mut given = 0;
-        while given < PART_ROWS && !self.told.is_empty() {
-            let from = self.told.len() - self.told.len().min(ROWS_MAX);
-            let mut told = self.told.split_off(from);
-            told.reverse();
-            given += told.len();
-            let columns = self.rows.columns(told.iter().map(|(change, _)| self.row(change)));
-            let operations = told.iter().map(|(_, operation)| *operation).collect();
+        while given < PART_ROWS && !self.outgoing.is_empty() {
+            let from = self.outgoing.len() - self.outgoing.len().min(ROWS_MAX);
+            let mut outgoing = self.outgoing.split_off(from);
+            outgoing.reverse();
+            given += outgoing.len();
+            let columns = self.rows.columns(outgoing.iter().map(|(change, _)| self.row(change)));
+            let operations = outgoing.iter().map(|(_, operation)| *operation).collect();
             output.give(changes::batch(&self.schema, columns, operations).map_err(defect)?);
         }
-        if self.told.is_empty() {
+        if self.outgoing.is_empty() {
             self.bytes.clear();
         }
         Ok(())
     }
 
     fn is_ending(&self) -> bool {
-        !self.told.is_empty()
+        !self.outgoing.is_empty()
     }
 
     fn state_bytes(&self) -> usize {
@@ -287,8 +291,8 @@ mod tests {
         ])))
     }
 
-    /// What is told of changes, in an epoch or in a batch.
-    fn told(operator: &mut dyn Operator, rows: &[(&str, i64, i8)]) -> Result<Vec<String>, Fault> {
+    /// Returns the consolidated changes for one batch or epoch.
+    fn outgoing(operator: &mut dyn Operator, rows: &[(&str, i64, i8)]) -> Result<Vec<String>, Fault> {
         let columns: Vec<ArrayRef> = vec![
             Arc::new(StringArray::from_iter_values(rows.iter().map(|(name, ..)| *name))),
             Arc::new(Int64Array::from_iter_values(rows.iter().map(|(_, n, _)| *n))),
@@ -310,29 +314,29 @@ mod tests {
         ("e", 6, -1),
         ("e", 7, 1),
     ];
-    const TOLD: [&str; 6] = ["a 1 -2", "a 2 2", "c 4 1", "d 5 -1", "e 6 -2", "e 7 2"];
+    const EXPECTED: [&str; 6] = ["a 1 -2", "a 2 2", "c 4 1", "d 5 -1", "e 6 -2", "e 7 2"];
 
     #[test]
     fn a_sink_is_told_of_updates_and_not_of_what_stays() {
-        assert_eq!(told(&mut InOrder::new(&schema(), &[0]), &ROWS).unwrap(), TOLD);
+        assert_eq!(outgoing(&mut InOrder::new(&schema(), &[0]), &ROWS).unwrap(), EXPECTED);
         let mut gathered = Gathered::new(&schema(), Some(&[0]));
-        assert_eq!(told(&mut gathered, &ROWS).unwrap(), TOLD);
+        assert_eq!(outgoing(&mut gathered, &ROWS).unwrap(), EXPECTED);
         let mut turned = ROWS;
         turned.reverse();
-        assert_eq!(told(&mut gathered, &turned).unwrap(), TOLD);
-        assert_eq!(told(&mut gathered, &[]).unwrap(), Vec::<String>::new());
+        assert_eq!(outgoing(&mut gathered, &turned).unwrap(), EXPECTED);
+        assert_eq!(outgoing(&mut gathered, &[]).unwrap(), Vec::<String>::new());
     }
 
     #[test]
     fn rows_without_a_key_come_and_go_as_often_as_they_are_there() {
         let mut gathered = Gathered::new(&schema(), None);
         let rows = [("a", 1, 1), ("a", 1, 1), ("b", 1, -1), ("b", 1, 1), ("a", 2, -1)];
-        assert_eq!(told(&mut gathered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
+        assert_eq!(outgoing(&mut gathered, &rows).unwrap(), ["a 1 1", "a 1 1", "a 2 -1"]);
     }
 
     #[test]
     fn two_rows_of_one_key_are_a_defect_and_not_written() {
         let mut gathered = Gathered::new(&schema(), Some(&[0]));
-        assert!(told(&mut gathered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
+        assert!(outgoing(&mut gathered, &[("a", 1, 1), ("a", 2, 1)]).is_err());
     }
 }

@@ -1,8 +1,10 @@
-//! Gives out the first row of each key at once, and keeps nothing but the keys.
+//! Deduplication: emits the first row of each key at once, and stores only the keys.
+//!
+//! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8
-//! block of a key group:   key · since u32    for each key; `since` is 0 for one that was forgotten
+//! common block: format version u8 (1)
+//! block of a key group:   key · since u32    for each key; `since` is 0 for an expired key
 //! ```
 
 use std::sync::Arc;
@@ -14,29 +16,29 @@ use crate::batch::{DataType, SchemaRef};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
-use crate::operators::expiry::{Expiry, GONE, UNKNOWN};
 use crate::operators::groups::Groups;
 use crate::operators::restored;
+use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
 
-/// The operator.
+/// Emits the first row of each key.
 #[derive(Debug)]
 pub struct FirstRows {
     schema: SchemaRef,
     keys: Vec<usize>,
     key_types: Vec<DataType>,
-    /// The columns that are given out.
+    /// The input columns to emit.
     columns: Vec<usize>,
-    /// Whether a last column has the number of the row, which is 1.
+    /// True if a row number column is appended. It is always 1.
     number: bool,
     groups: Groups,
-    /// When each key came; where keys are forgotten, they come again.
+    /// The time at which each key was first seen. A key that has expired is emitted again.
     since: Vec<u32>,
-    /// Which keys are not written down as they are.
+    /// The slots that changed since the last snapshot.
     changed: Vec<u32>,
     gone: usize,
     expiry: Option<Expiry>,
@@ -45,8 +47,8 @@ pub struct FirstRows {
 }
 
 impl FirstRows {
-    /// An operator that gives out rows of `schema`: some columns of its input, with `number` the number 1 behind them. A key is
-    /// forgotten `ttl_ms` after its first row.
+    /// Creates the operator. `schema` has `columns` of the input and, with `number`, the row number 1. A key expires
+    /// `ttl_ms` after its first row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -75,27 +77,27 @@ impl FirstRows {
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.over() else { return };
+        let Some(over) = expiry.cutoff() else { return };
         for (slot, since) in (0..).zip(&mut self.since) {
             if *since == UNKNOWN {
                 *since = expiry.now();
-            } else if *since != GONE && *since <= over {
-                *since = GONE;
+            } else if *since != DELETED && *since <= over {
+                *since = DELETED;
                 self.changed.push(slot);
                 self.gone += 1;
             }
         }
     }
 
-    /// Forgets the keys that have gone, when these are the most and that was written down.
-    fn tidy(&mut self) {
+    /// Drops expired keys once they are the majority. Call only directly after a snapshot.
+    fn compact(&mut self) {
         if self.gone * 2 <= self.since.len() {
             return;
         }
         let mut groups = Groups::new(&self.key_types);
         let mut since = Vec::new();
-        for (slot, &moment) in self.since.iter().enumerate().filter(|(_, since)| **since != GONE) {
-            groups.adopt(&self.groups, slot);
+        for (slot, &moment) in self.since.iter().enumerate().filter(|(_, since)| **since != DELETED) {
+            groups.insert_from(&self.groups, slot);
             since.push(moment);
         }
         (self.groups, self.since, self.gone) = (groups, since, 0);
@@ -103,7 +105,7 @@ impl FirstRows {
 
     fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.groups.get(reader)? as usize;
-        self.since.resize(self.groups.len(), GONE);
+        self.since.resize(self.groups.len(), DELETED);
         self.since[slot] = reader.u32()?;
         Some(())
     }
@@ -118,13 +120,13 @@ impl Operator for FirstRows {
         let keys: Vec<ArrayRef> = self.keys.iter().map(|&key| Arc::clone(batch.column(key))).collect();
         let known = self.groups.len();
         self.groups.slots(&keys, &self.hashes, &mut self.slots);
-        self.since.resize(self.groups.len(), GONE);
+        self.since.resize(self.groups.len(), DELETED);
         let now = self.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         let mut is_first = Vec::with_capacity(batch.num_rows());
         for &slot in &self.slots {
             let since = &mut self.since[slot as usize];
-            is_first.push(*since == GONE);
-            if *since == GONE {
+            is_first.push(*since == DELETED);
+            if *since == DELETED {
                 *since = now;
                 self.changed.push(slot);
                 self.gone -= usize::from((slot as usize) < known);
@@ -179,13 +181,15 @@ impl Operator for FirstRows {
                 }
             });
         }
-        self.tidy();
+        self.compact();
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         if part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault("its snapshot is of a later version".to_owned()));
+            return Err(Fault(
+                "failed to restore state: the snapshot was written by a newer version".to_owned(),
+            ));
         }
         restored::blocks(part, |reader| {
             while !reader.is_empty() {
@@ -193,7 +197,7 @@ impl Operator for FirstRows {
             }
             Some(())
         })?;
-        self.gone = self.since.iter().filter(|since| **since == GONE).count();
+        self.gone = self.since.iter().filter(|since| **since == DELETED).count();
         Ok(())
     }
 

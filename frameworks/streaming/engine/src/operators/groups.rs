@@ -1,4 +1,4 @@
-//! Numbers the groups of rows with equal keys: the table that aggregation is about.
+//! The hash table that maps grouping keys to dense slot numbers.
 
 use std::sync::Arc;
 
@@ -13,54 +13,54 @@ use crate::batch::{DataType, EVENT_TIME};
 use crate::key;
 use crate::state::codec::{Reader, put_bytes};
 
-/// No group's slot.
+/// The slot of a key that is not in the table.
 pub(crate) const NO_SLOT: u32 = u32::MAX;
 
-/// Gives each key a slot: 0, 1, 2 and so on, in the order in which keys come first.
+/// Assigns each key a slot (0, 1, 2, …) in order of first appearance.
 #[derive(Debug)]
 pub(crate) struct Groups(Table);
 
 #[derive(Debug)]
 enum Table {
-    /// All rows are of one group.
+    /// No key: all rows form one group.
     One {
         seen: bool,
     },
-    Number(Numbers),
-    Rows(Rows),
+    Number(IntegerKeys),
+    EncodedKeys(EncodedKeys),
 }
 
 impl Groups {
-    /// Groups by keys of these types, in this order.
+    /// Creates an empty table for keys of these types.
     pub(crate) fn new(types: &[DataType]) -> Groups {
         Groups(match types {
             [] => Table::One { seen: false },
             [data_type] if *data_type == DataType::Int64 || *data_type == EVENT_TIME => {
-                Table::Number(Numbers::new(data_type.clone()))
+                Table::Number(IntegerKeys::new(data_type.clone()))
             }
-            types => Table::Rows(Rows::new(types)),
+            types => Table::EncodedKeys(EncodedKeys::new(types)),
         })
     }
 
-    /// Groups of the same types of keys, of which there will probably be as many as there are here.
-    pub(crate) fn alike(&self, types: &[DataType]) -> Groups {
+    /// An empty table that expects as many keys as this one has.
+    pub(crate) fn with_same_capacity(&self, types: &[DataType]) -> Groups {
         let mut groups = Groups::new(types);
         if let (Table::Number(new), Table::Number(known)) = (&mut groups.0, &self.0) {
-            new.expected = known.places.len();
+            new.expected = known.buckets.len();
         }
         groups
     }
 
-    /// How many groups there are.
     pub(crate) fn len(&self) -> usize {
         match &self.0 {
             Table::One { seen } => usize::from(*seen),
             Table::Number(numbers) => numbers.len(),
-            Table::Rows(rows) => rows.ends.len(),
+            Table::EncodedKeys(rows) => rows.ends.len(),
         }
     }
 
-    /// The slots of rows with these keys, whose hashes are those of [`key::hashes`]. There is at least one row.
+    /// Looks up the slot of each row, and inserts missing keys. `hashes` come from [`key::hashes`]. There must be at
+    /// least one row.
     pub(crate) fn slots(&mut self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
         slots.clear();
         match &mut self.0 {
@@ -69,18 +69,18 @@ impl Groups {
                 slots.resize(hashes.len(), 0);
             }
             Table::Number(numbers) => numbers.slots(&keys[0], hashes, slots),
-            Table::Rows(rows) => rows.slots(keys, hashes, slots),
+            Table::EncodedKeys(rows) => rows.slots(keys, hashes, slots),
         }
     }
 
-    /// The slots of rows with these keys, or [`NO_SLOT`] for those whose keys have none.
+    /// Looks up the slot of each row; [`NO_SLOT`] for missing keys.
     pub(crate) fn find(&self, keys: &[ArrayRef], hashes: &[u64], slots: &mut Vec<u32>) {
         slots.clear();
         match &self.0 {
             Table::One { seen } => slots.resize(hashes.len(), if *seen { 0 } else { NO_SLOT }),
             Table::Number(numbers) => {
                 let (values, nulls) = (numbers.values(&keys[0]), keys[0].nulls());
-                numbers.glance(values, hashes, slots);
+                numbers.probe_first(values, hashes, slots);
                 for (row, slot) in slots.iter_mut().enumerate() {
                     let found = match nulls {
                         Some(nulls) if nulls.is_null(row) => numbers.null,
@@ -90,7 +90,7 @@ impl Groups {
                     *slot = found.unwrap_or(NO_SLOT);
                 }
             }
-            Table::Rows(rows) => {
+            Table::EncodedKeys(rows) => {
                 let keys = rows.convert(keys);
                 let slot = |(key, hash): (arrow_row::Row<'_>, &u64)| rows.find(key.as_ref(), *hash);
                 slots.extend(keys.iter().zip(hashes).map(|row| slot(row).unwrap_or(NO_SLOT)));
@@ -103,20 +103,20 @@ impl Groups {
         match &self.0 {
             Table::One { .. } => 0,
             Table::Number(numbers) => numbers.hash(slot),
-            Table::Rows(rows) => rows.hashes[slot],
+            Table::EncodedKeys(rows) => rows.hashes[slot],
         }
     }
 
-    /// The keys of some groups, as columns.
+    /// The key columns for `slots`.
     pub(crate) fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         match &self.0 {
             Table::One { .. } => Vec::new(),
             Table::Number(numbers) => vec![numbers.column(slots)],
-            Table::Rows(rows) => rows.columns(slots),
+            Table::EncodedKeys(rows) => rows.columns(slots),
         }
     }
 
-    /// Writes a group's key down.
+    /// Serializes the key of a group.
     pub(crate) fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
         match &self.0 {
             Table::One { .. } => {}
@@ -125,14 +125,14 @@ impl Groups {
                 bytes.push(u8::from(key.is_some()));
                 bytes.extend_from_slice(&key.unwrap_or(0).to_le_bytes());
             }
-            Table::Rows(rows) => {
+            Table::EncodedKeys(rows) => {
                 bytes.extend_from_slice(&rows.hashes[slot].to_le_bytes());
                 put_bytes(bytes, rows.key(slot));
             }
         }
     }
 
-    /// Reads a key that was written down, and returns its slot.
+    /// Deserializes a key, inserts it if it is missing, and returns its slot.
     pub(crate) fn get(&mut self, reader: &mut Reader<'_>) -> Option<u32> {
         match &mut self.0 {
             Table::One { seen } => {
@@ -147,35 +147,35 @@ impl Groups {
                     numbers.null_slot()
                 })
             }
-            Table::Rows(rows) => {
+            Table::EncodedKeys(rows) => {
                 let hash = reader.u64()?;
                 Some(rows.slot(reader.bytes()?, hash))
             }
         }
     }
 
-    /// Finds or makes the group that has the same key as one of other groups of the same types.
-    pub(crate) fn adopt(&mut self, other: &Groups, slot: usize) -> u32 {
+    /// Finds or inserts the key that `slot` has in `other`, which must have the same key types.
+    pub(crate) fn insert_from(&mut self, other: &Groups, slot: usize) -> u32 {
         match (&mut self.0, &other.0) {
             (Table::Number(mine), Table::Number(other)) => match other.key(slot) {
                 Some(key) => mine.slot(key, other.hash(slot)),
                 None => mine.null_slot(),
             },
-            (Table::Rows(mine), Table::Rows(other)) => mine.slot(other.key(slot), other.hashes[slot]),
+            (Table::EncodedKeys(mine), Table::EncodedKeys(other)) => mine.slot(other.key(slot), other.hashes[slot]),
             (Table::One { seen }, _) => {
                 *seen = true;
                 0
             }
-            _ => unreachable!("groups of the same types have the same table"),
+            _ => unreachable!("equal key types use the same kind of table"),
         }
     }
 
-    /// How many bytes of memory this takes, about.
+    /// The approximate memory size.
     pub(crate) fn bytes(&self) -> usize {
         match &self.0 {
             Table::One { .. } => 0,
-            Table::Number(numbers) => numbers.places.capacity() * 4 + numbers.keys.capacity() * 8,
-            Table::Rows(rows) => {
+            Table::Number(numbers) => numbers.buckets.capacity() * 4 + numbers.keys.capacity() * 8,
+            Table::EncodedKeys(rows) => {
                 rows.table.capacity() * 5
                     + rows.bytes.capacity()
                     + rows.ends.capacity() * 8
@@ -185,28 +185,28 @@ impl Groups {
     }
 }
 
-/// Keys that are one number of 64 bits.
+/// A table for a single 64-bit key.
 ///
-/// A table of places says where a key is, by its hash: 0 is no place, and the place behind a slot is one more than the slot.
-/// Most keys are found at the first place that is looked at: that is done for all rows at once, without a branch, so that the
-/// memory that has to be waited for is waited for together. What is left is done one by one.
+/// It uses linear probing. A bucket holds the slot plus one, or 0 if it is empty. Most keys are in their first bucket,
+/// so a branch-free pass probes that for all rows, and the cache misses overlap. The remaining rows are probed one by
+/// one.
 #[derive(Debug)]
-struct Numbers {
+struct IntegerKeys {
     data_type: DataType,
-    /// As many as a power of two, and at least twice as many as there are keys.
-    places: Vec<u32>,
-    /// The key of each place; the first is nobody's.
+    /// The length is a power of two, and at least twice the number of keys.
+    buckets: Vec<u32>,
+    /// The keys, indexed by slot plus one. Index 0 is a dummy.
     keys: Vec<i64>,
     null: Option<u32>,
-    /// How many places there will probably be.
+    /// The expected final number of buckets.
     expected: usize,
 }
 
-impl Numbers {
-    fn new(data_type: DataType) -> Numbers {
-        Numbers {
+impl IntegerKeys {
+    fn new(data_type: DataType) -> IntegerKeys {
+        IntegerKeys {
             data_type,
-            places: vec![0; 16],
+            buckets: vec![0; 16],
             keys: vec![0],
             null: None,
             expected: 0,
@@ -224,14 +224,14 @@ impl Numbers {
         }
     }
 
-    /// The slots of the keys that are found at the first place, and [`NO_SLOT`] for the others.
-    fn glance(&self, values: &[i64], hashes: &[u64], slots: &mut Vec<u32>) {
-        let (places, keys) = (&self.places[..], &self.keys[..]);
-        let mask = places.len() - 1;
+    /// Probes only the first bucket of each key; [`NO_SLOT`] on a miss.
+    fn probe_first(&self, values: &[i64], hashes: &[u64], slots: &mut Vec<u32>) {
+        let (buckets, keys) = (&self.buckets[..], &self.keys[..]);
+        let mask = buckets.len() - 1;
         slots.resize(values.len(), NO_SLOT);
         for ((slot, &key), &hash) in slots.iter_mut().zip(values).zip(hashes) {
-            let place = places[hash as usize & mask];
-            // What is found at no place is none, too: it has no slot.
+            let place = buckets[hash as usize & mask];
+            // An empty bucket wraps to `NO_SLOT`, even if the dummy key matches.
             if keys[place as usize] == key {
                 *slot = place.wrapping_sub(1);
             }
@@ -240,7 +240,7 @@ impl Numbers {
 
     fn slots(&mut self, keys: &ArrayRef, hashes: &[u64], slots: &mut Vec<u32>) {
         let values = self.values(keys);
-        self.glance(values, hashes, slots);
+        self.probe_first(values, hashes, slots);
         let nulls = keys.nulls().filter(|nulls| nulls.null_count() > 0);
         for (row, slot) in slots.iter_mut().enumerate() {
             if nulls.is_some_and(|nulls| nulls.is_null(row)) {
@@ -251,12 +251,12 @@ impl Numbers {
         }
     }
 
-    /// The slot of a key, or the place in the table where it is missing.
-    fn look(&self, key: i64, hash: u64) -> Result<u32, usize> {
-        let mask = self.places.len() - 1;
+    /// Returns the slot of a key, or the empty bucket where it belongs.
+    fn probe(&self, key: i64, hash: u64) -> Result<u32, usize> {
+        let mask = self.buckets.len() - 1;
         let mut at = hash as usize & mask;
         loop {
-            match self.places[at] {
+            match self.buckets[at] {
                 0 => return Err(at),
                 place if self.keys[place as usize] == key => return Ok(place - 1),
                 _ => at = (at + 1) & mask,
@@ -265,16 +265,16 @@ impl Numbers {
     }
 
     fn find(&self, key: i64, hash: u64) -> Option<u32> {
-        self.look(key, hash).ok()
+        self.probe(key, hash).ok()
     }
 
     fn slot(&mut self, key: i64, hash: u64) -> u32 {
-        match self.look(key, hash) {
+        match self.probe(key, hash) {
             Ok(slot) => slot,
             Err(at) => {
-                self.places[at] = self.keys.len() as u32;
+                self.buckets[at] = self.keys.len() as u32;
                 self.keys.push(key);
-                if self.keys.len() * 2 > self.places.len() {
+                if self.keys.len() * 2 > self.buckets.len() {
                     self.grow();
                 }
                 self.len() as u32 - 1
@@ -283,21 +283,21 @@ impl Numbers {
     }
 
     fn grow(&mut self) {
-        let mut places = self.places.len() * 2;
-        // Once it is clear that there will be many, one step saves several.
-        if places * 16 >= self.expected {
-            places = places.max(self.expected);
+        let mut buckets = self.buckets.len() * 2;
+        // Near the expected size, jump to it and save several rehashes.
+        if buckets * 16 >= self.expected {
+            buckets = buckets.max(self.expected);
         }
-        let mask = places - 1;
-        self.places.clear();
-        self.places.resize(mask + 1, 0);
+        let mask = buckets - 1;
+        self.buckets.clear();
+        self.buckets.resize(mask + 1, 0);
         let null = self.null.map_or(0, |slot| slot + 1);
         for (place, key) in (1..).zip(&self.keys[1..]).filter(|(place, _)| *place != null) {
             let mut at = key::hash_number(*key as u64) as usize & mask;
-            while self.places[at] != 0 {
+            while self.buckets[at] != 0 {
                 at = (at + 1) & mask;
             }
-            self.places[at] = place;
+            self.buckets[at] = place;
         }
     }
 
@@ -317,7 +317,7 @@ impl Numbers {
     }
 
     fn column(&self, slots: &[u32]) -> ArrayRef {
-        fn build<T: ArrowPrimitiveType<Native = i64>>(numbers: &Numbers, slots: &[u32]) -> ArrayRef {
+        fn build<T: ArrowPrimitiveType<Native = i64>>(numbers: &IntegerKeys, slots: &[u32]) -> ArrayRef {
             let mut builder = PrimitiveBuilder::<T>::with_capacity(slots.len());
             if numbers.null.is_none() {
                 slots
@@ -337,9 +337,9 @@ impl Numbers {
     }
 }
 
-/// Any keys, in the row format of Arrow: equal keys have equal bytes.
+/// A table for any keys, in Arrow's row format, in which equal keys have equal bytes.
 #[derive(Debug)]
-struct Rows {
+struct EncodedKeys {
     converter: RowConverter,
     table: HashTable<u32>,
     bytes: Vec<u8>,
@@ -348,7 +348,7 @@ struct Rows {
     has_doubles: bool,
 }
 
-/// Values of which equal ones have equal bytes: a DOUBLE that is zero has no sign, and what is no number is all the same.
+/// Normalizes DOUBLEs so that equal values have equal bytes: -0.0 becomes 0.0, and all NaNs become one.
 pub(crate) fn canonical_doubles(values: &ArrayRef) -> ArrayRef {
     let canonical = |value: f64| if value.is_nan() { f64::NAN } else { value + 0.0 };
     match values.as_primitive_opt::<Float64Type>() {
@@ -357,11 +357,11 @@ pub(crate) fn canonical_doubles(values: &ArrayRef) -> ArrayRef {
     }
 }
 
-impl Rows {
-    fn new(types: &[DataType]) -> Rows {
+impl EncodedKeys {
+    fn new(types: &[DataType]) -> EncodedKeys {
         let fields = types.iter().cloned().map(SortField::new).collect();
-        Rows {
-            converter: RowConverter::new(fields).expect("the planner's types can be keys"),
+        EncodedKeys {
+            converter: RowConverter::new(fields).expect("the row format supports all planned key types"),
             table: HashTable::new(),
             bytes: Vec::new(),
             ends: Vec::new(),
@@ -376,7 +376,7 @@ impl Rows {
         }
     }
 
-    fn convert(&self, keys: &[ArrayRef]) -> arrow_row::Rows {
+    fn convert(&self, keys: &[ArrayRef]) -> arrow_row::EncodedKeys {
         let canonical: Vec<ArrayRef>;
         let keys = match self.has_doubles {
             true => {
@@ -387,7 +387,7 @@ impl Rows {
         };
         self.converter
             .convert_columns(keys)
-            .expect("the columns are of the types that were planned")
+            .expect("the columns have the planned types")
     }
 
     fn find(&self, key: &[u8], hash: u64) -> Option<u32> {
@@ -415,13 +415,12 @@ impl Rows {
     fn columns(&self, slots: &[u32]) -> Vec<ArrayRef> {
         let parser = self.converter.parser();
         let rows = slots.iter().map(|&slot| parser.parse(self.key(slot as usize)));
-        self.converter
-            .convert_rows(rows)
-            .expect("what was converted to rows is converted back")
+        self.converter.convert_rows(rows).expect("encoded rows can be decoded")
     }
 }
 
-/// Rows of any types as owned bytes that compare like the values: for state that is kept row by row.
+/// Converts between columns and Arrow's row format, whose bytes sort like the values. Used for state that is kept row
+/// by row.
 #[derive(Debug)]
 pub(crate) struct RowFormat {
     converter: RowConverter,
@@ -429,7 +428,7 @@ pub(crate) struct RowFormat {
 }
 
 impl RowFormat {
-    /// Rows of these types, each ascending with NULL last, or descending with NULL first.
+    /// Takes (type, descending) pairs. NULL sorts last in ascending order, and first in descending order.
     pub(crate) fn new(types: impl IntoIterator<Item = (DataType, bool)>) -> RowFormat {
         let field = |(data_type, descending)| {
             let options = arrow_schema::SortOptions {
@@ -441,23 +440,23 @@ impl RowFormat {
         let types: Vec<_> = types.into_iter().collect();
         let fields = types.iter().cloned().map(field).collect();
         RowFormat {
-            converter: RowConverter::new(fields).expect("the planner's types can be rows"),
+            converter: RowConverter::new(fields).expect("the row format supports all planned types"),
             types: types.into_iter().map(|(data_type, _)| data_type).collect(),
         }
     }
 
-    pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::Rows {
+    pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::EncodedKeys {
         self.converter
             .convert_columns(columns)
-            .expect("the columns are of the types that were planned")
+            .expect("the columns have the planned types")
     }
 
-    /// Columns again.
+    /// Decodes rows into columns.
     pub(crate) fn columns<'a>(&self, rows: impl Iterator<Item = &'a [u8]>) -> Vec<ArrayRef> {
         let parser = self.converter.parser();
         self.converter
             .convert_rows(rows.map(|row| parser.parse(row)).collect::<Vec<_>>())
-            .expect("what was converted to rows is converted back")
+            .expect("encoded rows can be decoded")
     }
 
     /// The row whose values are all NULL.
@@ -510,7 +509,7 @@ mod tests {
             assert!(reader.is_empty());
             assert_eq!(read.columns(&[same]), groups.columns(&[slot as u32]));
             assert_eq!(read.hash(same as usize), groups.hash(slot));
-            assert_eq!(adopted.adopt(&groups, slot), same);
+            assert_eq!(adopted.insert_from(&groups, slot), same);
         }
     }
 

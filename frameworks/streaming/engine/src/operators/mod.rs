@@ -2,7 +2,6 @@
 
 pub mod aggregate;
 pub mod deliver;
-pub(crate) mod expiry;
 pub mod first;
 pub(crate) mod groups;
 pub mod join;
@@ -17,6 +16,7 @@ pub mod stateless;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod top;
+pub(crate) mod ttl;
 pub mod unnest;
 #[cfg(test)]
 mod updating_tests;

@@ -16,7 +16,7 @@ use super::decimal::Decimals;
 use super::first_last::{FirstOrLast, NthValue};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
-use super::statistic::{Exact, Moments};
+use super::statistic::{ExactMoments, Moments};
 use crate::batch::{DataType, TimeUnit};
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::{Reader, put_bytes};
@@ -135,7 +135,7 @@ pub(crate) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             _,
         ) => Box::new(FirstOrLast::new(aggregate.function, &aggregate.data_type)),
         (Function::NthValue(n), _) => Box::new(NthValue::new(n, &aggregate.data_type)),
-        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(Exact::new(statistic, argument)),
+        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(ExactMoments::new(statistic, argument)),
         (Function::Avg | Function::Statistic(Statistic::Mean), _) => Box::new(Average::default()),
         (Function::StddevSample, _) => Box::new(Moments::new(Statistic::StddevSample)),
         (Function::StddevPopulation, _) => Box::new(Moments::new(Statistic::StddevPopulation)),

@@ -134,7 +134,7 @@ impl Combine {
             operations: &[],
         };
         let collected = self.panes.entry(slice).or_insert_with(|| PartialSlice {
-            pane: self.spare.add_rows().unwrap_or_else(|| Pane::new(&self.shape)),
+            pane: self.spare.take().unwrap_or_else(|| Pane::new(&self.shape)),
             rows: 0,
         });
         collected.pane.update(&self.shape, &input);
@@ -148,7 +148,7 @@ impl Combine {
 
     /// Emits the slices whose first window fires at or before `watermark`.
     fn flush(&mut self, watermark: EventTime, output: &mut Output) {
-        let all = std::mem::add_rows(&mut self.panes);
+        let all = std::mem::take(&mut self.panes);
         self.due = END;
         for (slice, collected) in all {
             let end = self.first_end(slice).unwrap_or(BEGINNING);

@@ -285,7 +285,7 @@ impl WindowAggregate {
             if furthest < takes_rows.start || self.watermark >= takes_rows.end {
                 continue;
             }
-            let merged = (!slices.is_one()).then(|| self.merged(slices, window));
+            let merged = (!slices.has_one_slice_per_window()).then(|| self.merged(slices, window));
             let Some(pane) = merged.as_ref().or_else(|| self.panes.get(&window)) else {
                 continue;
             };
@@ -316,7 +316,7 @@ impl WindowAggregate {
     fn fire(&self, slices: Slices, window: i64, output: &mut Output) {
         let last = slices.end_of_window(window) - 1;
         let made;
-        let pane = if slices.is_one() {
+        let pane = if slices.has_one_slice_per_window() {
             let Some(pane) = self.panes.get(&window) else { return };
             pane
         } else {

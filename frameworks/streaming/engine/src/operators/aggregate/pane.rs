@@ -72,7 +72,7 @@ impl Pane {
     /// An empty pane for the next slice, sized for as many groups as this one.
     pub(super) fn next(&self, shape: &Shape) -> Pane {
         Pane {
-            groups: self.groups.alike(&shape.key_types),
+            groups: self.groups.with_same_capacity(&shape.key_types),
             ..Pane::new(shape)
         }
     }
@@ -227,7 +227,7 @@ impl Pane {
     /// Merges groups of another pane into this one.
     pub(super) fn merge(&mut self, other: &Pane, slots: impl Iterator<Item = usize>) {
         for from in slots {
-            let slot = self.groups.adopt(&other.groups, from) as usize;
+            let slot = self.groups.insert_from(&other.groups, from) as usize;
             self.grow();
             for (mine, theirs) in self.accumulators.iter_mut().zip(&other.accumulators) {
                 mine.merge(slot, &**theirs, from);

@@ -1,6 +1,6 @@
-//! What is computed for each group where rows may be taken back: what one row has added, another takes away.
+//! Retractable accumulators, for aggregates over a changelog.
 //!
-//! Within an epoch a row may go before it has come, so that counts may be negative; at its end none is.
+//! Within an epoch a retraction may arrive before its insertion, so counts can be negative until the epoch ends.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use arrow_array::{ArrayRef, Decimal128Array, Float64Array, Int64Array, new_null_
 use super::accumulator::{Accumulator, Rows, any, digits, floats, other};
 use super::multiset::{Multiset, MultisetFunction};
 use super::sketch::Percentile;
-use super::statistic::Exact;
+use super::statistic::ExactMoments;
 use crate::batch::DataType;
 use crate::plan::{Aggregate, Function, Statistic};
 use crate::state::codec::Reader;
 
-/// An accumulator for an aggregate whose argument has this type: one of those that [`Function::has_retractions`] names.
+/// Creates the accumulator for an aggregate that supports retractions.
 pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn Accumulator> {
     let float = argument == Some(&DataType::Float64);
     let all_values = |choice| Box::new(Multiset::new(choice, argument));
@@ -36,7 +36,7 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             data_type: aggregate.data_type.clone(),
             sums: Vec::new(),
         }),
-        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(Exact::new(statistic, argument)),
+        (Function::Statistic(statistic), Some(argument)) if !float => Box::new(ExactMoments::new(statistic, argument)),
         (
             Function::Sum
             | Function::Avg
@@ -49,12 +49,12 @@ pub(super) fn new(aggregate: &Aggregate, argument: Option<&DataType>) -> Box<dyn
             values: Vec::new(),
         }),
         (Function::FirstValue | Function::LastValue | Function::NthValue(_), _) => {
-            unreachable!("the planner refuses {} over retractions", aggregate.function.name())
+            unreachable!("the planner rejects {} over retractions", aggregate.function.name())
         }
     }
 }
 
-/// How many rows.
+/// COUNT.
 #[derive(Debug, Default)]
 struct Count {
     counts: Vec<i64>,
@@ -94,11 +94,11 @@ impl Accumulator for Count {
     }
 }
 
-/// A sum of whole numbers or DECIMALs, exact: it is NULL of no values, and where it does not fit.
+/// Exact SUM of integers or DECIMALs. The result is NULL for an empty group and on overflow.
 #[derive(Debug)]
 struct ExactSum {
     data_type: DataType,
-    /// How many values, and their sum. It may wrap on the way: what is taken back brings it back.
+    /// The count and sum of each group. The sum may wrap, and a later retraction unwraps it.
     sums: Vec<(i64, i128)>,
 }
 
@@ -163,25 +163,25 @@ impl Accumulator for ExactSum {
     }
 }
 
-/// What is known of the DOUBLEs of a group. Those that are infinite or no numbers are counted by themselves: in a sum, one of them
-/// would stay for ever.
+/// Running statistics of a group's DOUBLEs. NaN and infinities are counted separately, because they could not be
+/// subtracted from a sum.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct Known {
+struct FloatStats {
     count: i64,
-    /// The sum, and what was lost of it by rounding (Neumaier).
+    /// The sum and its compensation term (Neumaier).
     sum: f64,
-    lost: f64,
+    compensation: f64,
     /// The mean and the squared deviations from it (Welford).
     mean: f64,
     squares: f64,
-    /// How many are no numbers, infinite, and infinitely small.
-    strange: [i64; 3],
+    /// The numbers of NaN, positive infinity and negative infinity.
+    non_finite: [i64; 3],
 }
 
-impl Known {
+impl FloatStats {
     fn add(&mut self, value: f64) {
         let sum = self.sum + value;
-        self.lost += match self.sum.abs() >= value.abs() {
+        self.compensation += match self.sum.abs() >= value.abs() {
             true => (self.sum - sum) + value,
             false => (value - sum) + self.sum,
         };
@@ -195,24 +195,24 @@ impl Known {
             } else {
                 1 + usize::from(value < 0.0)
             };
-            self.strange[kind] += sign;
+            self.non_finite[kind] += sign;
             return;
         }
         self.add(value * sign as f64);
         let before = value - self.mean;
         self.count += sign;
         if self.count == 0 {
-            // What was lost by rounding goes with the last value.
-            (self.sum, self.lost, self.mean, self.squares) = (0.0, 0.0, 0.0, 0.0);
+            // Discard the accumulated rounding error with the last value.
+            (self.sum, self.compensation, self.mean, self.squares) = (0.0, 0.0, 0.0, 0.0);
             return;
         }
         self.mean += sign as f64 * before / self.count as f64;
         self.squares += sign as f64 * before * (value - self.mean);
     }
 
-    /// A statistic, or without one the sum.
+    /// Computes `statistic`, or the sum if it is `None`.
     fn result(&self, statistic: Option<Statistic>) -> Option<f64> {
-        let [nans, infinite, small] = self.strange;
+        let [nans, infinite, small] = self.non_finite;
         let all = self.count + nans + infinite + small;
         let divisor = statistic.map_or(all, |statistic| statistic.divisor(all));
         if divisor <= 0 {
@@ -223,7 +223,7 @@ impl Known {
             return Some(f64::NAN);
         }
         let sum = match (infinite, small) {
-            (0, 0) => self.sum + self.lost,
+            (0, 0) => self.sum + self.compensation,
             (0, _) => f64::NEG_INFINITY,
             _ => f64::INFINITY,
         };
@@ -235,18 +235,18 @@ impl Known {
     }
 }
 
-/// The sum or a statistic of DOUBLEs.
+/// SUM or a statistic of DOUBLEs.
 #[derive(Debug)]
 struct Moments {
     statistic: Option<Statistic>,
-    values: Vec<Known>,
+    values: Vec<FloatStats>,
 }
 
 impl Accumulator for Moments {
     any!();
 
     fn resize(&mut self, groups: usize) {
-        self.values.resize(groups, Known::default());
+        self.values.resize(groups, FloatStats::default());
     }
 
     fn update(&mut self, slots: &[u32], rows: &Rows<'_>) {
@@ -258,7 +258,7 @@ impl Accumulator for Moments {
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
         let more = other::<Moments>(accumulator).values[from];
         let known = &mut self.values[slot];
-        for (count, more) in known.strange.iter_mut().zip(more.strange) {
+        for (count, more) in known.non_finite.iter_mut().zip(more.non_finite) {
             *count += more;
         }
         let all = known.count + more.count;
@@ -266,7 +266,7 @@ impl Accumulator for Moments {
             return;
         }
         known.add(more.sum);
-        known.lost += more.lost;
+        known.compensation += more.compensation;
         let apart = more.mean - known.mean;
         known.squares += more.squares + apart * apart * (known.count as f64 * more.count as f64 / all as f64);
         known.mean += apart * (more.count as f64 / all as f64);
@@ -283,10 +283,10 @@ impl Accumulator for Moments {
     fn put(&self, slot: usize, bytes: &mut Vec<u8>) {
         let known = &self.values[slot];
         bytes.extend_from_slice(&known.count.to_le_bytes());
-        for number in [known.sum, known.lost, known.mean, known.squares] {
+        for number in [known.sum, known.compensation, known.mean, known.squares] {
             bytes.extend_from_slice(&number.to_bits().to_le_bytes());
         }
-        for count in known.strange {
+        for count in known.non_finite {
             bytes.extend_from_slice(&count.to_le_bytes());
         }
     }
@@ -294,20 +294,20 @@ impl Accumulator for Moments {
     fn get(&mut self, slot: usize, reader: &mut Reader<'_>) -> Option<()> {
         let count = reader.i64()?;
         let mut number = || reader.u64().map(f64::from_bits);
-        let (sum, lost, mean, squares) = (number()?, number()?, number()?, number()?);
-        self.values[slot] = Known {
+        let (sum, compensation, mean, squares) = (number()?, number()?, number()?, number()?);
+        self.values[slot] = FloatStats {
             count,
             sum,
-            lost,
+            compensation,
             mean,
             squares,
-            strange: [reader.i64()?, reader.i64()?, reader.i64()?],
+            non_finite: [reader.i64()?, reader.i64()?, reader.i64()?],
         };
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.values.capacity() * size_of::<Known>()
+        self.values.capacity() * size_of::<FloatStats>()
     }
 }
 
@@ -318,7 +318,7 @@ mod tests {
 
     use super::*;
 
-    /// The results for one group, after each of the steps.
+    /// The result of one group after each step.
     fn results(function: Function, distinct: bool, steps: &[(f64, i8)]) -> Vec<Option<f64>> {
         let data_type = match function {
             Function::Count => DataType::Int64,
@@ -342,7 +342,7 @@ mod tests {
                 operations: &[operation],
             };
             accumulator.update(&[0], &rows);
-            // What is written down is read again.
+            // Round-trip the state through serialization.
             let mut bytes = Vec::new();
             accumulator.put(0, &mut bytes);
             let mut reader = Reader(&bytes);
@@ -393,7 +393,7 @@ mod tests {
             &[(1.0, 1), (3.0, 1), (3.0, -1), (3.0, 1)],
         );
         assert_eq!(deviations, [None, Some(2.0_f64.sqrt()), None, Some(2.0_f64.sqrt())]);
-        // A sum that does not fit in between is right in the end.
+        // The sum is right in the end, although a double cannot represent it in between.
         let sums = results(Function::Sum, false, &[(1e20, 1), (1.0, 1), (1e20, -1)]);
         assert_eq!(sums, [Some(1e20), Some(1e20), Some(1.0)]);
     }

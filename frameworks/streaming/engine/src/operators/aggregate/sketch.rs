@@ -1,7 +1,7 @@
-//! Counts values in buckets that grow by a fixed ratio, so that a percentile is right to within 1 % of its value.
+//! Approximate percentiles. Logarithmic buckets bound the relative error to 1 %.
 //!
-//! The idea is DDSketch's (Masson, Rim, Lee: "DDSketch: A Fast and Fully-Mergeable Quantile Sketch with Relative-Error
-//! Guarantees", VLDB 2019): sketches of parts merge to the sketch of the whole, whatever the order.
+//! This is DDSketch (Masson, Rim, Lee: "DDSketch: A Fast and Fully-Mergeable Quantile Sketch with Relative-Error
+//! Guarantees", VLDB 2019). Sketches merge exactly, in any order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::state::codec::Reader;
 
 /// The ratio of the bounds of a bucket: (1 + a) / (1 - a) with a = 1 %.
 const RATIO: f64 = 1.01 / 0.99;
-/// What is nearer to zero counts as zero.
+/// Smaller magnitudes count as zero.
 const LEAST: f64 = 1e-9;
 
-/// The values of one group.
+/// The histogram of one group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Sketch {
-    /// By bucket: negative values are below zero, and the zero bucket is apart.
+    /// Counts by (sign, index). Zero has its own bucket.
     buckets: BTreeMap<(i8, i32), u64>,
     count: u64,
 }
 
 impl Sketch {
-    /// Adds a value, or with a negative sign retracts it. NaN does not count.
+    /// Adds a value, or retracts it if `sign` is negative. Ignores NaN.
     pub(super) fn add(&mut self, value: f64, sign: i64) {
         if value.is_nan() {
             return;
@@ -47,7 +47,7 @@ impl Sketch {
         self.count += other.count;
     }
 
-    /// The value below which `fraction` of the values lies; none without values.
+    /// The quantile at `fraction`, or `None` if the sketch is empty.
     pub(super) fn value_at(&self, fraction: f64) -> Option<f64> {
         let last = self.count.checked_sub(1)?;
         let rank = (fraction.clamp(0.0, 1.0) * last as f64).round() as u64;
@@ -86,7 +86,7 @@ impl Sketch {
     }
 }
 
-/// Buckets in the order of their values.
+/// The bucket of a value. Buckets sort like their values.
 fn bucket(value: f64) -> (i8, i32) {
     if value.abs() < LEAST {
         return (0, 0);
@@ -100,7 +100,7 @@ fn middle((sign, index): (i8, i32)) -> f64 {
     f64::from(sign) * 2.0 * RATIO.powi(index) / (1.0 + RATIO)
 }
 
-/// About the value below which a fraction of the values lies.
+/// The accumulator of approximate percentiles.
 #[derive(Debug)]
 pub(super) struct Percentile {
     fraction: f64,

@@ -1,6 +1,6 @@
-//! Windows of a fixed size, cut into slices: the longest spans of time that lie in the same windows throughout.
+//! Window slicing. A slice is the longest time span whose rows all belong to the same tumbling or hopping windows.
 //!
-//! A row is counted once, in its slice; a window is made of its slices when it is given out.
+//! Each row is aggregated once, in its slice. A window merges its slices when it fires.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use arrow_select::take::take_record_batch;
 
 use crate::batch::EventTime;
 
-/// How windows of a fixed size lie in time.
+/// The geometry of fixed-size windows and their slices, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slices {
     size: i64,
@@ -20,8 +20,8 @@ pub(crate) struct Slices {
     slice: i64,
 }
 
-fn divisor(a: i64, b: i64) -> i64 {
-    if b == 0 { a } else { divisor(b, a % b) }
+fn gcd(a: i64, b: i64) -> i64 {
+    if b == 0 { a } else { gcd(b, a % b) }
 }
 
 impl Slices {
@@ -39,17 +39,17 @@ impl Slices {
             size,
             slide,
             offset: 0,
-            slice: divisor(size, slide),
+            slice: gcd(size, slide),
         }
     }
 
-    /// The start of the slice in which a moment lies.
+    /// The start of the slice that contains `time`.
     #[inline]
     pub(crate) fn slice_of(&self, time: EventTime) -> i64 {
         time.saturating_sub(time.saturating_sub(self.offset).rem_euclid(self.slice))
     }
 
-    /// The rows of a batch by the slice in which their time lies. A row without a time lies in none.
+    /// Splits a batch by the slice of its `time` column. Rows with a NULL time get `None`.
     pub(crate) fn split(&self, batch: RecordBatch, time: usize) -> Vec<(Option<i64>, RecordBatch)> {
         let times = batch.column(time).as_primitive::<TimestampMillisecondType>();
         if times.null_count() == 0 {
@@ -69,11 +69,11 @@ impl Slices {
             let slice = time.map(|time| self.slice_of(time));
             rows.entry(slice).or_default().push(row as u32);
         }
-        let part = |rows| take_record_batch(&batch, &UInt32Array::from(rows)).expect("the rows are of this batch");
+        let part =
+            |rows| take_record_batch(&batch, &UInt32Array::from(rows)).expect("the indices are within the batch");
         rows.into_iter().map(|(slice, rows)| (slice, part(rows))).collect()
     }
 
-    /// The end of a slice.
     pub(crate) fn end_of_slice(&self, slice: i64) -> i64 {
         slice.saturating_add(self.slice)
     }
@@ -82,11 +82,11 @@ impl Slices {
         window.saturating_add(self.size)
     }
 
-    /// The starts of the windows in which a slice lies, in order. Where windows have gaps there may be none.
+    /// The starts of the windows that contain a slice, in order. Empty if the slice lies in a gap between windows.
     pub(crate) fn windows_of(&self, slice: i64) -> impl Iterator<Item = i64> + use<> {
         let Slices { size, slide, .. } = *self;
         let last = slice.saturating_sub(slice.saturating_sub(self.offset).rem_euclid(slide));
-        // The first start behind `slice - size`.
+        // The first window starts after `slice - size`.
         let count = (last.saturating_sub(slice).saturating_add(size) + slide - 1)
             .div_euclid(slide)
             .max(0);
@@ -99,8 +99,8 @@ impl Slices {
         (0..size / slice).map(move |place| window.saturating_add(place * slice))
     }
 
-    /// Whether each window is one slice.
-    pub(crate) fn is_one(&self) -> bool {
+    /// Returns true if each window consists of one slice.
+    pub(crate) fn has_one_slice_per_window(&self) -> bool {
         self.slice == self.size
     }
 }

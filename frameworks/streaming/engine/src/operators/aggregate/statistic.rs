@@ -10,7 +10,7 @@ use crate::batch::DataType;
 use crate::plan::Statistic;
 use crate::state::codec::Reader;
 
-/// What the digits of a type are divided by: ten to the power of its scale.
+/// Ten to the power of the type's scale.
 pub(super) fn unit_of(data_type: &DataType) -> i256 {
     match data_type {
         DataType::Decimal128(_, scale) => i256::from(10).wrapping_pow(scale.unsigned_abs().into()),
@@ -18,7 +18,7 @@ pub(super) fn unit_of(data_type: &DataType) -> i256 {
     }
 }
 
-/// The DOUBLE that is nearest to a fraction. Both parts are below 2^254, and the denominator is positive.
+/// The DOUBLE nearest to a fraction. Both parts are below 2^254, and the denominator is positive.
 pub(super) fn ratio(numerator: i256, denominator: i256) -> f64 {
     let (mut rest, mut divisor) = (numerator.wrapping_abs(), denominator);
     if rest.max(divisor) <= i256::from(1_i64 << f64::MANTISSA_DIGITS) || rest == i256::ZERO {
@@ -40,11 +40,12 @@ pub(super) fn ratio(numerator: i256, denominator: i256) -> f64 {
     if numerator.is_negative() { -magnitude } else { magnitude }
 }
 
-/// Count, sum and sum of squares of whole numbers or DECIMALs. The order of rows does not matter, and they can be retracted.
+/// Exact count, sum and sum of squares of integers or DECIMALs. It is independent of row order, and supports
+/// retractions.
 ///
-/// State of a group: count i64 · sum i256 · but for the mean, sum of squares i256.
+/// The stored state of a group is the count (i64), the sum (i256) and, except for the mean, the sum of squares (i256).
 #[derive(Debug)]
-pub(super) struct Exact {
+pub(super) struct ExactMoments {
     statistic: Statistic,
     unit: i256,
     sums: Vec<(i64, i256)>,
@@ -52,9 +53,9 @@ pub(super) struct Exact {
     squares: Vec<i256>,
 }
 
-impl Exact {
-    pub(super) fn new(statistic: Statistic, argument: &DataType) -> Exact {
-        Exact {
+impl ExactMoments {
+    pub(super) fn new(statistic: Statistic, argument: &DataType) -> ExactMoments {
+        ExactMoments {
             statistic,
             unit: unit_of(argument),
             sums: Vec::new(),
@@ -85,7 +86,7 @@ impl Exact {
     }
 }
 
-impl Accumulator for Exact {
+impl Accumulator for ExactMoments {
     any!();
 
     fn resize(&mut self, groups: usize) {
@@ -106,7 +107,7 @@ impl Accumulator for Exact {
     }
 
     fn merge(&mut self, slot: usize, accumulator: &dyn Accumulator, from: usize) {
-        let theirs = other::<Exact>(accumulator);
+        let theirs = other::<ExactMoments>(accumulator);
         let (count, sum) = theirs.sums[from];
         self.add(slot, count, sum, || theirs.squares[from]);
     }

@@ -1,8 +1,10 @@
-//! Groups rows by keys alone, and gives out at the end of each epoch what has changed: the row that a group had and the one that it
-//! has. What happens to a group within an epoch makes one change, or none.
+//! GROUP BY without a window, which emits a changelog. At the end of each epoch, it retracts the old row and inserts
+//! the new row of every group whose result changed.
+//!
+//! The stored state is:
 //!
 //! ```text
-//! common block of a part: 1 u8                                   a part of a version that answered at the end has another length
+//! common block: format version u8 (1)                                   a part of a version that answered at the end has another length
 //! block of a key group:   key · touched u32 · what is computed   for each group; touched is 0 for one that has gone, without more
 //! ```
 
@@ -21,50 +23,50 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::compare::distinct;
 use crate::key;
 use crate::operator::{Combiner, Fault, Operator, Output};
-use crate::operators::expiry::{Expiry, GONE, UNKNOWN};
+use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::plan::{Aggregate, Function};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
-/// So many groups are given out before others have their turn.
+/// The number of groups to emit before yielding to other operators.
 const PART_GROUPS: usize = 16 * ROWS_MAX;
-/// So many groups must have gone for it to be worth while to forget them.
-const GONE_MIN: usize = 4 * ROWS_MAX;
+/// The minimum number of deleted groups for a compaction.
+const COMPACTION_MIN: usize = 4 * ROWS_MAX;
 
-/// Groups that have changed in this epoch, and what was given out of them before; nothing for those that were not there.
+/// Groups that changed in this epoch, with their previous results. `before` is `None` for new groups.
 #[derive(Debug)]
-struct Noted {
+struct ChangedGroups {
     slots: Vec<u32>,
     before: Option<Vec<ArrayRef>>,
 }
 
-/// The operator.
+/// Aggregates by key, and emits the changed results at the end of each epoch.
 #[derive(Debug)]
 pub struct UpdatingAggregate {
     shape: Shape,
     schema: SchemaRef,
-    /// The column that says what happened to the rows that come in.
+    /// The operation column, if the input is a changelog.
     operation: Option<usize>,
-    /// Whether all rows are one group, which is there though none comes.
+    /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_all: bool,
     owns_all: bool,
     pane: Pane,
     blank: Vec<u8>,
-    noted: Vec<Noted>,
-    /// Nothing was given out of the groups that were taken over.
-    unsaid: bool,
+    noted: Vec<ChangedGroups>,
+    /// True if the restored groups were never emitted, because an older version emitted only at the end of the input.
+    has_unemitted: bool,
     expiry: Option<Expiry>,
-    /// When groups were touched last, where they expire.
+    /// The last update time of each group, if the state has a TTL.
     touched: Vec<u32>,
     gone: usize,
     hashes: Vec<u64>,
 }
 
 impl UpdatingAggregate {
-    /// An operator that gives out rows of `schema` (keys, aggregates, what happened) for rows of `input`. Groups without rows for
-    /// `ttl_ms` are forgotten.
+    /// Creates the operator. `schema` has the keys, the aggregates and the operation column. Groups expire `ttl_ms`
+    /// after their last row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -80,7 +82,7 @@ impl UpdatingAggregate {
             .map(|aggregate| (aggregate.clone(), aggregate.argument.map(data_type)))
             .collect();
         if operation.is_some() {
-            // Whether a group is there is for the number of its rows to say.
+            // A hidden COUNT(*) shows when a group becomes empty.
             let count = Aggregate {
                 function: Function::Count,
                 argument: None,
@@ -105,7 +107,7 @@ impl UpdatingAggregate {
             is_all,
             owns_all: false,
             noted: Vec::new(),
-            unsaid: false,
+            has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             touched: Vec::new(),
             gone: 0,
@@ -113,64 +115,64 @@ impl UpdatingAggregate {
         }
     }
 
-    /// Notes what was given out of the groups that rows have come for, unless that was done in this epoch. There were `known` groups
-    /// before them.
-    fn note(&mut self, known: usize) {
+    /// Saves the previous results of the groups that the current batch changes first in this epoch. `known` is the
+    /// number of groups before the batch.
+    fn save_previous(&mut self, known: usize) {
         let mut changed = Vec::new();
         self.pane.mark_new(&mut changed);
         let is_known = |slot: &u32| {
-            let is_gone = self.touched.get(*slot as usize) == Some(&GONE);
+            let is_gone = self.touched.get(*slot as usize) == Some(&DELETED);
             (*slot as usize) < known && !is_gone
         };
         let (before, new): (Vec<u32>, Vec<u32>) = changed.iter().partition(|slot| is_known(slot));
         if let Some(expiry) = &self.expiry {
-            self.touched.resize(self.pane.groups.len(), GONE);
+            self.touched.resize(self.pane.groups.len(), DELETED);
             let now = expiry.now();
             changed.iter().for_each(|&slot| self.touched[slot as usize] = now);
         }
-        self.note_given(before);
+        self.save_results(before);
         if !new.is_empty() {
-            self.noted.push(Noted {
+            self.noted.push(ChangedGroups {
                 slots: new,
                 before: None,
             });
         }
     }
 
-    /// Notes what groups are before they change.
-    fn note_given(&mut self, slots: Vec<u32>) {
+    /// Saves the current results of `slots`, before they change.
+    fn save_results(&mut self, slots: Vec<u32>) {
         if !slots.is_empty() {
             let before = Some(self.pane.results(&slots).collect());
-            self.noted.push(Noted { slots, before });
+            self.noted.push(ChangedGroups { slots, before });
         }
     }
 
-    /// Forgets the groups that had no rows for long.
+    /// Deletes the groups whose TTL has passed.
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.over() else { return };
+        let Some(over) = expiry.cutoff() else { return };
         let now = expiry.now();
         let mut old = Vec::new();
         for (slot, touched) in (0..).zip(&mut self.touched) {
             match *touched {
                 UNKNOWN => *touched = now,
-                GONE => {}
+                DELETED => {}
                 at if at <= over => old.push(slot),
                 _ => {}
             }
         }
         for slots in old.chunks(ROWS_MAX) {
-            self.note_given(slots.to_vec());
+            self.save_results(slots.to_vec());
             self.pane.mark_all(slots);
             for &slot in slots {
-                self.touched[slot as usize] = GONE;
+                self.touched[slot as usize] = DELETED;
                 self.pane.reset(slot, &self.blank);
             }
         }
     }
 
-    /// Whether groups with these results are there.
-    fn are_there(&self, results: &[ArrayRef], rows: usize) -> Option<BooleanArray> {
+    /// Returns which groups are not empty, or `None` if groups cannot become empty.
+    fn non_empty(&self, results: &[ArrayRef], rows: usize) -> Option<BooleanArray> {
         if self.is_all || self.operation.is_none() {
             return None;
         }
@@ -178,13 +180,13 @@ impl UpdatingAggregate {
         Some((0..rows).map(|row| Some(counts[row] > 0)).collect())
     }
 
-    /// Gives out what has changed of some groups.
-    fn give(&mut self, noted: &Noted, output: &mut Output) -> Result<(), Fault> {
+    /// Emits the changelog rows for `noted`.
+    fn give(&mut self, noted: &ChangedGroups, output: &mut Output) -> Result<(), Fault> {
         let slots = &noted.slots;
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
-        let is_there = self.are_there(&after, slots.len());
+        let is_there = self.non_empty(&after, slots.len());
         let is_there = |row: usize| {
-            self.touched.get(slots[row] as usize) != Some(&GONE)
+            self.touched.get(slots[row] as usize) != Some(&DELETED)
                 && is_there.as_ref().is_none_or(|there| there.value(row))
         };
         let visible = self.schema.fields().len() - 1 - self.shape.keys.len();
@@ -200,7 +202,7 @@ impl UpdatingAggregate {
                 .filter(|row| is_there(*row))
                 .for_each(|row| add(0, row, INSERT)),
             Some(before) => {
-                let was_there = self.are_there(before, slots.len());
+                let was_there = self.non_empty(before, slots.len());
                 let differs = differing(&before[..visible], &after[..visible], slots.len())?;
                 for row in 0..slots.len() {
                     let was = was_there.as_ref().is_none_or(|there| there.value(row));
@@ -234,22 +236,22 @@ impl UpdatingAggregate {
         }
         self.gone += gone.len();
         if self.operation.is_some() {
-            // Nothing is left of what was lost by rounding.
+            // Discard accumulated rounding errors.
             gone.iter().for_each(|&slot| self.pane.reset(slot, &self.blank));
         }
         Ok(())
     }
 
-    /// Forgets the keys of groups that have gone, when these are the most. Nothing may have changed since the last snapshot.
-    fn tidy(&mut self) {
-        if self.gone < GONE_MIN || self.gone * 2 < self.pane.groups.len() {
+    /// Drops the keys of deleted groups once they are the majority. Call only directly after a snapshot.
+    fn compact(&mut self) {
+        if self.gone < COMPACTION_MIN || self.gone * 2 < self.pane.groups.len() {
             return;
         }
         let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
         let mut left = Vec::new();
         for slots in all.chunks(ROWS_MAX) {
-            let there = self.written(slots);
-            left.extend(slots.iter().zip(there).filter(|(_, touched)| *touched != GONE));
+            let there = self.update_times(slots);
+            left.extend(slots.iter().zip(there).filter(|(_, touched)| *touched != DELETED));
         }
         let mut pane = Pane::new(&self.shape);
         pane.merge(&self.pane, left.iter().map(|(slot, _)| **slot as usize));
@@ -260,15 +262,15 @@ impl UpdatingAggregate {
         self.gone = 0;
     }
 
-    /// What is written down of when groups were touched.
-    fn written(&self, slots: &[u32]) -> Vec<u32> {
+    /// The update times to store for `slots`; [`DELETED`] for deleted groups.
+    fn update_times(&self, slots: &[u32]) -> Vec<u32> {
         let results: Vec<ArrayRef> = match self.operation {
             Some(_) => self.pane.results(slots).collect(),
             None => Vec::new(),
         };
-        let there = self.are_there(&results, slots.len());
+        let there = self.non_empty(&results, slots.len());
         let touched = |(row, slot): (usize, &u32)| match &there {
-            Some(there) if !there.value(row) => GONE,
+            Some(there) if !there.value(row) => DELETED,
             _ => self.touched.get(*slot as usize).copied().unwrap_or(UNKNOWN),
         };
         slots.iter().enumerate().map(touched).collect()
@@ -277,18 +279,18 @@ impl UpdatingAggregate {
     fn get(&mut self, block: &[u8], is_old: bool) -> Option<()> {
         let mut reader = Reader(block);
         if is_old {
-            // The slice of time, of which there was one.
+            // Skip the start of the only slice.
             reader.i64()?;
         }
         while !reader.is_empty() {
             let slot = self.pane.get_key(&mut reader)?;
             let touched = if is_old { UNKNOWN } else { reader.u32()? };
             if self.expiry.is_some() {
-                self.touched.resize(self.pane.groups.len(), GONE);
+                self.touched.resize(self.pane.groups.len(), DELETED);
                 self.touched[slot as usize] = touched;
             }
             match touched {
-                GONE => self.pane.reset(slot, &self.blank),
+                DELETED => self.pane.reset(slot, &self.blank),
                 _ => self.pane.get_accumulators(slot as usize, &mut reader)?,
             }
         }
@@ -296,7 +298,7 @@ impl UpdatingAggregate {
     }
 }
 
-/// Which rows of some columns are not the same as those of others.
+/// Returns, for each row, whether it differs between two sets of columns.
 fn differing(one: &[ArrayRef], other: &[ArrayRef], rows: usize) -> Result<Vec<bool>, Fault> {
     let mut differs = vec![false; rows];
     for (one, other) in one.iter().zip(other) {
@@ -327,7 +329,7 @@ impl Operator for UpdatingAggregate {
             let keys: Vec<usize> = (0..count).collect();
             key::hashes(&batch, &keys, &mut self.hashes);
             self.pane.find(&batch.columns()[..count], &self.hashes);
-            self.note(known);
+            self.save_previous(known);
             let partials = batch.column(count + 1).as_binary();
             return self
                 .pane
@@ -338,7 +340,7 @@ impl Operator for UpdatingAggregate {
         let column = |&key: &usize| batch.column(key).clone();
         let keys: Vec<ArrayRef> = self.shape.keys.iter().map(column).collect();
         self.pane.find(&keys, &self.hashes);
-        self.note(known);
+        self.save_previous(known);
         let operations = self
             .operation
             .map(|column| batch.column(column).as_primitive::<Int8Type>());
@@ -359,12 +361,12 @@ impl Operator for UpdatingAggregate {
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
         if self.is_all && self.owns_all && self.pane.groups.len() == 0 {
             self.pane.find(&[], &[0]);
-            self.note(0);
+            self.save_previous(0);
         }
         self.expire();
-        if std::mem::take(&mut self.unsaid) {
+        if std::mem::take(&mut self.has_unemitted) {
             let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
-            let noted = |slots: &[u32]| Noted {
+            let noted = |slots: &[u32]| ChangedGroups {
                 slots: slots.to_vec(),
                 before: None,
             };
@@ -403,27 +405,29 @@ impl Operator for UpdatingAggregate {
         writer.for_owners(|bytes| bytes.push(FORMAT));
         for slots in slots.chunk_by(|(one, _), (other, _)| one == other) {
             let of_group: Vec<u32> = slots.iter().map(|(_, slot)| *slot).collect();
-            let touched = self.written(&of_group);
+            let touched = self.update_times(&of_group);
             writer.block(slots[0].0, |bytes| {
                 for (slot, touched) in of_group.into_iter().zip(touched) {
                     self.pane.groups.put(slot as usize, bytes);
                     bytes.extend_from_slice(&touched.to_le_bytes());
-                    if touched != GONE {
+                    if touched != DELETED {
                         self.pane.put_accumulators(slot, bytes);
                     }
                 }
             });
         }
-        self.tidy();
+        self.compact();
         Ok(())
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         let is_old = part.common.iter().any(|block| block.len() != 1);
         if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
-            return Err(Fault("its snapshot is of a later version".to_owned()));
+            return Err(Fault(
+                "failed to restore state: the snapshot was written by a newer version".to_owned(),
+            ));
         }
-        self.unsaid |= is_old;
+        self.has_unemitted |= is_old;
         for (_, block) in &part.blocks {
             self.get(block, is_old).ok_or_else(corrupt_state)?;
         }

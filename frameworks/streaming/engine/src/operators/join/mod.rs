@@ -1,11 +1,11 @@
-//! Joins: pairs the rows of two streams, or of a stream and a table.
+//! Join operators, between two streams or a stream and a table.
 //!
-//! Rows stay in the batches in which they came, and are found by the hash of their key ([`kept`]). Pairs are made and
-//! tested many at a time ([`pairs`]). A key with a NULL in it equals none.
+//! Rows stay in their input batches, and are indexed by the hash of their key ([`buffer`]). Candidate pairs are built and
+//! tested in batches ([`probe`]). A key that contains NULL matches nothing.
 
-mod kept;
-mod pairs;
-mod sides;
+mod buffer;
+mod changelog_side;
+mod probe;
 pub mod stream;
 pub mod table;
 #[cfg(test)]
@@ -18,29 +18,29 @@ use crate::batch::SchemaRef;
 use crate::expr::Expr;
 use crate::plan::JoinKind;
 
-/// What every join of two streams is told.
+/// The parameters that all two-stream joins share.
 #[derive(Debug, Clone)]
 pub struct Shape {
     /// The schemas of the left and the right input.
     pub inputs: [SchemaRef; 2],
-    /// What comes out: the left columns, then the right ones.
+    /// The output schema: the left columns, then the right ones.
     pub schema: SchemaRef,
-    /// The columns of the keys, as many on each side.
+    /// The key columns of each side, equal in number.
     pub keys: [Vec<usize>; 2],
-    /// What happens to rows without a partner.
+    /// Inner, left, right or full join.
     pub outer: JoinKind,
-    /// What must also be TRUE, over the output's columns.
+    /// An additional join condition over the output columns.
     pub condition: Option<Expr>,
 }
 
 impl Shape {
-    fn pairs(&self) -> pairs::Pairs {
+    fn pairs(&self) -> probe::Matcher {
         let [left, right] = &self.inputs;
         let keys = [&*self.keys[0], &*self.keys[1]];
-        pairs::Pairs::new([left, right], self.schema.clone(), keys, self.condition.clone())
+        probe::Matcher::new([left, right], self.schema.clone(), keys, self.condition.clone())
     }
 
-    /// Whether rows of a side are given out that have no partner.
+    /// Returns true if the unmatched rows of `side` are emitted.
     fn is_outer(&self, side: usize) -> bool {
         self.outer.is_outer(side)
     }

@@ -15,8 +15,8 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 
 use super::Shape;
-use super::kept::Kept;
-use super::pairs::{LEFT, Pairs, Seekers, has_only_hash, split, split_nulls};
+use super::buffer::JoinBuffer;
+use super::probe::{LEFT, Matcher, ProbeBatch, has_only_hash, split, split_nulls};
 use crate::batch::{BEGINNING, END, EventTime, ROWS_MAX};
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Operator, Output};
@@ -40,7 +40,7 @@ pub struct Near {
 /// Pairs rows as they come.
 #[derive(Debug)]
 pub struct StreamJoin {
-    pairs: Pairs,
+    pairs: Matcher,
     sides: [Side; 2],
     /// The inputs whose end makes it needless to keep the rows of the other.
     bounded: [bool; 2],
@@ -61,7 +61,7 @@ struct Side {
     near: Option<(usize, i64, i64)>,
     outer: bool,
     codec: RowCodec,
-    kept: Kept,
+    kept: JoinBuffer,
     /// The rows that were read by the group and number under which they were written down, for an outer side.
     read: HashMap<(KeyGroup, u32), u32>,
 }
@@ -81,14 +81,14 @@ impl Side {
         });
         let keys = shape.keys[side].clone();
         let outer = shape.is_outer(side);
-        let reach_ms = near.map_or(EventTime::MAX, |(_, _, most)| most);
+        let retention_ms = near.map_or(EventTime::MAX, |(_, _, most)| most);
         Side {
             needed: keys.iter().copied().chain(near.map(|(time, ..)| time)).collect(),
             keys,
             near,
             outer,
             codec: RowCodec::new(&shape.inputs[side]),
-            kept: Kept::new(reach_ms, outer),
+            kept: JoinBuffer::new(retention_ms, outer),
             read: HashMap::new(),
         }
     }
@@ -163,9 +163,9 @@ impl StreamJoin {
     /// Emits the rows of an outer side that expire at a watermark without a partner.
     fn give_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
         let kept = &mut self.sides[port].kept;
-        for rows in kept.take_alone(watermark).chunks(ROWS_MAX) {
+        for rows in kept.take_unmatched(watermark).chunks(ROWS_MAX) {
             let columns = kept.columns(rows.iter().copied());
-            self.pairs.give_alone(port, columns, rows.len(), output)?;
+            self.pairs.emit_unmatched(port, columns, rows.len(), output)?;
         }
         Ok(())
     }
@@ -197,7 +197,7 @@ impl StreamJoin {
             let alone: Vec<bool> = alone.collect();
             if alone.contains(&true) {
                 let (alone, _) = split(&batch, &alone.into())?;
-                self.give_alone(port, &alone, output)?;
+                self.emit_unmatched(port, &alone, output)?;
             }
             (_, batch) = split(&batch, &over.clone().into())?;
             retain(&mut self.hashes, &over);
@@ -218,17 +218,17 @@ impl StreamJoin {
     fn over(&self, port: usize, batch: &RecordBatch) -> Vec<bool> {
         let side = &self.sides[port];
         let times = times(side.near, batch);
-        let is_over = |(row, hash): (usize, &u64)| {
+        let is_expired = |(row, hash): (usize, &u64)| {
             let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(*hash));
             let time = times.map_or(0, |times| times[row]);
-            side.kept.is_over(time, self.watermark.max(floor))
+            side.kept.is_expired(time, self.watermark.max(floor))
         };
-        self.hashes.iter().enumerate().map(is_over).collect()
+        self.hashes.iter().enumerate().map(is_expired).collect()
     }
 
-    fn give_alone(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn emit_unmatched(&self, port: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
         self.pairs
-            .give_alone(port, rows.columns().to_vec(), rows.num_rows(), output)
+            .emit_unmatched(port, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
 
@@ -248,7 +248,7 @@ impl Operator for StreamJoin {
         self.settle()?;
         let (batch, alone) = split_nulls(batch, &self.sides[port].needed)?;
         if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
-            self.give_alone(port, &alone, output)?;
+            self.emit_unmatched(port, &alone, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -256,7 +256,7 @@ impl Operator for StreamJoin {
         let [left, right] = &mut self.sides;
         let (mine, others) = if port == LEFT { (left, right) } else { (right, left) };
         key::hashes(&batch, &mine.keys, &mut self.hashes);
-        let seekers = Seekers {
+        let probe = ProbeBatch {
             side: port,
             batch: &batch,
             hashes: &self.hashes,
@@ -266,7 +266,7 @@ impl Operator for StreamJoin {
             watermark: self.watermark,
         };
         let mut matched = vec![false; if mine.outer { batch.num_rows() } else { 0 }];
-        self.pairs.find(&seekers, &mut others.kept, &mut matched, output)?;
+        self.pairs.find(&probe, &mut others.kept, &mut matched, output)?;
         self.keep(port, batch, matched, output)
     }
 

@@ -13,7 +13,7 @@ use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
 use super::Shape;
-use super::pairs::{LEFT, Pairs, defect, split_nulls};
+use super::probe::{LEFT, Matcher, defect, split_nulls};
 use crate::batch::ROWS_MAX;
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
@@ -28,7 +28,7 @@ use crate::state::{Part, Writer};
 /// Pairs a stream, the left input, with a table, the right one.
 #[derive(Debug)]
 pub struct TableJoin {
-    pairs: Pairs,
+    pairs: Matcher,
     keys: [Vec<usize>; 2],
     outer: bool,
     /// The column of the table's rows that is TRUE for those that delete; it is no column of the table.
@@ -50,7 +50,7 @@ impl TableJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         TableJoin {
             // That keys are equal is known from the table.
-            pairs: Pairs::new(
+            pairs: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
                 [&[], &[]],
@@ -100,7 +100,7 @@ impl TableJoin {
             return match self.outer {
                 true => self
                     .pairs
-                    .give_alone(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
+                    .emit_unmatched(LEFT, batch.columns().to_vec(), batch.num_rows(), output),
                 false => Ok(()),
             };
         }

@@ -17,16 +17,16 @@ use arrow_array::{ArrayRef, Int8Array, RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 
 use super::Shape;
-use super::pairs::{LEFT, Pairs, defect, has_only_hash, split_nulls};
-use super::sides::Rows;
+use super::changelog_side::Rows;
+use super::probe::{LEFT, Matcher, defect, has_only_hash, split_nulls};
 use crate::batch::{BEGINNING, DataType, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::expiry::{Expiry, UNKNOWN};
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::restored::corrupt_state;
+use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -51,7 +51,7 @@ struct Side {
 /// The operator.
 #[derive(Debug)]
 pub struct UpdatingJoin {
-    pairs: Pairs,
+    pairs: Matcher,
     /// What comes out; it need not say what happened where nothing can be taken back.
     schema: SchemaRef,
     sides: [Side; 2],
@@ -98,7 +98,7 @@ impl UpdatingJoin {
         let types: Vec<DataType> = shape.keys[LEFT].iter().map(data_type).collect();
         UpdatingJoin {
             // That keys are equal is known from their slots.
-            pairs: Pairs::new([&inputs[0], &inputs[1]], plain, [&[], &[]], shape.condition.clone()),
+            pairs: Matcher::new([&inputs[0], &inputs[1]], plain, [&[], &[]], shape.condition.clone()),
             schema: Arc::clone(&shape.schema),
             sides: [side(0), side(1)],
             groups: Groups::new(&types),
@@ -122,7 +122,7 @@ impl UpdatingJoin {
     }
 
     /// Gives out rows of one side with NULLs for the other.
-    fn give_alone(
+    fn emit_unmatched(
         &self,
         side: usize,
         columns: Vec<ArrayRef>,
@@ -130,7 +130,7 @@ impl UpdatingJoin {
         output: &mut Output,
     ) -> Result<(), Fault> {
         let mut alone = Output::default();
-        self.pairs.give_alone(side, columns, signs.len(), &mut alone)?;
+        self.pairs.emit_unmatched(side, columns, signs.len(), &mut alone)?;
         for (_, batch) in alone.drain() {
             self.give(batch, signs.clone(), output)?;
         }
@@ -232,7 +232,7 @@ impl UpdatingJoin {
             }
             if !places.is_empty() {
                 let alone = take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(defect)?;
-                self.give_alone(side, alone.columns().to_vec(), signs, output)?;
+                self.emit_unmatched(side, alone.columns().to_vec(), signs, output)?;
             }
         }
         match numbers {
@@ -267,7 +267,7 @@ impl UpdatingJoin {
             let of_side = &self.sides[side];
             let rows = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
             let columns = of_side.format.columns(rows);
-            self.give_alone(side, columns, signs.to_vec(), output)?;
+            self.emit_unmatched(side, columns, signs.to_vec(), output)?;
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl UpdatingJoin {
         let Some(expiry) = &mut of_side.expiry else {
             return Ok(());
         };
-        let Some(over) = expiry.over() else { return Ok(()) };
+        let Some(over) = expiry.cutoff() else { return Ok(()) };
         let now = expiry.now();
         let all: Vec<u32> = of_side.rows.all().collect();
         let mut old = Vec::new();
@@ -493,7 +493,7 @@ impl Operator for UpdatingJoin {
         if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
             let (alone, operations) = changes::split(alone);
             let signs = signs(operations, alone.num_rows());
-            self.give_alone(port, alone.columns().to_vec(), signs, output)?;
+            self.emit_unmatched(port, alone.columns().to_vec(), signs, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());

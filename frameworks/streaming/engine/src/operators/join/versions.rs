@@ -19,7 +19,7 @@ use arrow_select::filter::filter_record_batch;
 use arrow_select::take::take;
 
 use super::Shape;
-use super::pairs::{LEFT, Pairs, defect};
+use super::probe::{LEFT, Matcher, defect};
 use crate::batch::{BEGINNING, DataType, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes;
 use crate::key;
@@ -42,7 +42,7 @@ type Row = Box<[u8]>;
 /// Pairs a stream, the left input, with the versions of a table, the right one.
 #[derive(Debug)]
 pub struct VersionJoin {
-    pairs: Pairs,
+    pairs: Matcher,
     stream: SchemaRef,
     formats: [RowFormat; 2],
     keys: [Vec<usize>; 2],
@@ -80,7 +80,7 @@ impl VersionJoin {
         let key = |&key: &usize| right.field(key).data_type().clone();
         let types: Vec<DataType> = shape.keys[1].iter().map(key).collect();
         VersionJoin {
-            pairs: Pairs::new(
+            pairs: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
                 [&[], &[]],

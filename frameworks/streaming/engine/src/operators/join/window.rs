@@ -12,8 +12,8 @@ use arrow_array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow_select::take::take_record_batch;
 
 use super::Shape;
-use super::kept::Kept;
-use super::pairs::{Pairs, Seekers, defect, split, split_nulls};
+use super::buffer::JoinBuffer;
+use super::probe::{Matcher, ProbeBatch, defect, split, split_nulls};
 use crate::batch::{BEGINNING, EventTime, ROWS_MAX};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
@@ -31,7 +31,7 @@ type Window = (EventTime, EventTime);
 /// Pairs rows within windows.
 #[derive(Debug)]
 pub struct WindowJoin {
-    pairs: Pairs,
+    pairs: Matcher,
     sides: [Side; 2],
     windows: BTreeMap<Window, [Rows; 2]>,
     watermark: EventTime,
@@ -146,7 +146,7 @@ impl WindowJoin {
         if count(fewer) == 0 && !self.sides[more].outer {
             return Ok(());
         }
-        let mut kept = Kept::new(EventTime::MAX, self.sides[fewer].outer);
+        let mut kept = JoinBuffer::new(EventTime::MAX, self.sides[fewer].outer);
         kept.reserve(count(fewer))?;
         for (_, batch) in rows[fewer].pile.from(0) {
             let batch = self.in_time(fewer, last, batch)?;
@@ -158,32 +158,32 @@ impl WindowJoin {
             key::hashes(&batch, &self.sides[more].routed, &mut self.hashes);
             let outer = self.sides[more].outer;
             let mut matched = vec![false; if outer { batch.num_rows() } else { 0 }];
-            let seekers = Seekers {
+            let probe = ProbeBatch {
                 side: more,
                 batch: &batch,
                 hashes: &self.hashes,
                 near: None,
                 watermark: BEGINNING,
             };
-            self.pairs.find(&seekers, &mut kept, &mut matched, output)?;
+            self.pairs.find(&probe, &mut kept, &mut matched, output)?;
             if outer {
                 let (_, alone) = split(&batch, &BooleanArray::from(matched))?;
-                self.give_alone(more, &alone, output)?;
+                self.emit_unmatched(more, &alone, output)?;
             }
         }
         if self.sides[fewer].outer {
             let alone: Vec<u32> = kept.rows().filter(|&row| !kept.is_matched(row)).collect();
             for rows in alone.chunks(ROWS_MAX) {
                 let columns = kept.columns(rows.iter().copied());
-                self.pairs.give_alone(fewer, columns, rows.len(), output)?;
+                self.pairs.emit_unmatched(fewer, columns, rows.len(), output)?;
             }
         }
         Ok(())
     }
 
-    fn give_alone(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
+    fn emit_unmatched(&self, side: usize, rows: &RecordBatch, output: &mut Output) -> Result<(), Fault> {
         self.pairs
-            .give_alone(side, rows.columns().to_vec(), rows.num_rows(), output)
+            .emit_unmatched(side, rows.columns().to_vec(), rows.num_rows(), output)
     }
 }
 
@@ -200,7 +200,7 @@ impl Operator for WindowJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let (batch, alone) = split_nulls(batch, &self.sides[port].needed)?;
         if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
-            self.give_alone(port, &alone, output)?;
+            self.emit_unmatched(port, &alone, output)?;
         }
         self.by_window(port, batch, output)
     }

@@ -176,7 +176,8 @@ impl SessionAggregate {
             return;
         }
         let before = std::mem::replace(&mut self.groups, Groups::new(&self.key_types));
-        self.open.renumber_keys(|key| self.groups.adopt(&before, key as usize));
+        self.open
+            .renumber_keys(|key| self.groups.insert_from(&before, key as usize));
     }
 
     fn put(&self, key: u32, bytes: &mut Vec<u8>) {

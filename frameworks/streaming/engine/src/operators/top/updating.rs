@@ -18,10 +18,10 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
-use crate::operators::expiry::{Expiry, GONE, UNKNOWN};
 use crate::operators::groups::{Groups, RowFormat};
 use crate::operators::latest::Latest;
 use crate::operators::restored::corrupt_state;
+use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -137,7 +137,7 @@ impl UpdatingTop {
             self.changed.resize(partitions, false);
             self.kept.resize(partitions);
             if self.expiry.is_some() {
-                self.touched.resize(partitions, GONE);
+                self.touched.resize(partitions, DELETED);
             }
         }
     }
@@ -164,13 +164,13 @@ impl UpdatingTop {
 
     fn expire(&mut self) {
         let Some(expiry) = &mut self.expiry else { return };
-        let Some(over) = expiry.over() else { return };
+        let Some(over) = expiry.cutoff() else { return };
         let now = expiry.now();
         for slot in 0..self.touched.len() {
             match self.touched[slot] {
                 UNKNOWN => self.touched[slot] = now,
-                at if at != GONE && at <= over => {
-                    self.touched[slot] = GONE;
+                at if at != DELETED && at <= over => {
+                    self.touched[slot] = DELETED;
                     self.note(slot as u32);
                     self.kept.replace(slot, None);
                 }

@@ -1,53 +1,54 @@
-//! The rows of one side of a join that may be taken back, found by the slot of their key, and where that is needed by themselves.
+//! The state of one side of a changelog join. Rows are indexed by the slot of their key and, if they can be retracted,
+//! by their content.
 
 use hashbrown::HashTable;
 
 use crate::key;
-use crate::operators::expiry::GONE;
+use crate::operators::ttl::DELETED;
 
-/// No row.
+/// The end of a list.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// A row, with how often it is there. Within an epoch that may be less than not at all.
+/// A row with its multiplicity, which can be negative within an epoch.
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) bytes: Box<[u8]>,
     pub(super) slot: u32,
     pub(super) count: i32,
-    /// How many partners it has, where rows without one are given out.
+    /// The number of matching rows, for an outer side.
     pub(super) partners: i64,
-    /// When it came.
+    /// The arrival time, for the TTL.
     pub(super) since: u32,
     before: u32,
     next: u32,
 }
 
-/// The rows of one side. A number of a row that has gone is given again.
+/// The rows of one side, in a doubly linked list for each key. Numbers of removed rows are reused.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     rows: Vec<Row>,
     free: Vec<u32>,
     /// The first row of each slot.
     heads: Vec<u32>,
-    /// The rows by the hash of their bytes, where rows may be taken back.
+    /// The rows by content hash, if they can be retracted.
     index: Option<HashTable<u32>>,
     bytes: usize,
 }
 
 impl Rows {
-    pub(super) fn new(taken_back: bool) -> Rows {
+    pub(super) fn new(has_retractions: bool) -> Rows {
         Rows {
-            index: taken_back.then(HashTable::new),
+            index: has_retractions.then(HashTable::new),
             ..Rows::default()
         }
     }
 
-    /// Whether rows may be taken back, so that equal ones are one with a count.
+    /// Returns true if rows can be retracted, so that equal rows share an entry with a count.
     pub(super) fn is_indexed(&self) -> bool {
         self.index.is_some()
     }
 
-    /// How many different rows there are.
+    /// The number of entries.
     pub(super) fn len(&self) -> usize {
         self.rows.len() - self.free.len()
     }
@@ -79,7 +80,7 @@ impl Rows {
             .map(|(number, _)| number)
     }
 
-    /// The number of an equal row of the slot.
+    /// Finds an equal row in the slot.
     pub(super) fn find(&self, slot: u32, bytes: &[u8]) -> Option<u32> {
         let is_same = |number: &u32| {
             let row = self.row(*number);
@@ -91,7 +92,7 @@ impl Rows {
         }
     }
 
-    /// Adds a row that is there so many times; not zero.
+    /// Adds a row with a non-zero multiplicity.
     pub(super) fn add(&mut self, slot: u32, bytes: &[u8], count: i32, partners: i64, since: u32) -> u32 {
         let head = self.heads[slot as usize];
         let row = Row {
@@ -126,11 +127,11 @@ impl Rows {
         number
     }
 
-    /// Forgets a row, and returns its bytes.
+    /// Removes a row, and returns its bytes.
     pub(super) fn remove(&mut self, number: u32) -> Box<[u8]> {
         let row = &mut self.rows[number as usize];
         let (slot, before, next) = (row.slot, row.before, row.next);
-        (row.count, row.since) = (0, GONE);
+        (row.count, row.since) = (0, DELETED);
         let bytes = std::mem::take(&mut row.bytes);
         self.bytes -= bytes.len();
         if let Some(index) = &mut self.index
@@ -149,7 +150,7 @@ impl Rows {
         bytes
     }
 
-    /// How many bytes of memory this takes, about.
+    /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let index = self.index.as_ref().map_or(0, |index| index.capacity() * 5);
         self.rows.capacity() * size_of::<Row>() + self.heads.capacity() * 4 + self.bytes + index

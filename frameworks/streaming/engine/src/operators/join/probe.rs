@@ -1,5 +1,5 @@
-//! Makes pairs: finds for each row of a batch those of the other side that may be its partners, makes the columns of many pairs
-//! at once, and keeps those that are true.
+//! The probe phase of a hash join: finds candidate pairs for a batch, builds their columns, and filters them by the
+//! join condition.
 
 use std::sync::Arc;
 
@@ -10,62 +10,62 @@ use arrow_buffer::{BooleanBuffer, NullBuffer};
 use arrow_select::filter::{filter_record_batch, prep_null_mask_filter};
 use arrow_select::take::take;
 
-use super::kept::Kept;
+use super::buffer::JoinBuffer;
 use crate::batch::{DataType, EventTime, ROWS_MAX, SchemaRef};
 use crate::compare;
 use crate::expr::Expr;
 use crate::key;
 use crate::operator::{Fault, Output};
 
-/// The left side of a join.
+/// The index of the left side.
 pub(super) const LEFT: usize = 0;
 
-/// A batch of one side whose rows look for partners, none of which has a key that is NULL.
+/// A batch that probes the other side. Its keys contain no NULL.
 #[derive(Debug)]
-pub(super) struct Seekers<'a> {
+pub(super) struct ProbeBatch<'a> {
     pub(super) side: usize,
     pub(super) batch: &'a RecordBatch,
     pub(super) hashes: &'a [u64],
-    /// The rows' times and how much later a partner may be: at least, and at most. None where times do not matter.
+    /// For an interval join: the rows' event times, and the minimum and maximum offset of a matching row.
     pub(super) near: Option<(&'a [i64], i64, i64)>,
-    /// Rows of the other side that are over by this watermark are no partners, even if they are still there.
+    /// Rows that have expired by this watermark do not match, even if they are still buffered.
     pub(super) watermark: EventTime,
 }
 
-/// What a pair is made of, and when it is one.
+/// Builds and filters the output rows of a join.
 #[derive(Debug)]
-pub(super) struct Pairs {
+pub(super) struct Matcher {
     schema: SchemaRef,
-    /// How many columns are the left side's.
+    /// The number of left columns.
     left: usize,
-    /// Columns of the output that must be equal and may not be, though the hashes of the keys are.
-    unproven: Vec<(usize, usize)>,
+    /// Pairs of key columns that must be compared, because equal hashes do not imply equal values.
+    keys_to_compare: Vec<(usize, usize)>,
     condition: Option<Expr>,
-    /// Rows of the seekers, each with the row of the other side that is looked at next.
+    /// Each probing row with the next row of its hash chain.
     candidates: Vec<(u32, u32)>,
     found: Vec<(u32, u32)>,
 }
 
-impl Pairs {
-    /// Pairs of rows of two schemas, as rows of a third, which has the columns of the one and then those of the other.
+impl Matcher {
+    /// `schema` has the columns of the left input, then those of the right.
     pub(super) fn new(
         inputs: [&SchemaRef; 2],
         schema: SchemaRef,
         keys: [&[usize]; 2],
         condition: Option<Expr>,
-    ) -> Pairs {
+    ) -> Matcher {
         let left = inputs[0].fields().len();
         let equal = keys[0].iter().zip(keys[1]).map(|(one, other)| (*one, left + other));
         let proven = match keys {
             [&[one], &[other]] => {
                 let (one, other) = (inputs[0].field(one).data_type(), inputs[1].field(other).data_type());
-                one == other && proves(one)
+                one == other && has_injective_hash(one)
             }
             _ => false,
         };
-        Pairs {
+        Matcher {
             left,
-            unproven: equal.filter(|_| !proven).collect(),
+            keys_to_compare: equal.filter(|_| !proven).collect(),
             condition,
             schema,
             candidates: Vec::new(),
@@ -73,73 +73,73 @@ impl Pairs {
         }
     }
 
-    /// Gives out all pairs of the seekers with rows of the other side. Those that have found a partner are marked there, and in
-    /// `matched`, unless it is empty.
+    /// Emits all matches between `probe` and `others`. Marks matched rows in `others`, and in `matched` unless it is
+    /// empty.
     pub(super) fn find(
         &mut self,
-        seekers: &Seekers<'_>,
-        others: &mut Kept,
+        probe: &ProbeBatch<'_>,
+        others: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), Fault> {
-        let newest = seekers.hashes.iter().map(|&hash| others.newest(hash));
+        let newest = probe.hashes.iter().map(|&hash| others.newest(hash));
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.clear();
         candidates.extend((0..).zip(newest).filter(|(_, row)| others.has(*row)));
-        // One step of all chains after the other: the rows' places in memory are far apart, and waited for together.
+        // Advance all chains in lockstep, so that their cache misses overlap.
         while !candidates.is_empty() {
             // No branch depends on these loads, so their cache misses overlap.
             let links = candidates.iter().map(|(_, row)| others.link(*row));
             std::hint::black_box(links.fold(0, |sum, link| sum ^ link.hash ^ link.time as u64));
-            candidates.retain_mut(|(seeker, row)| {
+            candidates.retain_mut(|(probe_row, row)| {
                 let link = others.link(*row);
-                let place = *seeker as usize;
-                if link.hash == seekers.hashes[place] && !others.is_over(link.time, seekers.watermark) {
-                    let near = seekers.near.is_none_or(|(times, least, most)| {
+                let place = *probe_row as usize;
+                if link.hash == probe.hashes[place] && !others.is_expired(link.time, probe.watermark) {
+                    let near = probe.near.is_none_or(|(times, least, most)| {
                         let later = link.time.saturating_sub(times[place]);
                         least <= later && later <= most
                     });
                     if near {
-                        self.found.push((*seeker, *row));
+                        self.found.push((*probe_row, *row));
                     }
                 }
                 *row = others.older(*row);
                 others.has(*row)
             });
             if self.found.len() >= ROWS_MAX {
-                self.give(seekers, others, matched, output)?;
+                self.give(probe, others, matched, output)?;
             }
         }
         self.candidates = candidates;
-        self.give(seekers, others, matched, output)
+        self.give(probe, others, matched, output)
     }
 
-    /// Gives out those of the pairs found that are true.
+    /// Emits the candidate pairs that satisfy the join condition.
     fn give(
         &mut self,
-        seekers: &Seekers<'_>,
-        others: &mut Kept,
+        probe: &ProbeBatch<'_>,
+        others: &mut JoinBuffer,
         matched: &mut [bool],
         output: &mut Output,
     ) -> Result<(), Fault> {
         if self.found.is_empty() {
             return Ok(());
         }
-        let rows = UInt32Array::from_iter_values(self.found.iter().map(|(seeker, _)| *seeker));
-        let mine = seekers.batch.columns().iter().map(|column| take(column, &rows, None));
+        let rows = UInt32Array::from_iter_values(self.found.iter().map(|(probe_row, _)| *probe_row));
+        let mine = probe.batch.columns().iter().map(|column| take(column, &rows, None));
         let mut columns = mine.collect::<Result<Vec<_>, _>>().map_err(defect)?;
         let theirs = others.columns(self.found.iter().map(|(_, row)| *row));
-        if seekers.side == LEFT {
+        if probe.side == LEFT {
             columns.extend(theirs);
         } else {
             columns.splice(0..0, theirs);
         }
         let batch = self.batch(columns, self.found.len())?;
         let chosen = self.chosen(&batch)?;
-        for (pair, (seeker, row)) in self.found.drain(..).enumerate() {
+        for (pair, (probe_row, row)) in self.found.drain(..).enumerate() {
             if chosen.as_ref().is_none_or(|chosen| chosen.value(pair)) {
                 others.set_matched(row);
-                if let Some(matched) = matched.get_mut(seeker as usize) {
+                if let Some(matched) = matched.get_mut(probe_row as usize) {
                     *matched = true;
                 }
             }
@@ -156,10 +156,10 @@ impl Pairs {
         RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(defect)
     }
 
-    /// Which pairs are true; none where all are.
+    /// Evaluates key equality and the condition. Returns `None` if all pairs pass.
     pub(super) fn chosen(&self, pairs: &RecordBatch) -> Result<Option<BooleanArray>, Fault> {
         let mut chosen: Option<BooleanArray> = None;
-        for &(one, other) in &self.unproven {
+        for &(one, other) in &self.keys_to_compare {
             let equal = equal(pairs.column(one), pairs.column(other))?;
             chosen = Some(match chosen {
                 Some(chosen) => both(&chosen, &equal),
@@ -170,7 +170,7 @@ impl Pairs {
             let holds = condition.evaluate(pairs);
             let holds = holds
                 .as_boolean_opt()
-                .ok_or_else(|| Fault(format!("{condition} is not a condition")))?;
+                .ok_or_else(|| Fault(format!("join condition {condition} is not BOOLEAN")))?;
             let holds = match holds.null_count() {
                 0 => holds.clone(),
                 _ => prep_null_mask_filter(holds),
@@ -183,8 +183,8 @@ impl Pairs {
         Ok(chosen.filter(|chosen| chosen.true_count() < chosen.len()))
     }
 
-    /// Gives out rows of one side without a partner: with NULL for the columns of the other.
-    pub(super) fn give_alone(
+    /// Emits unmatched rows of one side, padded with NULL for the other side.
+    pub(super) fn emit_unmatched(
         &self,
         side: usize,
         columns: Vec<ArrayRef>,
@@ -205,27 +205,27 @@ impl Pairs {
     }
 }
 
-/// Whether the keys of all rows have one hash.
+/// Returns true if the keys of all rows have this hash.
 pub(super) fn has_only_hash(batch: &RecordBatch, keys: &[usize], hash: u64) -> bool {
     let mut hashes = Vec::new();
     key::hashes(batch, keys, &mut hashes);
     hashes.iter().all(|other| *other == hash)
 }
 
-/// Whether different values of a type have different hashes.
-fn proves(data_type: &DataType) -> bool {
+/// Returns true if the hash is injective for a type.
+fn has_injective_hash(data_type: &DataType) -> bool {
     matches!(
         data_type,
         DataType::Int64 | DataType::Int32 | DataType::Timestamp(..) | DataType::Float64 | DataType::Boolean
     )
 }
 
-/// Where both are true; neither has a NULL.
+/// Logical AND of arrays without NULL.
 fn both(one: &BooleanArray, other: &BooleanArray) -> BooleanArray {
     (one.values() & other.values()).into()
 }
 
-/// Whether values without NULL are equal, as their hashes see it.
+/// Compares arrays without NULL, consistently with their hashes.
 fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, Fault> {
     if let (Some(one), Some(other)) = (
         one.as_primitive_opt::<Float64Type>(),
@@ -240,7 +240,7 @@ fn equal(one: &ArrayRef, other: &ArrayRef) -> Result<BooleanArray, Fault> {
     compare::equal(one, other).map_err(defect)
 }
 
-/// Splits rows with a NULL in one of some columns off: returns the others, and them.
+/// Splits a batch into the rows without and with NULL in `columns`.
 pub(super) fn split_nulls(batch: RecordBatch, columns: &[usize]) -> Result<(RecordBatch, Option<RecordBatch>), Fault> {
     let nulls = columns.iter().fold(None, |nulls: Option<NullBuffer>, &column| {
         NullBuffer::union(nulls.as_ref(), batch.column(column).nulls())
@@ -252,7 +252,7 @@ pub(super) fn split_nulls(batch: RecordBatch, columns: &[usize]) -> Result<(Reco
     split(&batch, &valid).map(|(valid, null)| (valid, Some(null)))
 }
 
-/// Splits a batch in the rows for which something is true, and the others.
+/// Splits a batch into the chosen rows and the others.
 pub(super) fn split(batch: &RecordBatch, chosen: &BooleanArray) -> Result<(RecordBatch, RecordBatch), Fault> {
     let others = BooleanArray::new(!chosen.values(), None);
     let part = |chosen: &BooleanArray| filter_record_batch(batch, chosen).map_err(defect);

@@ -1,8 +1,7 @@
-//! The rows of one side of a join that may still find partners, found by the hash of their key.
+//! The hash table of one side of an append-only join.
 //!
-//! A row is a number; numbers go up in the order in which rows came. Every slot of the table has the newest row whose hash
-//! belongs there, and every row has the one before it. Rows are forgotten from the oldest on, by moving one number: what is
-//! older ends every chain, and nothing else has to be told.
+//! Rows are numbered in arrival order. Each bucket points to its newest row, and each row to the previous one in the
+//! bucket. Old rows are evicted by advancing `begin`: a smaller number ends a chain, so no link needs an update.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,17 +12,17 @@ use crate::batch::{EventTime, ROWS_MAX};
 use crate::operator::Fault;
 use crate::operators::row_buffer::Pile;
 
-/// Before the first row.
+/// The end of a chain. Row numbers start after it.
 const NONE: u32 = 0;
 
-/// What is known of a row without looking at its columns.
+/// The hash table entry of a row.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Link {
     pub(super) hash: u64,
     pub(super) time: EventTime,
-    /// The row before it in its slot.
+    /// The previous row in the same bucket.
     older: u32,
-    /// The piece of the pile that it is in.
+    /// The chunk of the row buffer that holds the row.
     piece: u32,
 }
 
@@ -34,41 +33,40 @@ const NO_LINK: Link = Link {
     piece: 0,
 };
 
-/// Rows that may still find partners.
+/// The buffered rows of one join side that can still match.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct JoinBuffer {
     pile: Pile,
-    /// The row `n` at `n & mask`, as the next two.
+    /// A ring buffer with row `n` at `n & mask`, like `matched`.
     links: Vec<Link>,
-    /// The newest row of each slot.
+    /// The newest row of each bucket.
     heads: Vec<u32>,
-    /// How long after its time a row may find a partner that is not late.
-    reach_ms: i64,
-    /// Whether rows without a partner are given out when they are over.
+    /// How long after its event time a row can match a row that is not late.
+    retention_ms: i64,
+    /// True for an outer side, whose unmatched rows are emitted when they expire.
     outer: bool,
-    /// Which rows have found a partner, for an outer side.
+    /// For an outer side: which rows have matched.
     matched: Vec<bool>,
-    /// When rows are over, for an outer side.
+    /// For an outer side: the expiry time of each row.
     due: BinaryHeap<Reverse<(EventTime, u32)>>,
     begin: u32,
-    /// Rows from here on have not been written down.
+    /// The first row that is in no snapshot yet.
     unwritten: u32,
-    /// Rows that were written down and have found their first partner since.
+    /// Rows of earlier snapshots that have had their first match since.
     newly_matched: Vec<u32>,
-    /// Whether what was written down names rows by numbers that they do not have any more.
+    /// True if a compaction has invalidated the row numbers in earlier snapshots.
     renumbered: bool,
-    /// How many rows there must be for it to be worth while to look for those in the middle that are over.
+    /// The size at which to scan for expired rows in the middle of the buffer.
     sweep_at: usize,
 }
 
-impl Kept {
-    /// Nothing yet.
-    pub(super) fn new(reach_ms: i64, outer: bool) -> Kept {
-        Kept {
+impl JoinBuffer {
+    pub(super) fn new(retention_ms: i64, outer: bool) -> JoinBuffer {
+        JoinBuffer {
             pile: Pile::new(NONE + 1),
             links: Vec::new(),
             heads: Vec::new(),
-            reach_ms,
+            retention_ms,
             outer,
             matched: Vec::new(),
             due: BinaryHeap::new(),
@@ -80,36 +78,35 @@ impl Kept {
         }
     }
 
-    /// Forgets all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
+    /// Drops all rows, and makes every later row expire at once. The next snapshot must replace the earlier ones.
     pub(super) fn close(&mut self) {
-        *self = Kept::new(EventTime::MIN, self.outer);
+        *self = JoinBuffer::new(EventTime::MIN, self.outer);
         self.renumbered = true;
     }
 
-    /// Prepares for many lookups after the last row has come.
+    /// Optimizes for lookups, after the last row has arrived.
     pub(super) fn seal(&mut self) {
         if let Some(piece) = self.pile.merge() {
             self.links.iter_mut().for_each(|link| link.piece = piece);
         }
     }
 
-    /// The hash of the key that all rows seem to have, judged by three of them.
+    /// The hash that all rows appear to share, judged by a sample of three.
     pub(super) fn only_hash(&self) -> Option<u64> {
         let last = self.len().checked_sub(1)?;
         let hash = |place: usize| self.link(self.begin + place as u32).hash;
         (hash(0) == hash(last) && hash(0) == hash(last / 2)).then(|| hash(0))
     }
 
-    /// Whether a row of this time can find no partner any more that is not late.
-    pub(super) fn is_over(&self, time: EventTime, watermark: EventTime) -> bool {
+    /// Returns true if a row with this time could only match late rows.
+    pub(super) fn is_expired(&self, time: EventTime, watermark: EventTime) -> bool {
         self.end_of(time) <= watermark
     }
 
     fn end_of(&self, time: EventTime) -> EventTime {
-        time.saturating_add(self.reach_ms)
+        time.saturating_add(self.retention_ms)
     }
 
-    /// How many rows there are.
     pub(super) fn len(&self) -> usize {
         (self.pile.end() - self.begin) as usize
     }
@@ -122,9 +119,9 @@ impl Kept {
         &self.links[self.at(row)]
     }
 
-    /// The newest row of a hash's slot. Whether it is a row is for [`Kept::has`] to say.
+    /// The newest row in the bucket of a hash. Check it with [`JoinBuffer::has`].
     pub(super) fn newest(&self, hash: u64) -> u32 {
-        // There are as many slots as links, of which there may be none.
+        // There are as many buckets as links, possibly none.
         let mask = self.heads.len().wrapping_sub(1);
         self.heads.get(hash as usize & mask).copied().unwrap_or(NONE)
     }
@@ -133,12 +130,12 @@ impl Kept {
         self.link(row).older
     }
 
-    /// Whether a row that some chain names is still there.
+    /// Returns true if `row` has not been evicted.
     pub(super) fn has(&self, row: u32) -> bool {
         row >= self.begin
     }
 
-    /// Makes room for more rows.
+    /// Reserves capacity for `more` rows.
     pub(super) fn reserve(&mut self, more: usize) -> Result<(), Fault> {
         if u32::try_from(more)
             .ok()
@@ -153,7 +150,7 @@ impl Kept {
         }
         if u32::try_from(slots).is_err() {
             return Err(Fault(
-                "a side of it keeps more than 2 billion rows on one worker".to_owned(),
+                "a join side exceeds the limit of 2 billion rows per worker".to_owned(),
             ));
         }
         let rows = self.begin..self.pile.end();
@@ -174,14 +171,14 @@ impl Kept {
         Ok(())
     }
 
-    /// Makes a row the newest of its slot.
+    /// Links a row in as the head of its bucket.
     fn chain(&mut self, row: u32) {
         let at = self.at(row);
         let slot = self.links[at].hash as usize & (self.heads.len() - 1);
         self.links[at].older = std::mem::replace(&mut self.heads[slot], row);
     }
 
-    /// Adds rows: with the hash of each and, where they have one, its time. Returns the number of the first.
+    /// Appends rows with their hashes and optional event times. Returns the number of the first.
     pub(super) fn push(&mut self, batch: RecordBatch, hashes: &[u64], times: Option<&[i64]>) -> Result<u32, Fault> {
         self.reserve(batch.num_rows())?;
         let first = self.pile.end();
@@ -207,13 +204,13 @@ impl Kept {
         Ok(first)
     }
 
-    /// The columns of some rows, of which there is at least one.
+    /// Gathers the columns of `rows`, which must not be empty.
     pub(super) fn columns(&self, rows: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
         let places: Vec<(u32, u32)> = rows.map(|row| (self.link(row).piece, row)).collect();
         self.pile.columns(&places)
     }
 
-    /// All rows.
+    /// The numbers of all rows.
     pub(super) fn rows(&self) -> impl Iterator<Item = u32> + use<> {
         self.begin..self.pile.end()
     }
@@ -222,7 +219,7 @@ impl Kept {
         self.matched[self.at(row)]
     }
 
-    /// Learns that a row has found a partner.
+    /// Marks a row as matched.
     pub(super) fn set_matched(&mut self, row: u32) {
         let at = self.at(row);
         if self.outer && !std::mem::replace(&mut self.matched[at], true) && row < self.unwritten {
@@ -230,13 +227,13 @@ impl Kept {
         }
     }
 
-    /// The rows that are over by a watermark and have found no partner, each only once, for an outer side.
-    pub(super) fn take_alone(&mut self, watermark: EventTime) -> Vec<u32> {
+    /// For an outer side: returns the unmatched rows that have expired by `watermark`, each only once.
+    pub(super) fn take_unmatched(&mut self, watermark: EventTime) -> Vec<u32> {
         let mut alone = Vec::new();
         while self.due.peek().is_some_and(|Reverse((end, _))| *end <= watermark) {
             if let Some(Reverse((_, row))) = self.due.pop() {
                 let at = self.at(row);
-                // What has been given out has no need of a partner any more.
+                // Mark the row as matched, so that it is not emitted again.
                 alone.extend((!std::mem::replace(&mut self.matched[at], true)).then_some(row));
             }
         }
@@ -244,11 +241,10 @@ impl Kept {
         alone
     }
 
-    /// Forgets the rows that are over by a watermark, from the oldest on up to the first that is not; and those behind it, if
-    /// they are the most.
+    /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
     pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), Fault> {
         let before = self.begin;
-        while self.begin < self.pile.end() && self.is_over(self.link(self.begin).time, watermark) {
+        while self.begin < self.pile.end() && self.is_expired(self.link(self.begin).time, watermark) {
             self.begin += 1;
         }
         if self.begin > before {
@@ -257,7 +253,7 @@ impl Kept {
         if self.len() < self.sweep_at {
             return Ok(());
         }
-        let is_left = |row: &u32| !self.is_over(self.link(*row).time, watermark);
+        let is_left = |row: &u32| !self.is_expired(self.link(*row).time, watermark);
         let left = self.rows().filter(is_left).count();
         self.sweep_at = (2 * left).max(4 * ROWS_MAX);
         if left < self.len() / 2 {
@@ -266,9 +262,9 @@ impl Kept {
         Ok(())
     }
 
-    /// Keeps only some rows, chosen by their hash and when they are over, and gives them new numbers from the first on.
+    /// Retains the rows for which `stays(hash, expiry time)` is true, and renumbers them.
     pub(super) fn compact(&mut self, stays: impl Fn(u64, EventTime) -> bool) -> Result<(), Fault> {
-        let mut new = Kept::new(self.reach_ms, self.outer);
+        let mut new = JoinBuffer::new(self.retention_ms, self.outer);
         let stays = |link: &Link| stays(link.hash, self.end_of(link.time));
         let rows: Vec<u32> = self.rows().filter(|&row| stays(self.link(row))).collect();
         new.reserve(rows.len())?;
@@ -278,10 +274,10 @@ impl Kept {
                 .map(|&row| (self.link(row).hash, self.link(row).time))
                 .unzip();
             let schema = self.pile.from(rows[0]).next().map(|(_, batch)| batch.schema());
-            let schema = schema.expect("a row that is there has a batch");
+            let schema = schema.expect("a buffered row belongs to a batch");
             let batch = RecordBatch::try_new(schema, self.columns(rows.iter().copied()));
             let first = new.push(
-                batch.expect("the columns are those that were kept"),
+                batch.expect("the columns match the buffered schema"),
                 &hashes,
                 Some(&times),
             )?;
@@ -298,13 +294,13 @@ impl Kept {
         Ok(())
     }
 
-    /// Whether everything has to be written down again, since changes would name rows that nobody knows.
+    /// Returns true if the next snapshot must be a base, because a delta would refer to unknown row numbers.
     pub(super) fn is_renumbered(&self) -> bool {
         self.renumbered
     }
 
-    /// The rows to write down, in batches with the number of their first row: all, or those that are new. They count as written
-    /// then.
+    /// Returns the rows to snapshot (all, or the new ones) in batches with their first row number, and marks them as
+    /// written.
     pub(super) fn take_unwritten(&mut self, all: bool) -> Vec<(u32, RecordBatch)> {
         let from = if all {
             self.begin
@@ -316,12 +312,12 @@ impl Kept {
         self.pile.from(from).collect()
     }
 
-    /// The rows that were written down before and have found their first partner since.
+    /// Returns the rows of earlier snapshots that have had their first match since.
     pub(super) fn take_newly_matched(&mut self) -> Vec<u32> {
         std::mem::take(&mut self.newly_matched)
     }
 
-    /// How many bytes of memory this takes, about.
+    /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let links = self.links.capacity() * (size_of::<Link>() + size_of::<u32>());
         self.pile.bytes() + links + self.matched.capacity() + self.due.capacity() * 16
