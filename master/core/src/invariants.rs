@@ -68,15 +68,15 @@ fn limited(leader: &LeaderState) -> Result<(), String> {
 /// For every agent: offered + allocated + free = total, and what claims hold is the sum of that.
 fn conserved(leader: &LeaderState) -> Result<(), String> {
     for (slot, agent) in leader.agents.iter() {
-        let (used, tangled) = agent_usage::count(leader, slot);
-        let own = &leader.in_use[slot];
+        let (used, has_overlap) = agent_usage::count(leader, slot);
+        let own = &leader.agent_usage[slot];
         if used != own.used {
             return Err(format!(
                 "agent {} counts {} as used instead of {used}",
                 agent.id, own.used
             ));
         }
-        if tangled && !own.tangled {
+        if has_overlap && !own.has_overlap {
             return Err(format!("agent {} uses something twice unnoticed", agent.id));
         }
         let expected = agent_usage::free(leader, slot);
@@ -91,7 +91,7 @@ fn conserved(leader: &LeaderState) -> Result<(), String> {
         }
         let used = used.non_revocable() + &own.backing;
         let overdrawn = !agent.total.contains(&used);
-        if !tangled && !overdrawn && free.clone() + &used != agent.total {
+        if !has_overlap && !overdrawn && free.clone() + &used != agent.total {
             return Err(format!(
                 "agent {}: {free} free + {used} used is not {}",
                 agent.id, agent.total
@@ -171,7 +171,7 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
     for (number, offer) in &leader.offers {
         let framework = &leader.frameworks[offer.framework];
         let agent = &leader.agents[offer.agent];
-        let listed = leader.in_use[offer.agent].offers.contains(number);
+        let listed = leader.agent_usage[offer.agent].offers.contains(number);
         if !listed || !leader.bidders[offer.framework].offers.contains(number) {
             return Err(format!("{number:?} is not listed with its agent and framework"));
         }
@@ -185,7 +185,7 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
     let by_agent: usize = leader
         .agents
         .iter()
-        .map(|(slot, _)| leader.in_use[slot].offers.len())
+        .map(|(slot, _)| leader.agent_usage[slot].offers.len())
         .sum();
     let by_framework: usize = leader
         .frameworks
@@ -300,7 +300,7 @@ fn laid_out(master: &Master, leader: &LeaderState) -> Result<(), String> {
     let listed: usize = leader
         .agents
         .iter()
-        .map(|(slot, _)| leader.in_use[slot].parked.len())
+        .map(|(slot, _)| leader.agent_usage[slot].parked.len())
         .sum();
     if listed != leader.parked.len() {
         return Err("what is held for an operation is not listed with its agent".to_owned());

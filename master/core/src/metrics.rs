@@ -252,7 +252,7 @@ fn roles(leader: &LeaderState) -> BTreeMap<String, RoleMetrics> {
         let is_wanting = is_served
             && framework_role.subscribed
             && !framework_role.suppressed
-            && !leader.allocator().is_content(slot);
+            && !leader.allocator().is_demand_met(slot);
         role.waiting += u64::from(is_wanting && offered.is_empty());
         let held = leader.allocator().held(slot);
         let allocated = held.iter().map(|(name, held)| {

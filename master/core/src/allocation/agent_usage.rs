@@ -1,9 +1,11 @@
-//! What of each agent is in use. For every agent: offered + allocated + free = total, where what executors and what
-//! orphans of tasks still hold counts as allocated, and what is held for an operation on its way, or for a gang that waits, counts as offered.
-//! Of what is revocable the agent has nothing: what stands behind it counts instead, see [`crate::allocation::revocable::backing`].
+//! Resource accounting per agent.
 //!
-//! An agent may come back with less than is in use there, or with two tasks on one port; such an agent is *tangled*, its
-//! sums are counted anew at each change, and of a resource that is overdrawn nothing is free.
+//! For every agent, offered + allocated + free = total. Resources of executors and orphaned tasks count as allocated.
+//! Resources held for a pending operation or a waiting gang count as offered. Revocable resources are not part of the
+//! total: the resources that back them are counted instead, see [`crate::allocation::revocable::backing`].
+//!
+//! An agent may reregister with less than is in use on it, or with two tasks on one port. Its usage is then recomputed
+//! at every change, and an overcommitted resource has nothing free.
 
 use std::collections::BTreeSet;
 
@@ -13,37 +15,37 @@ use crate::allocation::{Allocation, revocable};
 use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 
-/// What of an agent is in use.
+/// The resources in use on one agent.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct InUse {
-    /// The sum of its offers, of its tasks that hold resources, of its executors, of its orphans and of what is parked.
+pub(crate) struct AgentUsage {
+    /// The sum of the agent's offers, tasks that hold resources, executors, orphans and held resources.
     pub(crate) used: Resources,
-    /// What stands behind the revocable part of that.
+    /// The resources that back the revocable part of `used`.
     pub(crate) backing: Resources,
-    pub(crate) tangled: bool,
+    pub(crate) has_overlap: bool,
     pub(crate) offers: BTreeSet<OfferNumber>,
     pub(crate) parked: BTreeSet<ParkedNumber>,
 }
 
-/// Counts resources of the agent as in use.
+/// Marks resources of the agent as in use.
 pub(crate) fn hold(allocation: &mut Allocation, slot: AgentSlot, resources: &Resources) {
-    allocation.in_use[slot].hold(resources);
+    allocation.agent_usage[slot].hold(resources);
     refresh(allocation, slot);
 }
 
-/// Counts them as free again. The task, orphan or offer that used them must not be listed with the agent any more.
-pub(crate) fn unhold(allocation: &mut Allocation, slot: AgentSlot, resources: &Resources) {
-    let own = &mut allocation.in_use[slot];
-    if own.tangled || !own.used.try_subtract(resources) {
-        let (used, tangled) = count(allocation, slot);
-        let own = &mut allocation.in_use[slot];
+/// Marks resources as free. The task, orphan or offer that used them must already be removed from the agent.
+pub(crate) fn release(allocation: &mut Allocation, slot: AgentSlot, resources: &Resources) {
+    let own = &mut allocation.agent_usage[slot];
+    if own.has_overlap || !own.used.try_subtract(resources) {
+        let (used, has_overlap) = count(allocation, slot);
+        let own = &mut allocation.agent_usage[slot];
         own.used = used;
-        own.tangled = tangled;
+        own.has_overlap = has_overlap;
     }
     refresh(allocation, slot);
 }
 
-/// Counts resources as in use that count in the share of a claim, where there is one.
+/// Like `hold`, and charges the resources to the framework role, if any.
 pub(crate) fn hold_for(
     allocation: &mut Allocation,
     slot: AgentSlot,
@@ -56,8 +58,8 @@ pub(crate) fn hold_for(
     hold(allocation, slot, resources);
 }
 
-/// Counts it as free again.
-pub(crate) fn unhold_for(
+/// Reverses `hold_for`.
+pub(crate) fn release_for(
     allocation: &mut Allocation,
     slot: AgentSlot,
     framework_role: Option<FrameworkRoleSlot>,
@@ -66,13 +68,13 @@ pub(crate) fn unhold_for(
     if let Some(framework_role) = framework_role {
         allocation.allocator.credit(framework_role, resources);
     }
-    unhold(allocation, slot, resources);
+    release(allocation, slot, resources);
 }
 
-/// Tells the allocator what is free on the agent.
+/// Updates the agent's free resources in the allocator.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
-    let own = &mut allocation.in_use[slot];
+    let own = &mut allocation.agent_usage[slot];
     if own.lends() {
         own.back(total);
         allocation.revocable.lending.insert(slot);
@@ -84,12 +86,12 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     revocable::touch(allocation, slot);
 }
 
-/// The sum of what is in use, and whether something is used twice.
+/// Recomputes the agent's usage. The flag is true if a resource, such as a port, is used twice.
 pub(crate) fn count(allocation: &Allocation, slot: AgentSlot) -> (Resources, bool) {
     let mut used = Resources::new();
-    let mut tangled = false;
+    let mut has_overlap = false;
     let mut add = |resources: &Resources| {
-        tangled |= used.overlaps(resources);
+        has_overlap |= used.overlaps(resources);
         used += resources;
     };
     let agent = &allocation.agents[slot];
@@ -105,7 +107,7 @@ pub(crate) fn count(allocation: &Allocation, slot: AgentSlot) -> (Resources, boo
     for orphan in agent.orphans.values() {
         add(&orphan.resources);
     }
-    let own = &allocation.in_use[slot];
+    let own = &allocation.agent_usage[slot];
     for offer in &own.offers {
         if let Some(offer) = allocation.offers.get(offer) {
             add(&offer.resources);
@@ -116,31 +118,31 @@ pub(crate) fn count(allocation: &Allocation, slot: AgentSlot) -> (Resources, boo
             add(&parked.resources);
         }
     }
-    (used, tangled)
+    (used, has_overlap)
 }
 
-/// What is neither offered, nor allocated, nor stands behind what is.
+/// Returns the resources that are not offered, not allocated, and not backing revocable resources.
 pub(crate) fn free(allocation: &Allocation, slot: AgentSlot) -> Resources {
-    allocation.in_use[slot].free(&allocation.agents[slot].total)
+    allocation.agent_usage[slot].free(&allocation.agents[slot].total)
 }
 
-impl InUse {
-    /// Counts resources as in use. The allocator is to be told.
+impl AgentUsage {
+    /// Marks resources as in use. The caller must update the allocator.
     pub(crate) fn hold(&mut self, resources: &Resources) {
-        self.tangled |= self.used.overlaps(resources);
+        self.has_overlap |= self.used.overlaps(resources);
         self.used += resources;
     }
 
     fn free(&self, total: &Resources) -> Resources {
         if self.lends() {
-            return less(total, &(self.used.non_revocable() + &self.backing));
+            return saturating_sub(total, &(self.used.non_revocable() + &self.backing));
         }
-        less(total, &self.used)
+        saturating_sub(total, &self.used)
     }
 }
 
-/// What there is beside what is used; of what is overdrawn there is nothing.
-pub(super) fn less(total: &Resources, used: &Resources) -> Resources {
+/// Returns `total - used`, with nothing left of an overcommitted resource.
+pub(super) fn saturating_sub(total: &Resources, used: &Resources) -> Resources {
     if let Some(free) = total.checked_sub(used) {
         return free;
     }

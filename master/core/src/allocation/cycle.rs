@@ -21,7 +21,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     gangs::review(allocation, step);
     let mut made = Made::new();
     offer(allocation, step, &mut made);
-    let stirred = allocation.allocator.take_stirred();
+    let stirred = allocation.allocator.take_demand_changed();
     let mut held = offer_hoarding::find(allocation, step, stirred);
     while offer_hoarding::take_back(allocation, step, &mut held) {
         gangs::review(allocation, step);

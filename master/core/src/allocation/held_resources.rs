@@ -46,7 +46,7 @@ pub(crate) fn park(allocation: &mut Allocation, parked: Parked) -> ParkedNumber 
     if let Some((_, framework_role)) = parked.owner {
         allocation.allocator.charge(framework_role, &parked.resources);
     }
-    allocation.in_use[parked.agent].parked.insert(number);
+    allocation.agent_usage[parked.agent].parked.insert(number);
     let (agent, resources) = (parked.agent, parked.resources.clone());
     allocation.parked.insert(number, parked);
     agent_usage::hold(allocation, agent, &resources);
@@ -56,11 +56,11 @@ pub(crate) fn park(allocation: &mut Allocation, parked: Parked) -> ParkedNumber 
 /// Counts what was held as free, and gives back what is known of it.
 pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Option<Parked> {
     let parked = allocation.parked.remove(&number)?;
-    allocation.in_use[parked.agent].parked.remove(&number);
+    allocation.agent_usage[parked.agent].parked.remove(&number);
     if let Some((_, framework_role)) = parked.owner {
         allocation.allocator.credit(framework_role, &parked.resources);
     }
-    agent_usage::unhold(allocation, parked.agent, &parked.resources);
+    agent_usage::release(allocation, parked.agent, &parked.resources);
     Some(parked)
 }
 

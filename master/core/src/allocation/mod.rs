@@ -34,7 +34,7 @@ use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
 use crate::state::slots::{AgentSlot, Beside, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
-use agent_usage::InUse;
+use agent_usage::AgentUsage;
 use allocator::{AgentDescription, Decision, HierarchicalAllocator};
 use evacuation::Leaving;
 use framework_roles::Bidder;
@@ -55,7 +55,7 @@ pub(crate) use cycle::{review, set_timers};
 pub(crate) struct Allocation {
     pub(crate) base: BaseState,
     allocator: HierarchicalAllocator,
-    pub(crate) in_use: Beside<AgentSlot, InUse>,
+    pub(crate) agent_usage: Beside<AgentSlot, AgentUsage>,
     pub(crate) bidders: Beside<FrameworkSlot, Bidder>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
     pub(crate) offer_clock: OfferClock,
@@ -93,7 +93,7 @@ impl Allocation {
         Allocation {
             base,
             allocator,
-            in_use: Beside::default(),
+            agent_usage: Beside::default(),
             bidders: Beside::default(),
             offers: BTreeMap::new(),
             offer_clock: OfferClock::default(),
@@ -112,7 +112,7 @@ impl Allocation {
     /// What readers need of it, as it is now: nothing that decides. What is large is shared.
     pub(crate) fn picture(&self) -> Self {
         Allocation {
-            in_use: self.in_use.picture(),
+            agent_usage: self.agent_usage.picture(),
             bidders: self.bidders.picture(),
             offers: self.offers.clone(),
             parked: self.parked.clone(),
@@ -135,7 +135,7 @@ pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot 
     let id = agent.id.clone();
     let slot = allocation.agents.insert(agent);
     allocation.agent_ids.insert(id, slot);
-    allocation.in_use.reset(slot);
+    allocation.agent_usage.reset(slot);
     slot
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn agent_lost(allocation: &mut Allocation, slot: AgentSlot) {
 pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Option<Agent> {
     agent_lost(allocation, slot);
     demand::forget_agent(allocation, slot);
-    allocation.in_use.reset(slot);
+    allocation.agent_usage.reset(slot);
     let agent = allocation.agents.remove(slot)?;
     allocation.agent_ids.remove(&agent.id);
     Some(agent)

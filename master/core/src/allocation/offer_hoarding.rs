@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use proffer_proto::resources::Resources;
 
-use crate::allocation::allocator::Turn;
+use crate::allocation::allocator::OfferPriority;
 use crate::allocation::offers::{self, Offer};
 use crate::allocation::{Allocation, offer_clock, optimistic};
 use crate::state::sequence_numbers::OfferNumber;
@@ -96,11 +96,11 @@ impl Trust {
         }
     }
 
-    fn turn(&self) -> Turn {
+    fn turn(&self) -> OfferPriority {
         match self.standing {
-            Standing::Trusted => Turn::Regular,
-            Standing::Trial(None) => Turn::Once,
-            Standing::Last(_) | Standing::Trial(Some(_)) => Turn::Last,
+            Standing::Trusted => OfferPriority::Regular,
+            Standing::Trial(None) => OfferPriority::Once,
+            Standing::Last(_) | Standing::Trial(Some(_)) => OfferPriority::Last,
         }
     }
 
@@ -114,7 +114,7 @@ impl Trust {
 pub(crate) fn apply(allocation: &mut Allocation, slot: FrameworkSlot) {
     let turn = allocation.bidders[slot].trust.turn();
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
-        allocation.allocator.set_turn(*framework_role, turn);
+        allocation.allocator.set_priority(*framework_role, turn);
     }
 }
 

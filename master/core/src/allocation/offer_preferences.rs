@@ -79,7 +79,7 @@ pub(super) fn of(framework: &Framework, bidder: &Bidder, role: &str) -> OfferPre
         gpus: framework.has(Capability::GpuResources),
         regions: framework.has(Capability::RegionAware),
         revocable: framework.has(Capability::RevocableResources),
-        plainly_reserved: framework.speaks_mesos() && !framework.has(Capability::ReservationRefinement),
+        no_refinement: framework.speaks_mesos() && !framework.has(Capability::ReservationRefinement),
         constraints: bidder.terms.constraints.get(role).cloned(),
         demand: bidder.demand.as_ref().map(|demand| demand.of(role)),
     }

@@ -77,7 +77,7 @@ pub(crate) fn make(
         patient_until: allowance.map(|allowance| step.now.plus(allowance)),
         loan: None,
     };
-    allocation.in_use[agent].offers.insert(number);
+    allocation.agent_usage[agent].offers.insert(number);
     allocation.bidders[framework].offers.insert(number);
     agent_usage::hold(allocation, agent, &offer.resources);
     allocation.offers.insert(number, offer);
@@ -184,7 +184,7 @@ pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v
 /// Ends an offer. Its resources stay counted as held until [`give_back`].
 pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<Offer> {
     let offer = allocation.offers.remove(&number)?;
-    allocation.in_use[offer.agent].offers.remove(&number);
+    allocation.agent_usage[offer.agent].offers.remove(&number);
     allocation.bidders[offer.framework].offers.remove(&number);
     optimistic::ended(allocation, number);
     Some(offer)
@@ -193,7 +193,7 @@ pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<O
 /// Counts the resources of an ended offer as free.
 pub(crate) fn give_back(allocation: &mut Allocation, offer: &Offer) {
     allocation.allocator.credit(offer.framework_role, &offer.resources);
-    agent_usage::unhold(allocation, offer.agent, &offer.resources);
+    agent_usage::release(allocation, offer.agent, &offer.resources);
 }
 
 /// Ends offers of which nobody has heard yet.
@@ -218,7 +218,7 @@ pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: 
 
 /// Takes all offers of an agent back.
 pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
-    for number in allocation.in_use[slot].offers.clone() {
+    for number in allocation.agent_usage[slot].offers.clone() {
         rescind(allocation, step, number);
     }
 }

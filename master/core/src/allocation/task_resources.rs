@@ -76,7 +76,7 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
         }
         task.held = true;
         allocation.allocator.charge(task.framework_role, &task.resources);
-        allocation.in_use[agent].hold(&task.resources);
+        allocation.agent_usage[agent].hold(&task.resources);
     }
     evacuation::touch(allocation, agent);
     agent_usage::refresh(allocation, agent);
@@ -91,7 +91,7 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     task.held = false;
     let (agent, resources) = (task.agent, std::mem::take(&mut task.resources));
     allocation.allocator.credit(task.framework_role, &resources);
-    agent_usage::unhold(allocation, agent, &resources);
+    agent_usage::release(allocation, agent, &resources);
     allocation.tasks[slot].resources = resources;
     evacuation::touch(allocation, agent);
 }

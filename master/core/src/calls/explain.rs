@@ -194,7 +194,7 @@ fn judge(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot) -> (Key, 
 
 /// What is free is not enough: the rest may be in offers, or held for gangs.
 fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &Reason, detail: &mut Detail) -> Kind {
-    let offers: Vec<&Offer> = leader.in_use[at]
+    let offers: Vec<&Offer> = leader.agent_usage[at]
         .offers
         .iter()
         .map(|number| &leader.offers[number])
@@ -217,7 +217,7 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         });
     let of_gangs: Vec<Holder> = of_gangs.collect();
     let loans = revocable::loans_on(leader, at);
-    let behind = leader.in_use[at].backing.available_to(role);
+    let behind = leader.agent_usage[at].backing.available_to(role);
     let lent = |(framework_role, _): (FrameworkRoleSlot, Resources)| Holder {
         framework_role,
         resources: behind.clone(),
@@ -253,9 +253,9 @@ fn held(leader: &LeaderState, slot: FrameworkRoleSlot, at: AgentSlot, reason: &R
         return Kind::TooSmall;
     }
     match reason {
-        Reason::NothingFree => Kind::InUse,
+        Reason::NothingFree => Kind::AgentUsage,
         Reason::Reserved => Kind::Reserved,
-        Reason::NoShapeFits if leader.allocator().is_content(slot) => Kind::DemandMet,
+        Reason::NoShapeFits if leader.allocator().is_demand_met(slot) => Kind::DemandMet,
         Reason::NoShapeFits => Kind::Demand,
         _ => Kind::TooSmall,
     }

@@ -46,7 +46,7 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     let Some(executor) = cluster.agents[agent].executors.remove(key) else {
         return;
     };
-    agent_usage::unhold_for(cluster, agent, executor.framework_role, &executor.resources);
+    agent_usage::release_for(cluster, agent, executor.framework_role, &executor.resources);
 }
 
 /// Its agent says that an executor has ended.

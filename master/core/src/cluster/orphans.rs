@@ -50,7 +50,7 @@ pub(crate) fn list(cluster: &mut Cluster, agent: AgentSlot, task: v1::Task) {
 /// Forgets the orphans of an agent: it lists its tasks anew, or is not counted on any more.
 pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
     for orphan in std::mem::take(&mut cluster.agents[agent].orphans).into_values() {
-        agent_usage::unhold(cluster, agent, &orphan.resources);
+        agent_usage::release(cluster, agent, &orphan.resources);
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn update(
         if last || !known {
             state.orphans.remove(&key);
         }
-        agent_usage::unhold(cluster, agent, &resources);
+        agent_usage::release(cluster, agent, &resources);
     }
     if let (true, Some(connection), Some(uuid)) = (known, connection, update.status.uuid) {
         let (framework_id, task_id) = key;

@@ -1,10 +1,10 @@
-//! A set of small numbers as a row of bits.
+//! A growable bit set.
 
-/// Grows as needed; what was never put in is not there.
+/// A set of small integers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Bits(Vec<u64>);
+pub(super) struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     pub(super) fn insert(&mut self, index: usize) {
         if self.0.len() <= index / 64 {
             self.0.resize(index / 64 + 1, 0);
@@ -30,7 +30,7 @@ impl Bits {
         self.word(index / 64) & (1 << (index % 64)) != 0
     }
 
-    /// Bits 64 x `index` and on; zero beyond the end.
+    /// Returns the 64 bits that start at `64 * index`, or zero beyond the end.
     pub(super) fn word(&self, index: usize) -> u64 {
         self.0.get(index).copied().unwrap_or(0)
     }
@@ -51,8 +51,8 @@ impl Bits {
         self.0.iter_mut().for_each(|word| *word = 0);
     }
 
-    /// Puts in all that is in the other.
-    pub(super) fn extend(&mut self, other: &Bits) {
+    /// Adds all members of `other`.
+    pub(super) fn extend(&mut self, other: &BitSet) {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);
         }
@@ -61,13 +61,13 @@ impl Bits {
         }
     }
 
-    /// Replaces the whole, word by word.
+    /// Replaces the contents, one 64-bit word at a time.
     pub(super) fn fill(&mut self, words: usize, word: impl FnMut(usize) -> u64) {
         self.0.clear();
         self.0.extend((0..words).map(word));
     }
 
-    /// What is in it, lowest first.
+    /// Iterates in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> + '_ {
         self.0.iter().enumerate().flat_map(|(index, word)| {
             let mut left = *word;

@@ -1,4 +1,4 @@
-//! Which agents a framework wants to be offered at all: its offer constraints, made ready to be asked often.
+//! Offer constraints: compiled predicates that select the agents which a framework wants to be offered.
 
 use std::fmt;
 
@@ -10,15 +10,15 @@ use v1::scheduler::offer_constraints::RoleConstraints;
 
 use super::AgentDescription;
 
-/// More constraints than these are not taken of one role: each is asked of every agent.
+/// The limit per role, because every constraint is evaluated for every agent.
 const CONSTRAINTS_MAX: usize = 256;
-/// What one compiled regular expression may take, in bytes.
+/// The size limit of one compiled regular expression.
 const REGEX_BYTES_MAX: usize = 1 << 18;
 
-/// The constraints of one role: an agent is wanted if all constraints of at least one group hold for it.
+/// The offer constraints of one role. An agent matches if it satisfies all constraints of at least one group.
 ///
-/// As in the v1 API: a predicate about text holds for every attribute that is there and is no text, and of several
-/// attributes of one name the first counts.
+/// As in the Mesos v1 API, a text predicate is true for an attribute that exists but is not text, and only the first
+/// attribute of a given name is considered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraints {
     groups: Vec<Vec<Constraint>>,
@@ -26,12 +26,12 @@ pub struct Constraints {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Constraint {
-    of: Of,
-    test: Test,
+    subject: Subject,
+    condition: Condition,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Of {
+enum Subject {
     Hostname,
     Region,
     Zone,
@@ -39,7 +39,7 @@ enum Of {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Test {
+enum Condition {
     Exists(bool),
     Equals(bool, String),
     Matches(bool, Pattern),
@@ -62,20 +62,21 @@ impl PartialEq for Pattern {
 
 impl Eq for Pattern {}
 
-/// What a test is asked about.
-enum Found<'a> {
+/// The value that a selector finds on an agent.
+enum SelectedValue<'a> {
     Nothing,
     Text(&'a str),
-    /// An attribute that is no text.
+    /// An attribute that is not text.
     Other,
 }
 
 impl Constraints {
-    /// Makes the constraints of a role ready.
+    /// Compiles the constraints of a role.
     ///
     /// # Errors
-    /// No group, an empty group, too many constraints, a constraint without selector or predicate, a regular expression
-    /// that cannot be compiled or is too large; the field is told from the role's constraints on.
+    /// Rejects an empty list of groups, an empty group, too many constraints, a constraint without selector or
+    /// predicate, and a regular expression that is invalid or too large. The field path is relative to the role's
+    /// constraints.
     pub fn compile(constraints: &RoleConstraints) -> Result<Self, Rejection> {
         if constraints.groups.is_empty() {
             return Err(Rejection::new("groups", "is empty", "one or more groups"));
@@ -86,7 +87,7 @@ impl Constraints {
             .map(|group| group.attribute_constraints.len())
             .sum();
         if count > CONSTRAINTS_MAX {
-            let problem = format!("hold {count} constraints");
+            let problem = format!("contain {count} constraints");
             return Err(Rejection::new("groups", problem, format!("up to {CONSTRAINTS_MAX}")));
         }
         let mut groups = Vec::new();
@@ -105,9 +106,9 @@ impl Constraints {
         Ok(Constraints { groups })
     }
 
-    /// Whether an agent is wanted.
+    /// Returns true if the agent satisfies the constraints.
     pub fn accept(&self, agent: &AgentDescription<'_>) -> bool {
-        let holds = |constraint: &Constraint| constraint.test.holds(&constraint.of.find(agent));
+        let holds = |constraint: &Constraint| constraint.condition.holds(&constraint.subject.find(agent));
         self.groups.iter().any(|group| group.iter().all(holds))
     }
 }
@@ -115,20 +116,20 @@ impl Constraints {
 impl Constraint {
     fn compile(constraint: &v1::scheduler::AttributeConstraint) -> Result<Self, Rejection> {
         Ok(Constraint {
-            of: Of::compile(&constraint.selector).map_err(|rejection| rejection.within("selector"))?,
-            test: Test::compile(&constraint.predicate).map_err(|rejection| rejection.within("predicate"))?,
+            subject: Subject::compile(&constraint.selector).map_err(|rejection| rejection.within("selector"))?,
+            condition: Condition::compile(&constraint.predicate).map_err(|rejection| rejection.within("predicate"))?,
         })
     }
 }
 
-impl Of {
+impl Subject {
     fn compile(selector: &attribute_constraint::Selector) -> Result<Self, Rejection> {
         match &selector.selector {
-            Some(Selector::AttributeName(name)) => Ok(Of::Attribute(name.clone())),
+            Some(Selector::AttributeName(name)) => Ok(Subject::Attribute(name.clone())),
             Some(Selector::PseudoattributeType(kind)) => match PseudoattributeType::try_from(*kind) {
-                Ok(PseudoattributeType::Hostname) => Ok(Of::Hostname),
-                Ok(PseudoattributeType::Region) => Ok(Of::Region),
-                Ok(PseudoattributeType::Zone) => Ok(Of::Zone),
+                Ok(PseudoattributeType::Hostname) => Ok(Subject::Hostname),
+                Ok(PseudoattributeType::Region) => Ok(Subject::Region),
+                Ok(PseudoattributeType::Zone) => Ok(Subject::Zone),
                 _ => Err(Rejection::new(
                     "pseudoattribute_type",
                     format!("is {kind}, which is unknown"),
@@ -143,33 +144,35 @@ impl Of {
         }
     }
 
-    fn find<'a>(&self, agent: &AgentDescription<'a>) -> Found<'a> {
-        let text = |text: Option<&'a str>| text.map_or(Found::Nothing, Found::Text);
+    fn find<'a>(&self, agent: &AgentDescription<'a>) -> SelectedValue<'a> {
+        let text = |text: Option<&'a str>| text.map_or(SelectedValue::Nothing, SelectedValue::Text);
         match self {
-            Of::Hostname => Found::Text(agent.hostname),
-            Of::Region => text(agent.region()),
-            Of::Zone => text(agent.zone()),
-            Of::Attribute(name) => match agent.attributes.iter().find(|attribute| attribute.name == *name) {
-                None => Found::Nothing,
+            Subject::Hostname => SelectedValue::Text(agent.hostname),
+            Subject::Region => text(agent.region()),
+            Subject::Zone => text(agent.zone()),
+            Subject::Attribute(name) => match agent.attributes.iter().find(|attribute| attribute.name == *name) {
+                None => SelectedValue::Nothing,
                 Some(attribute) if attribute.r#type() == v1::value::Type::Text => {
-                    Found::Text(attribute.text.as_ref().map_or("", |text| &text.value))
+                    SelectedValue::Text(attribute.text.as_ref().map_or("", |text| &text.value))
                 }
-                Some(_) => Found::Other,
+                Some(_) => SelectedValue::Other,
             },
         }
     }
 }
 
-impl Test {
+impl Condition {
     fn compile(predicate: &attribute_constraint::Predicate) -> Result<Self, Rejection> {
         match &predicate.predicate {
-            Some(Predicate::Exists(_)) => Ok(Test::Exists(true)),
-            Some(Predicate::NotExists(_)) => Ok(Test::Exists(false)),
-            Some(Predicate::TextEquals(equals)) => Ok(Test::Equals(true, equals.value.clone())),
-            Some(Predicate::TextNotEquals(equals)) => Ok(Test::Equals(false, equals.value.clone())),
-            Some(Predicate::TextMatches(matches)) => Ok(Test::Matches(true, pattern(&matches.regex, "text_matches")?)),
+            Some(Predicate::Exists(_)) => Ok(Condition::Exists(true)),
+            Some(Predicate::NotExists(_)) => Ok(Condition::Exists(false)),
+            Some(Predicate::TextEquals(equals)) => Ok(Condition::Equals(true, equals.value.clone())),
+            Some(Predicate::TextNotEquals(equals)) => Ok(Condition::Equals(false, equals.value.clone())),
+            Some(Predicate::TextMatches(matches)) => {
+                Ok(Condition::Matches(true, pattern(&matches.regex, "text_matches")?))
+            }
             Some(Predicate::TextNotMatches(matches)) => {
-                Ok(Test::Matches(false, pattern(&matches.regex, "text_not_matches")?))
+                Ok(Condition::Matches(false, pattern(&matches.regex, "text_not_matches")?))
             }
             None => Err(Rejection::new(
                 "",
@@ -179,21 +182,21 @@ impl Test {
         }
     }
 
-    fn holds(&self, found: &Found<'_>) -> bool {
+    fn holds(&self, found: &SelectedValue<'_>) -> bool {
         match (self, found) {
-            (Test::Exists(wanted), found) => *wanted != matches!(found, Found::Nothing),
-            (Test::Equals(wanted, _) | Test::Matches(wanted, _), Found::Nothing) => !wanted,
-            (_, Found::Other) => true,
-            (Test::Equals(wanted, value), Found::Text(text)) => *wanted == (value == text),
-            (Test::Matches(wanted, pattern), Found::Text(text)) => *wanted == pattern.0.is_match(text),
+            (Condition::Exists(wanted), found) => *wanted != matches!(found, SelectedValue::Nothing),
+            (Condition::Equals(wanted, _) | Condition::Matches(wanted, _), SelectedValue::Nothing) => !wanted,
+            (_, SelectedValue::Other) => true,
+            (Condition::Equals(wanted, value), SelectedValue::Text(text)) => *wanted == (value == text),
+            (Condition::Matches(wanted, pattern), SelectedValue::Text(text)) => *wanted == pattern.0.is_match(text),
         }
     }
 }
 
-/// A regular expression that has to match the whole of a text.
+/// Compiles a regular expression that must match the whole text.
 fn pattern(regex: &str, field: &str) -> Result<Pattern, Rejection> {
     let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build();
-    // First by itself, so that nothing in it can reach beyond the parentheses that are put around it.
+    // Compile it alone first, so that it cannot escape from the parentheses that wrap it.
     let built = build(regex).and_then(|_| build(&format!(r"\A(?:{regex})\z")));
     built.map(Pattern).map_err(|error| {
         let text = error.to_string();

@@ -1,46 +1,48 @@
-//! Who waits for what is in offers that are held too long.
+//! Contention checks: would another framework use the resources of an offer that is held too long?
 //!
-//! The question is answered by the code that decides: the offers are counted as free, a claim is chosen, and all is put
-//! back as it was. Nothing is decided by it.
+//! The check is a dry run of the allocator. It counts the offers as free, chooses a framework role, and restores the
+//! previous state.
 
 use proffer_proto::resources::Resources;
 
-use super::bitset::Bits;
+use super::bitset::BitSet;
 use super::hierarchical::HierarchicalAllocator;
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 
-/// Which claims are asked.
+/// Selects the framework roles that are considered.
 #[derive(Debug)]
-pub(super) enum Among {
-    /// Those that are served in the order of the policy.
+pub(super) enum CandidateFilter {
+    /// Those that are served in policy order.
     Regular,
-    /// Those that come after all others.
+    /// Those that are served after all others.
     Last,
-    /// The first, without these.
-    RegularBut(Bits),
+    /// `Regular`, except for these.
+    RegularExcept(BitSet),
 }
 
-impl Among {
-    /// Claims 64 x `index` and on, where `last` are those that come last.
+impl CandidateFilter {
+    /// Returns the bit mask of the 64 framework roles that start at `64 * index`. `last` holds those that are served
+    /// last.
     #[inline]
-    pub(super) fn word(&self, last: &Bits, index: usize) -> u64 {
+    pub(super) fn word(&self, last: &BitSet, index: usize) -> u64 {
         match self {
-            Among::Regular => !last.word(index),
-            Among::Last => last.word(index),
-            Among::RegularBut(others) => !last.word(index) & !others.word(index),
+            CandidateFilter::Regular => !last.word(index),
+            CandidateFilter::Last => last.word(index),
+            CandidateFilter::RegularExcept(others) => !last.word(index) & !others.word(index),
         }
     }
 }
 
 impl HierarchicalAllocator {
-    /// The claim was chosen for the agent: if it was so once only, and another would take something too, it comes last from now on.
-    pub(super) fn uses_up(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all: bool) -> bool {
+    /// Called when the framework role was chosen for the agent. If its priority is `Once` and another framework role
+    /// would also take resources, demotes it to `Last` and returns true.
+    pub(super) fn consume_once(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, all: bool) -> bool {
         if !self.once.contains(framework_role.index()) {
             return false;
         }
-        let mut own = Bits::default();
+        let mut own = BitSet::default();
         own.insert(framework_role.index());
-        let others = Among::RegularBut(own);
+        let others = CandidateFilter::RegularExcept(own);
         let used_up = self.choose_among(slot, all, &others).is_some();
         if used_up {
             self.once.remove(framework_role.index());
@@ -49,19 +51,19 @@ impl HierarchicalAllocator {
         used_up
     }
 
-    /// Whether a claim that is not one of these, and not to be served last, would be given something of the agent if these
-    /// offers were taken back.
+    /// Returns true if rescinding these offers would give resources of the agent to a framework role that is neither in
+    /// `except` nor served last.
     pub fn is_wanted(
         &mut self,
         slot: AgentSlot,
         offers: &[(FrameworkRoleSlot, &Resources)],
         except: &[FrameworkRoleSlot],
     ) -> bool {
-        let mut others = Bits::default();
+        let mut others = BitSet::default();
         for framework_role in except {
             others.insert(framework_role.index());
         }
-        let among = Among::RegularBut(others);
+        let among = CandidateFilter::RegularExcept(others);
         if (0..self.active.words()).all(|index| self.active.word(index) & among.word(&self.last, index) == 0) {
             return false;
         }
@@ -77,7 +79,7 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// Answers a question about an agent of which this much is free, because these offers do not hold it.
+    /// Runs `ask` as if these offers were rescinded and `free` were free on the agent, then restores the state.
     pub(super) fn as_if_free<T>(
         &mut self,
         slot: AgentSlot,
@@ -86,7 +88,7 @@ impl HierarchicalAllocator {
         ask: impl FnOnce(&mut Self) -> T,
     ) -> T {
         let before = self.agent(slot).map(|agent| agent.free.clone()).unwrap_or_default();
-        self.stirred |= self.roles.take_eased(&mut self.awake);
+        self.demand_changed |= self.roles.take_eased(&mut self.awake);
         let needs_grew = self.roles.take_needs_grew();
         for (framework_role, resources) in offers {
             self.credit(*framework_role, resources);
@@ -97,7 +99,7 @@ impl HierarchicalAllocator {
         for (framework_role, resources) in offers {
             self.charge(*framework_role, resources);
         }
-        // Whom a limit was eased for meanwhile is asked again, and finds it as before.
+        // Wake the framework roles whose limit was eased during the dry run. They will find it unchanged.
         self.roles.take_eased(&mut self.awake);
         self.roles.set_needs_grew(needs_grew);
         answer

@@ -1,32 +1,33 @@
-//! What one claim may be offered of one agent: the same question for decisions and for explanations.
+//! Offer eligibility: which of an agent's free resources a framework role may be offered. Allocation and EXPLAIN share
+//! this code.
 
 use proffer_proto::resources::{Entry, Resources};
 use proffer_proto::roles::is_below;
 
 use super::hierarchical::{Agent, HierarchicalAllocator};
-use super::resource_vector::{Amounts, CPUS, Kinds, MEM, is_plain};
+use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain};
 use super::{AgentSlot, CPUS_MIN, FrameworkRoleSlot, MEM_MIN, OfferPreferences, Quantities, Reason, Shape, Slot};
 use crate::state::time::Timestamp;
 
-/// Who is served.
+/// The two stages of allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Claims below guarantees that are not met, up to these.
+    /// Serves framework roles under an unmet guarantee, up to that guarantee.
     Guaranteed,
-    /// All, within what need not be kept free.
+    /// Serves all framework roles from what is not set aside for guarantees.
     Fair,
 }
 
-/// What a claim may have of what is free on an agent.
+/// The part of an agent's free resources that a framework role may be offered.
 #[derive(Debug)]
 pub(super) enum Grant {
     Whole,
     Part(Resources),
 }
 
-/// Why it may have nothing; see [`Reason`].
+/// The reason why nothing may be offered; see [`Reason`].
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Lack {
+pub(super) enum Ineligible {
     Reserved,
     Refused(Timestamp),
     TooSmall,
@@ -35,26 +36,26 @@ pub(super) enum Lack {
     Headroom,
 }
 
-/// A claim's wishes, made ready.
+/// A framework role's offer preferences, with amounts converted to dense vectors.
 #[derive(Debug)]
 pub(super) struct FrameworkRole {
     pub(super) preferences: OfferPreferences,
-    minimum: Option<Vec<Amounts>>,
-    pub(super) shapes: Option<Vec<(Option<AgentSlot>, Amounts)>>,
+    minimum: Option<Vec<ResourceVector>>,
+    pub(super) shapes: Option<Vec<(Option<AgentSlot>, ResourceVector)>>,
 }
 
-/// What may be offered, and what kept more from being offered.
+/// The grant, and whether a limit or the guarantee headroom reduced it.
 #[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) grant: Result<Grant, Lack>,
+pub(super) struct Eligibility {
+    pub(super) grant: Result<Grant, Ineligible>,
     pub(super) by_limit: bool,
     pub(super) by_headroom: bool,
 }
 
 impl FrameworkRole {
-    pub(super) fn new(preferences: OfferPreferences, kinds: &mut Kinds) -> Self {
+    pub(super) fn new(preferences: OfferPreferences, kinds: &mut ResourceKinds) -> Self {
         let mut dense = |quantities: &Quantities| {
-            let mut amounts = Amounts::default();
+            let mut amounts = ResourceVector::default();
             for (name, amount) in quantities.iter() {
                 amounts.raise(kinds.intern(name), amount);
             }
@@ -74,8 +75,8 @@ impl FrameworkRole {
         }
     }
 
-    /// Whether this much is worth offering.
-    pub(super) fn is_enough(&self, amounts: &Amounts) -> bool {
+    /// Returns true if the amounts meet the minimum offer size.
+    pub(super) fn is_enough(&self, amounts: &ResourceVector) -> bool {
         match &self.minimum {
             None => is_worth_offering(amounts),
             Some(minimum) => {
@@ -84,38 +85,39 @@ impl FrameworkRole {
         }
     }
 
-    fn fits(&self, agent: AgentSlot, amounts: &Amounts) -> bool {
+    fn fits(&self, agent: AgentSlot, amounts: &ResourceVector) -> bool {
         let Some(shapes) = &self.shapes else { return true };
         let mut here = shapes.iter().filter(|(at, _)| at.is_none_or(|at| at == agent));
         here.any(|(_, shape)| amounts.contains(shape))
     }
 
-    /// Whether an entry that is not plain is open to the claim.
-    fn may_have(&self, entry: &Entry) -> bool {
+    /// Returns true if the framework role may use this reserved or revocable entry.
+    fn may_use(&self, entry: &Entry) -> bool {
         let key = entry.key();
         let role = key.reservation_role();
         (self.preferences.revocable || !key.is_revocable())
-            && (!self.preferences.plainly_reserved || key.reservations().len() < 2)
+            && (!self.preferences.no_refinement || key.reservations().len() < 2)
             && role
                 .is_none_or(|reserved| reserved == self.preferences.role || is_below(&self.preferences.role, reserved))
     }
 }
 
-/// To who asks for no minimum of its own.
-pub(super) fn is_worth_offering(amounts: &Amounts) -> bool {
+/// Checks the default minimum offer size.
+pub(super) fn is_worth_offering(amounts: &ResourceVector) -> bool {
     amounts.get(CPUS) >= CPUS_MIN || amounts.get(MEM) >= MEM_MIN
 }
 
 impl HierarchicalAllocator {
-    /// What is free of a kind and need not be kept free for guarantees.
+    /// Returns the free amount of a resource kind that is not set aside for guarantees.
     pub(super) fn surplus(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
-        // What is lent comes back to whom it is kept for.
+        // Lent resources can be preempted, so they count towards the headroom.
         let kept = required.saturating_sub(self.lent.get(kind));
         self.available.get(kind).saturating_sub(kept)
     }
 
-    /// What the claim may be offered of the agent, its wishes about agents and its refusal of all that is free aside.
+    /// Computes what the framework role may be offered on the agent. The caller checks agent preferences, and filters
+    /// that cover all free resources.
     pub(super) fn offerable(
         &self,
         slot: FrameworkRoleSlot,
@@ -123,8 +125,8 @@ impl HierarchicalAllocator {
         at: AgentSlot,
         agent: &Agent,
         stage: Stage,
-    ) -> Outcome {
-        let mut outcome = Outcome {
+    ) -> Eligibility {
+        let mut outcome = Eligibility {
             grant: Ok(Grant::Whole),
             by_limit: false,
             by_headroom: false,
@@ -138,7 +140,7 @@ impl HierarchicalAllocator {
                 None => &agent.all,
                 Some(bound) => &agent.plain.lesser(bound),
             };
-            if let Err(reason) = Self::is_of_use(framework_role, at, agent, most, &outcome) {
+            if let Err(reason) = Self::check_useful(framework_role, at, agent, most, &outcome) {
                 outcome.grant = Err(reason);
                 return outcome;
             }
@@ -151,14 +153,14 @@ impl HierarchicalAllocator {
         outcome
     }
 
-    /// How much of each kind of what is plain may be had; `None` for all of it.
+    /// Returns the quota's bound on each kind of plain resource, or `None` if quota allows all that is free.
     pub(super) fn bound(
         &self,
         framework_role: FrameworkRoleSlot,
         agent: &Agent,
         stage: Stage,
-        outcome: &mut Outcome,
-    ) -> Option<Amounts> {
+        outcome: &mut Eligibility,
+    ) -> Option<ResourceVector> {
         if !self.roles.has_quota() {
             return None;
         }
@@ -166,7 +168,7 @@ impl HierarchicalAllocator {
         let entitled = if self.roles.needy().contains(framework_role.index()) {
             self.roles.entitled(framework_role)
         } else {
-            Amounts::default()
+            ResourceVector::default()
         };
         let (mut cut, mut serves) = (false, false);
         for (kind, free) in agent.plain.iter() {
@@ -183,16 +185,21 @@ impl HierarchicalAllocator {
             serves |= *bound > 0 && entitled.get(kind) > 0;
         }
         if stage == Stage::Guaranteed && !serves {
-            outcome.grant = Err(Lack::Headroom);
+            outcome.grant = Err(Ineligible::Headroom);
         }
         cut.then_some(bound)
     }
 
-    /// The entries of what is free that the claim may have, cut to the bound.
-    pub(super) fn part(&self, framework_role: &FrameworkRole, agent: &Agent, mut bound: Option<Amounts>) -> Resources {
+    /// Returns the free resources that the framework role may use, cut to the bound.
+    pub(super) fn part(
+        &self,
+        framework_role: &FrameworkRole,
+        agent: &Agent,
+        mut bound: Option<ResourceVector>,
+    ) -> Resources {
         agent.free.bounded(|entry| {
             if !is_plain(entry) {
-                return (!framework_role.may_have(entry)).then_some(0);
+                return (!framework_role.may_use(entry)).then_some(0);
             }
             let left = bound.as_mut()?;
             let kind = self.kinds.find(entry.name())?;
@@ -204,26 +211,26 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// Whether so much is worth offering and of use.
-    fn is_of_use(
+    /// Checks the amounts against the minimum offer size and the declared demand.
+    fn check_useful(
         framework_role: &FrameworkRole,
         at: AgentSlot,
         agent: &Agent,
-        amounts: &Amounts,
-        outcome: &Outcome,
-    ) -> Result<(), Lack> {
+        amounts: &ResourceVector,
+        outcome: &Eligibility,
+    ) -> Result<(), Ineligible> {
         let lacking = if !framework_role.is_enough(amounts) {
-            Lack::TooSmall
+            Ineligible::TooSmall
         } else if !framework_role.fits(at, amounts) {
-            Lack::NoShapeFits
+            Ineligible::NoShapeFits
         } else {
             return Ok(());
         };
-        // Was it quota that made it too small?
+        // Blame quota if the uncut resources would have passed.
         let whole = framework_role.is_enough(&agent.all) && framework_role.fits(at, &agent.all);
         Err(match whole {
-            true if outcome.by_limit => Lack::Limit,
-            true if outcome.by_headroom => Lack::Headroom,
+            true if outcome.by_limit => Ineligible::Limit,
+            true if outcome.by_headroom => Ineligible::Headroom,
             _ => lacking,
         })
     }
@@ -235,26 +242,26 @@ impl HierarchicalAllocator {
         at: AgentSlot,
         agent: &Agent,
         part: Resources,
-        outcome: &Outcome,
-    ) -> Result<Grant, Lack> {
+        outcome: &Eligibility,
+    ) -> Result<Grant, Ineligible> {
         if part.is_empty() && !outcome.by_limit && !outcome.by_headroom {
-            return Err(Lack::Reserved);
+            return Err(Ineligible::Reserved);
         }
-        let mut amounts = Amounts::default();
+        let mut amounts = ResourceVector::default();
         for entry in &part {
             if let Some(kind) = self.kinds.find(entry.name()) {
                 amounts.raise(kind, entry.thousandths());
             }
         }
-        Self::is_of_use(framework_role, at, agent, &amounts, outcome)?;
+        Self::check_useful(framework_role, at, agent, &amounts, outcome)?;
         let refused = self.filters.of_agent(at);
         if refused.refuses(slot, &part) {
-            return Err(Lack::Refused(refused.until(slot, &part).unwrap_or_default()));
+            return Err(Ineligible::Refused(refused.until(slot, &part).unwrap_or_default()));
         }
         Ok(Grant::Part(part))
     }
 
-    /// The limit that leaves the least of what is free.
+    /// Returns the quota limit that leaves the least room for the agent's free resources.
     fn limit(&self, framework_role: FrameworkRoleSlot, agent: &Agent) -> Option<Reason> {
         let left = self.roles.left(framework_role, self.kinds.len());
         let short = agent.plain.iter().filter(|(kind, free)| left.get(*kind) < *free);
@@ -265,10 +272,10 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// What the claim would be offered of what is free on the agent if no other came before it, or why nothing.
+    /// Returns what the framework role would be offered on the agent if it were served first.
     ///
     /// # Errors
-    /// The first reason in the order of [`Reason`]'s variants that holds, but refusals and sizes after limits.
+    /// The first [`Reason`] that applies, in the order of its variants, except that limits precede filters and sizes.
     pub fn verdict(&self, slot: FrameworkRoleSlot, at: AgentSlot) -> Result<Resources, Reason> {
         let agent = self
             .agent(at)
@@ -287,7 +294,7 @@ impl HierarchicalAllocator {
         if agent.remote && !framework_role.preferences.regions {
             return Err(Reason::Region);
         }
-        if agent.unfit.contains(slot.index()) {
+        if agent.rejected_by.contains(slot.index()) {
             return Err(Reason::Constraints);
         }
         if let Some(until) = self.filters.of_agent(at).until(slot, &agent.free) {
@@ -296,12 +303,12 @@ impl HierarchicalAllocator {
         match self.offerable(slot, framework_role, at, agent, Stage::Fair).grant {
             Ok(Grant::Whole) => Ok(agent.free.clone()),
             Ok(Grant::Part(part)) => Ok(part),
-            Err(Lack::Reserved) => Err(Reason::Reserved),
-            Err(Lack::Refused(until)) => Err(Reason::Refused(until)),
-            Err(Lack::TooSmall) => Err(Reason::TooSmall),
-            Err(Lack::NoShapeFits) => Err(Reason::NoShapeFits),
-            Err(Lack::Headroom) => Err(Reason::Headroom),
-            Err(Lack::Limit) => Err(self.limit(slot, agent).unwrap_or(Reason::TooSmall)),
+            Err(Ineligible::Reserved) => Err(Reason::Reserved),
+            Err(Ineligible::Refused(until)) => Err(Reason::Refused(until)),
+            Err(Ineligible::TooSmall) => Err(Reason::TooSmall),
+            Err(Ineligible::NoShapeFits) => Err(Reason::NoShapeFits),
+            Err(Ineligible::Headroom) => Err(Reason::Headroom),
+            Err(Ineligible::Limit) => Err(self.limit(slot, agent).unwrap_or(Reason::TooSmall)),
         }
     }
 }

@@ -1,16 +1,16 @@
-//! What explanations ask beside the verdict.
+//! Allocator queries for EXPLAIN, in addition to `verdict`.
 
 use proffer_proto::resources::Resources;
 
 use super::hierarchical::HierarchicalAllocator;
-use super::resource_vector::Amounts;
+use super::resource_vector::ResourceVector;
 use super::{FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
-    fn amounts(&self, resources: &Resources) -> Amounts {
-        let mut amounts = Amounts::default();
+    fn amounts(&self, resources: &Resources) -> ResourceVector {
+        let mut amounts = ResourceVector::default();
         for entry in resources {
-            // A kind that was never seen is in no wish.
+            // No preference can mention an unknown resource kind.
             if let Some(kind) = self.kinds.find(entry.name()) {
                 amounts.raise(kind, entry.thousandths());
             }
@@ -18,7 +18,7 @@ impl HierarchicalAllocator {
         amounts
     }
 
-    /// Whether these resources would be worth offering to the claim, were they free on some agent; quota aside.
+    /// Returns true if these resources meet the framework role's minimum and declared demand, ignoring quota.
     pub fn suffices(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let Some(framework_role) = self
             .framework_roles
@@ -33,8 +33,8 @@ impl HierarchicalAllocator {
             && shapes.is_none_or(|shapes| shapes.iter().any(|(_, shape)| amounts.contains(shape)))
     }
 
-    /// Whether the claim declared demand of which nothing is left.
-    pub fn is_content(&self, framework_role: FrameworkRoleSlot) -> bool {
+    /// Returns true if the framework role declared demand and all of it is met.
+    pub fn is_demand_met(&self, framework_role: FrameworkRoleSlot) -> bool {
         let framework_role = self
             .framework_roles
             .get(framework_role.index())
@@ -43,7 +43,7 @@ impl HierarchicalAllocator {
         shapes.is_some_and(Vec::is_empty)
     }
 
-    /// The largest part that these resources are of what the cluster has of any kind, as a fraction of 2^32.
+    /// Returns the dominant share of these resources in the cluster, scaled by 2^32.
     pub fn share(&self, resources: &Resources) -> u64 {
         self.amounts(resources).dominant_share(self.total())
     }

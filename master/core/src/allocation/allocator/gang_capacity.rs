@@ -1,33 +1,33 @@
-//! What a claim may hold beside what it is offered: the questions of gangs.
+//! Allocator queries for gang placement: the capacity available to a framework role outside of offers.
 
 use proffer_proto::resources::Resources;
 
-use super::bitset::Bits;
-use super::eligibility::{FrameworkRole, Grant, Outcome, Stage};
+use super::bitset::BitSet;
+use super::eligibility::{Eligibility, FrameworkRole, Grant, Stage};
 use super::hierarchical::{Agent, HierarchicalAllocator};
-use super::resource_vector::{Amounts, is_plain};
+use super::resource_vector::{ResourceVector, is_plain};
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 
 impl HierarchicalAllocator {
-    /// Both, where the claim may hold something of the agent.
+    /// Looks up both, if the agent is active and matches the framework role's preferences.
     pub(super) fn open(&self, slot: FrameworkRoleSlot, at: AgentSlot) -> Option<(&FrameworkRole, &Agent)> {
         let agent = self.agent(at).filter(|agent| agent.active)?;
         let framework_role = self.framework_roles.get(slot.index()).and_then(Option::as_ref)?;
         let fit = (!agent.gpus || framework_role.preferences.gpus)
             && (!agent.remote || framework_role.preferences.regions)
-            && !agent.unfit.contains(slot.index());
+            && !agent.rejected_by.contains(slot.index());
         fit.then_some((framework_role, agent))
     }
 
-    /// What of these resources of the agent, which are free, the claim may hold, wherever they would come too little or were refused: all
-    /// that quota, reservations and the wishes about agents leave it.
+    /// Returns the part of these free resources that quota, reservations and agent preferences allow the framework role
+    /// to use. Ignores the minimum offer size and offer filters.
     pub fn room(&self, slot: FrameworkRoleSlot, at: AgentSlot, resources: &Resources) -> Resources {
         let Some((framework_role, _)) = self.open(slot, at) else {
             return Resources::new();
         };
-        let (mut all, mut plain) = (Amounts::default(), Amounts::default());
+        let (mut all, mut plain) = (ResourceVector::default(), ResourceVector::default());
         for entry in resources {
-            // What was told to be free is of kinds that are known.
+            // Free resources only have known kinds.
             let Some(kind) = self.kinds.find(entry.name()) else {
                 continue;
             };
@@ -36,8 +36,8 @@ impl HierarchicalAllocator {
                 plain.raise(kind, entry.thousandths());
             }
         }
-        let free = Agent::of_free(resources.clone(), all, plain);
-        let mut outcome = Outcome {
+        let free = Agent::from_free(resources.clone(), all, plain);
+        let mut outcome = Eligibility {
             grant: Ok(Grant::Whole),
             by_limit: false,
             by_headroom: false,
@@ -49,10 +49,10 @@ impl HierarchicalAllocator {
         self.part(framework_role, &free, bound)
     }
 
-    /// Those of the claims that are active, in the order in which they are served now.
+    /// Returns the active ones of these framework roles, in the current allocation order.
     pub fn in_order(&mut self, framework_roles: &[FrameworkRoleSlot]) -> Vec<FrameworkRoleSlot> {
         self.roles.refresh();
-        let mut candidates = Bits::default();
+        let mut candidates = BitSet::default();
         let active = framework_roles
             .iter()
             .filter(|framework_role| self.roles.is_active(**framework_role));

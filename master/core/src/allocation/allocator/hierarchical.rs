@@ -1,39 +1,39 @@
-//! The allocator that divides by a tree of roles, driven by events.
+//! The hierarchical, event-driven allocator.
 //!
-//! An agent is *dirty* when a decision about it may have changed for any claim: its free resources grew, a refusal about
-//! it ended, or it became active. A claim is *awake* when decisions about it may have changed for any agent that has
-//! something free: it became active, its wishes changed, or a limit has more room. `allocate` visits the dirty agents
-//! with all claims and the idle ones with the claims that are awake, and gives what is free on each to the claim that
-//! comes first and may have it.
+//! An agent is *dirty* if a decision about it may have changed for any framework role: its free resources grew, an
+//! offer filter on it expired, or it became active. A framework role is *awake* if its decisions may have changed for
+//! any agent with free resources: it became active, its preferences changed, or a limit has more room. `allocate`
+//! visits dirty agents with all framework roles, and other agents that have free resources with only the awake ones. It
+//! grants the free resources to the first eligible framework role.
 //!
-//! Which claims may have something of an agent is found by words of 64: activity, refusals, GPUs, regions, constraints,
-//! exhausted limits and unmet guarantees are rows of bits. Only of what is left is the order of roles asked.
+//! Candidates are found 64 at a time: activity, filters, GPUs, regions, constraints, exhausted limits and unmet
+//! guarantees are bit sets. The role tree orders only the remaining candidates.
 
 use proffer_proto::resources::{Kind, Resources};
 use proffer_proto::v1;
 
-use super::bitset::Bits;
-use super::contention::Among;
+use super::bitset::BitSet;
+use super::contention::CandidateFilter;
 use super::eligibility::{FrameworkRole, Grant, Stage, is_worth_offering};
-use super::offer_filters::Filters;
-use super::resource_vector::{Amounts, CPUS, Kinds, MEM, is_plain};
+use super::offer_filters::OfferFilters;
+use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain};
 use super::role_tree::Roles;
 use super::{
-    AgentDescription, AgentOrder, AgentSlot, CPUS_MIN, Decision, FrameworkRoleSlot, MEM_MIN, OfferPreferences, Policy,
-    Quantities, Quota, Slot, Turn,
+    AgentDescription, AgentOrder, AgentSlot, CPUS_MIN, Decision, FrameworkRoleSlot, MEM_MIN, OfferPreferences,
+    OfferPriority, Policy, Quantities, Quota, Slot,
 };
 use crate::state::time::Timestamp;
 
-/// What a caller said of an agent.
+/// An owned [`AgentDescription`].
 #[derive(Debug, Default, PartialEq)]
-struct Facts {
+struct AgentProperties {
     total: Resources,
     hostname: String,
     attributes: Vec<v1::Attribute>,
     domain: Option<v1::DomainInfo>,
 }
 
-impl Facts {
+impl AgentProperties {
     fn describe(&self) -> AgentDescription<'_> {
         AgentDescription {
             total: &self.total,
@@ -46,35 +46,35 @@ impl Facts {
 
 #[derive(Debug, Default)]
 pub(super) struct Agent {
-    facts: Facts,
-    /// The amounts of its total.
-    scalars: Amounts,
-    /// What of its total is reserved, by role.
-    reserved: Vec<(String, Amounts)>,
+    properties: AgentProperties,
+    /// The scalar part of the agent's total.
+    scalars: ResourceVector,
+    /// Reserved amounts, by role.
+    reserved: Vec<(String, ResourceVector)>,
     pub(super) active: bool,
     pub(super) gpus: bool,
-    /// In another region than the masters.
+    /// The agent is in a different region than the masters.
     pub(super) remote: bool,
-    /// Claims whose constraints do not accept it.
-    pub(super) unfit: Bits,
+    /// Framework roles whose offer constraints reject this agent.
+    pub(super) rejected_by: BitSet,
     pub(super) free: Resources,
-    /// All that is free.
-    pub(super) all: Amounts,
-    /// What of it is neither reserved nor revocable...
-    pub(super) plain: Amounts,
-    /// ...and whether that is all.
+    /// The amounts of `free`.
+    pub(super) all: ResourceVector,
+    /// The part of `all` that is neither reserved nor revocable.
+    pub(super) plain: ResourceVector,
+    /// True if all free resources are plain.
     pub(super) is_plain: bool,
-    /// What was plain and is lent, so that it can be had back.
-    pub(super) lent: Amounts,
-    /// Claims that refused all that is free, or more.
-    refused: Bits,
-    /// The row above is true for what is free now.
-    refused_known: bool,
+    /// Plain resources that are lent, and can be preempted.
+    pub(super) lent: ResourceVector,
+    /// Framework roles with an offer filter that covers all free resources.
+    refused: BitSet,
+    /// True if `refused` is up to date for `free`.
+    refused_is_current: bool,
 }
 
 impl Agent {
-    /// An agent of which nothing is known but what is free.
-    pub(super) fn of_free(free: Resources, all: Amounts, plain: Amounts) -> Self {
+    /// Creates a placeholder agent that has only free resources.
+    pub(super) fn from_free(free: Resources, all: ResourceVector, plain: ResourceVector) -> Self {
         Agent {
             is_plain: free.iter().all(is_plain),
             free,
@@ -85,51 +85,53 @@ impl Agent {
     }
 }
 
-/// The allocator of a master.
+/// The master's allocator.
 ///
-/// The caller's part: every agent and claim is put before anything else is said of it; what is free on an agent is
-/// told after every change (`set_free`), also after decisions, and what a claim holds by `charge` and `credit`: a
-/// decision is charged already, so an offer that ends is credited, and what was launched from it charged anew. Quotas
-/// and weights are told when the registry has them, for roles of which there may be no claim yet.
+/// The caller must:
+/// - add an agent or framework role before any other call that names it;
+/// - call `set_free` after every change of an agent's free resources, including decisions;
+/// - track what a framework role holds with `charge` and `credit`. A decision is already charged, so credit an offer
+///   when it ends, and charge the tasks launched from it;
+/// - set quotas and weights once they are committed, even for roles that no framework uses yet.
 #[derive(Debug)]
 pub struct HierarchicalAllocator {
     order: AgentOrder,
     region: Option<String>,
-    pub(super) kinds: Kinds,
+    pub(super) kinds: ResourceKinds,
     pub(super) agents: Vec<Option<Agent>>,
-    /// The sum of the agents' amounts.
-    total: Amounts,
-    /// What is free and plain on active agents.
-    pub(super) available: Amounts,
-    /// What was plain and is lent on active agents.
-    pub(super) lent: Amounts,
+    /// The sum of all agents' scalar resources.
+    total: ResourceVector,
+    /// Free plain resources on active agents.
+    pub(super) available: ResourceVector,
+    /// Lent plain resources on active agents.
+    pub(super) lent: ResourceVector,
     pub(super) framework_roles: Vec<Option<FrameworkRole>>,
-    pub(super) active: Bits,
-    /// Claims that take what may be taken back.
-    pub(super) borrowers: Bits,
-    gpus: Bits,
-    regions: Bits,
-    constrained: Bits,
-    /// Claims with a minimum of their own.
-    choosy: Bits,
+    pub(super) active: BitSet,
+    /// Framework roles that accept revocable resources.
+    pub(super) borrowers: BitSet,
+    gpus: BitSet,
+    regions: BitSet,
+    constrained: BitSet,
+    /// Framework roles with their own minimum offer size.
+    with_minimum: BitSet,
     pub(super) roles: Roles,
-    pub(super) filters: Filters,
-    dirty: Bits,
-    /// Active agents with something free.
-    idle: Bits,
-    pub(super) awake: Bits,
-    /// Claims that come after all others...
-    pub(super) last: Bits,
-    /// ...and those that do so from their next grant on.
-    pub(super) once: Bits,
-    /// Somebody may want more than when this was asked last.
-    pub(super) stirred: bool,
-    /// Something was kept free for guarantees that a claim could have had...
-    kept_free: bool,
-    /// ...when so much need not be kept free.
-    surplus_then: Amounts,
-    /// Reused.
-    candidates: Bits,
+    pub(super) filters: OfferFilters,
+    dirty: BitSet,
+    /// Active agents with free resources.
+    idle: BitSet,
+    pub(super) awake: BitSet,
+    /// Framework roles with priority `Last`.
+    pub(super) last: BitSet,
+    /// Framework roles with priority `Once`.
+    pub(super) once: BitSet,
+    /// Demand may have grown since the last `take_demand_changed`.
+    pub(super) demand_changed: bool,
+    /// Resources were withheld from a framework role as headroom for guarantees.
+    withheld: bool,
+    /// The surplus at the time when resources were withheld.
+    surplus_when_withheld: ResourceVector,
+    /// A reused buffer.
+    candidates: BitSet,
     visited: Vec<(u64, AgentSlot, bool)>,
     #[cfg(test)]
     pub(super) grants: Vec<(Stage, Decision)>,
@@ -142,34 +144,34 @@ impl Default for HierarchicalAllocator {
 }
 
 impl HierarchicalAllocator {
-    /// An allocator that knows nobody.
+    /// Creates an empty allocator.
     pub fn new(policy: Policy, order: AgentOrder) -> Self {
         HierarchicalAllocator {
             order,
             region: None,
-            kinds: Kinds::default(),
+            kinds: ResourceKinds::default(),
             agents: Vec::new(),
-            total: Amounts::default(),
-            available: Amounts::default(),
-            lent: Amounts::default(),
+            total: ResourceVector::default(),
+            available: ResourceVector::default(),
+            lent: ResourceVector::default(),
             framework_roles: Vec::new(),
-            active: Bits::default(),
-            borrowers: Bits::default(),
-            gpus: Bits::default(),
-            regions: Bits::default(),
-            constrained: Bits::default(),
-            choosy: Bits::default(),
+            active: BitSet::default(),
+            borrowers: BitSet::default(),
+            gpus: BitSet::default(),
+            regions: BitSet::default(),
+            constrained: BitSet::default(),
+            with_minimum: BitSet::default(),
             roles: Roles::new(policy),
-            filters: Filters::default(),
-            dirty: Bits::default(),
-            idle: Bits::default(),
-            awake: Bits::default(),
-            last: Bits::default(),
-            once: Bits::default(),
-            stirred: false,
-            kept_free: false,
-            surplus_then: Amounts::default(),
-            candidates: Bits::default(),
+            filters: OfferFilters::default(),
+            dirty: BitSet::default(),
+            idle: BitSet::default(),
+            awake: BitSet::default(),
+            last: BitSet::default(),
+            once: BitSet::default(),
+            demand_changed: false,
+            withheld: false,
+            surplus_when_withheld: ResourceVector::default(),
+            candidates: BitSet::default(),
             visited: Vec::new(),
             #[cfg(test)]
             grants: Vec::new(),
@@ -180,27 +182,26 @@ impl HierarchicalAllocator {
         self.agents.get(agent.index())?.as_ref()
     }
 
-    /// What all agents have.
-    pub(super) fn total(&self) -> &Amounts {
+    pub(super) fn total(&self) -> &ResourceVector {
         &self.total
     }
 
-    /// How many agents the next call of `allocate` looks at.
+    /// Returns the number of agents that the next `allocate` will visit.
     #[cfg(test)]
-    pub(super) fn looked_at(&mut self) -> usize {
+    pub(super) fn pending_visits(&mut self) -> usize {
         self.prepare();
         let count = self.visits();
         self.visited.clear();
         count
     }
 
-    /// Everything that is to be looked at again: all idle agents, with all claims.
+    /// Marks all agents with free resources as dirty.
     pub fn touch(&mut self) {
         self.dirty.extend(&self.idle);
     }
 
-    /// Puts an agent among the idle ones if it belongs there.
-    fn sort_in(&mut self, slot: AgentSlot) {
+    /// Updates the agent's membership in `idle`.
+    fn update_idle(&mut self, slot: AgentSlot) {
         let idle = self
             .agent(slot)
             .is_some_and(|agent| agent.active && !agent.free.is_empty());
@@ -217,7 +218,7 @@ impl HierarchicalAllocator {
         }
     }
 
-    /// Takes what an agent has from the sums.
+    /// Subtracts an agent from the cluster totals.
     fn forget(&mut self, agent: &Agent) {
         self.total.subtract(&agent.scalars);
         if agent.active {
@@ -229,13 +230,13 @@ impl HierarchicalAllocator {
         }
     }
 
-    fn is_unfit(&self, framework_role: usize, description: &AgentDescription<'_>) -> bool {
+    fn is_rejected_by(&self, framework_role: usize, description: &AgentDescription<'_>) -> bool {
         let framework_role = self.framework_roles.get(framework_role).and_then(Option::as_ref);
         let constraints = framework_role.and_then(|framework_role| framework_role.preferences.constraints.as_ref());
         constraints.is_some_and(|constraints| !constraints.accept(description))
     }
 
-    /// Asks a claim's constraints about every agent.
+    /// Evaluates a framework role's offer constraints for every agent.
     fn constrain(&mut self, framework_role: FrameworkRoleSlot) {
         let index = framework_role.index();
         let known = self.framework_roles.get(index).and_then(Option::as_ref);
@@ -246,27 +247,29 @@ impl HierarchicalAllocator {
             return;
         }
         for agent in self.agents.iter_mut().flatten() {
-            let unfit = (constraints.as_ref()).is_some_and(|constraints| !constraints.accept(&agent.facts.describe()));
-            agent.unfit.set(index, unfit);
+            let rejected_by =
+                (constraints.as_ref()).is_some_and(|constraints| !constraints.accept(&agent.properties.describe()));
+            agent.rejected_by.set(index, rejected_by);
         }
     }
 
-    /// Brings what decisions rest on up to date.
+    /// Refreshes derived state before an allocation.
     fn prepare(&mut self) {
         self.roles.refresh();
-        self.stirred |= self.roles.take_eased(&mut self.awake);
+        self.demand_changed |= self.roles.take_eased(&mut self.awake);
         let needs_grew = self.roles.take_needs_grew();
-        if self.kept_free && (needs_grew || self.surplus_grew()) {
-            self.kept_free = false;
+        if self.withheld && (needs_grew || self.surplus_grew()) {
+            self.withheld = false;
             self.dirty.extend(&self.idle);
         }
     }
 
     fn surplus_grew(&self) -> bool {
-        (0..self.kinds.len()).any(|kind| self.surplus(kind) > self.surplus_then.get(kind))
+        (0..self.kinds.len()).any(|kind| self.surplus(kind) > self.surplus_when_withheld.get(kind))
     }
 
-    /// Lists the agents to be looked at, in order, each with whether all claims are, and counts them.
+    /// Fills `visited` with the agents to visit, in order, and returns their number. An agent's flag is true if all
+    /// framework roles are candidates, and false if only the awake ones are.
     fn visits(&mut self) -> usize {
         let (active, awake) = (&self.active, &self.awake);
         let anyone = (0..awake.words()).any(|index| awake.word(index) & active.word(index) != 0);
@@ -299,16 +302,17 @@ impl HierarchicalAllocator {
         self.visited.len()
     }
 
-    /// Gives away what is free on an agent.
-    fn settle(&mut self, slot: AgentSlot, all: bool, decisions: &mut Vec<Decision>) {
+    /// Allocates the free resources of one agent.
+    fn allocate_agent(&mut self, slot: AgentSlot, all: bool, decisions: &mut Vec<Decision>) {
         let first = decisions.len();
         let mut all = all;
-        // Reserved parts may go to other claims than the rest, and quota may cut an agent, so one decision may leave
-        // something for the next.
+        // One decision may leave resources for the next: reservations can go to different framework roles, and quota
+        // can split an agent.
         while let Some((stage, framework_role, grant)) = self.choose(slot, all) {
-            // What others are cut to may be other numbers and strings now, which they did not refuse.
+            // Quota may now cut other ports or set items for the other framework roles, which their filters do not
+            // cover.
             all |= self.roles.has_quota();
-            let used_up = self.uses_up(slot, framework_role, all);
+            let used_up = self.consume_once(slot, framework_role, all);
             let decision = Decision {
                 used_up,
                 ..self.grant(slot, framework_role, grant)
@@ -327,28 +331,28 @@ impl HierarchicalAllocator {
         }
     }
 
-    /// Tests look at every grant.
+    /// Records a grant for tests.
     #[cfg_attr(not(test), allow(unused_variables, clippy::unused_self))]
     fn note(&mut self, stage: Stage, decision: &Decision) {
         #[cfg(test)]
         self.grants.push((stage, decision.clone()));
     }
 
-    /// Who is next, and what of: who comes last only if nobody else takes it.
+    /// Chooses the next framework role and its grant. Those with priority `Last` get only what no other takes.
     pub(super) fn choose(&mut self, slot: AgentSlot, all: bool) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
-        let chosen = self.choose_among(slot, all, &Among::Regular);
+        let chosen = self.choose_among(slot, all, &CandidateFilter::Regular);
         if chosen.is_some() || self.last.is_empty() {
             return chosen;
         }
-        self.choose_among(slot, all, &Among::Last)
+        self.choose_among(slot, all, &CandidateFilter::Last)
     }
 
-    /// Who of some is next: guarantees first.
+    /// Chooses the next framework role among some, serving guarantees first.
     pub(super) fn choose_among(
         &mut self,
         slot: AgentSlot,
         all: bool,
-        among: &Among,
+        among: &CandidateFilter,
     ) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
         let guaranteed = if self.roles.needy().is_empty() {
             None
@@ -369,14 +373,14 @@ impl HierarchicalAllocator {
         slot: AgentSlot,
         stage: Stage,
         all: bool,
-        among: &Among,
+        among: &CandidateFilter,
     ) -> Option<(FrameworkRoleSlot, Grant)> {
         let mut candidates = std::mem::take(&mut self.candidates);
         let count = self.find_candidates(slot, stage, all, among, &mut candidates);
         let mut chosen = None;
         if count > 0 {
             let mut limited = Vec::new();
-            let mut kept_free = false;
+            let mut withheld = false;
             let agent = self.agents[slot.index()].as_ref()?;
             let framework_role = self.roles.first(&candidates, count, |at| {
                 let Some(framework_role) = &self.framework_roles[at.index()] else {
@@ -386,14 +390,14 @@ impl HierarchicalAllocator {
                 if outcome.by_limit {
                     limited.push(at);
                 }
-                kept_free |= outcome.by_headroom;
+                withheld |= outcome.by_headroom;
                 chosen = outcome.grant.ok();
                 chosen.is_some()
             });
             for framework_role in limited {
-                self.roles.keep_back(framework_role);
+                self.roles.mark_limited(framework_role);
             }
-            self.kept_free |= kept_free;
+            self.withheld |= withheld;
             self.candidates = candidates;
             return Some((framework_role?, chosen?));
         }
@@ -401,14 +405,14 @@ impl HierarchicalAllocator {
         None
     }
 
-    /// Fills in the claims that may want something of the agent, and counts them.
+    /// Fills `candidates` with the framework roles that may be eligible for the agent, and returns their number.
     fn find_candidates(
         &mut self,
         slot: AgentSlot,
         stage: Stage,
         all: bool,
-        among: &Among,
-        candidates: &mut Bits,
+        among: &CandidateFilter,
+        candidates: &mut BitSet,
     ) -> usize {
         let short = self.roles.has_quota() && self.surplus(CPUS) < CPUS_MIN && self.surplus(MEM) < MEM_MIN;
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
@@ -417,10 +421,10 @@ impl HierarchicalAllocator {
         if !agent.active || agent.free.is_empty() {
             return 0;
         }
-        if !agent.refused_known {
+        if !agent.refused_is_current {
             let refusals = self.filters.of_agent(slot);
             refusals.refusing(&agent.free, &mut agent.refused);
-            agent.refused_known = true;
+            agent.refused_is_current = true;
         }
         let (gpus, remote, is_plain) = (agent.gpus, agent.remote, agent.is_plain);
         let small = !is_worth_offering(&agent.all);
@@ -428,13 +432,13 @@ impl HierarchicalAllocator {
         let (needy, exhausted) = (self.roles.needy(), self.roles.exhausted());
         let quota = self.roles.has_quota();
         let mut count = 0;
-        let mut kept_free = false;
+        let mut withheld = false;
         candidates.fill(self.active.words(), |index| {
             let mut word = self.active.word(index) & !agent.refused.word(index) & among.word(&self.last, index);
             if word == 0 {
                 return 0;
             }
-            word &= !agent.unfit.word(index);
+            word &= !agent.rejected_by.word(index);
             if !all {
                 word &= self.awake.word(index);
             }
@@ -451,26 +455,26 @@ impl HierarchicalAllocator {
                 word &= needy.word(index);
             }
             if small {
-                word &= self.choosy.word(index);
+                word &= self.with_minimum.word(index);
             }
             if quota && is_plain {
-                let choosy = self.choosy.word(index);
-                word &= !exhausted.word(index) | choosy;
+                let with_minimum = self.with_minimum.word(index);
+                word &= !exhausted.word(index) | with_minimum;
                 if short {
-                    let open = needy.word(index) | choosy;
-                    kept_free |= word & !open != 0;
+                    let open = needy.word(index) | with_minimum;
+                    withheld |= word & !open != 0;
                     word &= open;
                 }
             }
             count += word.count_ones() as usize;
             word
         });
-        self.kept_free |= kept_free;
+        self.withheld |= withheld;
         count
     }
 
     pub(super) fn grant(&mut self, slot: AgentSlot, framework_role: FrameworkRoleSlot, grant: Grant) -> Decision {
-        let agent = self.agents[slot.index()].as_mut().expect("it was chosen for");
+        let agent = self.agents[slot.index()].as_mut().expect("the chosen agent exists");
         let (resources, all, plain) = match grant {
             Grant::Whole => (
                 std::mem::take(&mut agent.free),
@@ -478,15 +482,18 @@ impl HierarchicalAllocator {
                 std::mem::take(&mut agent.plain),
             ),
             Grant::Part(part) => {
-                let (all, plain) = self.kinds.both(&part);
-                agent.free = agent.free.checked_sub(&part).expect("it is a part of what is free");
+                let (all, plain) = self.kinds.sum_all_and_plain(&part);
+                agent.free = agent
+                    .free
+                    .checked_sub(&part)
+                    .expect("a grant is part of the free resources");
                 agent.all.subtract(&all);
                 agent.plain.subtract(&plain);
                 agent.is_plain = agent.free.iter().all(is_plain);
                 (part, all, plain)
             }
         };
-        agent.refused_known = false;
+        agent.refused_is_current = false;
         self.available.subtract(&plain);
         self.roles.charge(framework_role, &all, &plain);
         Decision {
@@ -506,12 +513,13 @@ fn put<T>(list: &mut Vec<Option<T>>, index: usize, entry: T) -> Option<T> {
 }
 
 impl HierarchicalAllocator {
-    /// The region of the masters; agents elsewhere are for claims that know of regions. Without it all agents are near.
+    /// Sets the masters' region. Agents in other regions are offered only to region-aware frameworks. Without a region,
+    /// all agents are local.
     pub fn set_region(&mut self, region: Option<&str>) {
         self.region = region.map(str::to_owned);
         for index in 0..self.agents.len() {
             let Some(agent) = &self.agents[index] else { continue };
-            let remote = self.is_remote(&agent.facts.describe());
+            let remote = self.is_remote(&agent.properties.describe());
             if let Some(agent) = &mut self.agents[index] {
                 agent.remote = remote;
             }
@@ -519,15 +527,15 @@ impl HierarchicalAllocator {
         self.dirty.extend(&self.idle);
     }
 
-    /// An agent came, or its total (with reservations), its attributes or its domain changed.
+    /// Adds an agent, or updates its total (including reservations), attributes or domain.
     pub fn put_agent(&mut self, slot: AgentSlot, description: &AgentDescription<'_>) {
-        let facts = Facts {
+        let properties = AgentProperties {
             total: description.total.clone(),
             hostname: description.hostname.to_owned(),
             attributes: description.attributes.to_vec(),
             domain: description.domain.cloned(),
         };
-        if self.agent(slot).is_some_and(|agent| agent.facts == facts) {
+        if self.agent(slot).is_some_and(|agent| agent.properties == properties) {
             return;
         }
         let known = self.agents.get_mut(slot.index()).and_then(Option::take);
@@ -555,13 +563,13 @@ impl HierarchicalAllocator {
         }
         agent.gpus = !total.gpus().is_zero();
         agent.remote = self.is_remote(description);
-        agent.unfit.clear();
+        agent.rejected_by.clear();
         for framework_role in self.constrained.iter() {
-            if self.is_unfit(framework_role, description) {
-                agent.unfit.insert(framework_role);
+            if self.is_rejected_by(framework_role, description) {
+                agent.rejected_by.insert(framework_role);
             }
         }
-        agent.facts = facts;
+        agent.properties = properties;
         self.total.add(&agent.scalars);
         if agent.active {
             self.available.add(&agent.plain);
@@ -571,13 +579,13 @@ impl HierarchicalAllocator {
             self.roles.reserve(role, amounts);
         }
         put(&mut self.agents, slot.index(), agent);
-        self.stirred = true;
+        self.demand_changed = true;
         self.roles.set_total(self.total.clone());
         self.dirty.insert(slot.index());
-        self.sort_in(slot);
+        self.update_idle(slot);
     }
 
-    /// An agent left. What was held there has been credited.
+    /// Removes an agent. The caller has already credited the resources held on it.
     pub fn remove_agent(&mut self, slot: AgentSlot) {
         let known = self.agents.get_mut(slot.index()).and_then(Option::take);
         if let Some(known) = known {
@@ -585,10 +593,11 @@ impl HierarchicalAllocator {
             self.roles.set_total(self.total.clone());
         }
         self.filters.forget_agent(slot);
-        self.sort_in(slot);
+        self.update_idle(slot);
     }
 
-    /// Nothing of an inactive agent is offered, nor kept free for guarantees.
+    /// Activates or deactivates an agent. An inactive agent is not offered, and does not count as headroom for
+    /// guarantees.
     pub fn set_agent_active(&mut self, slot: AgentSlot, active: bool) {
         if let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) {
             match (agent.active, active) {
@@ -607,10 +616,10 @@ impl HierarchicalAllocator {
                 self.dirty.insert(slot.index());
             }
         }
-        self.sort_in(slot);
+        self.update_idle(slot);
     }
 
-    /// What is free on an agent now.
+    /// Sets the free resources of an agent.
     pub fn set_free(&mut self, slot: AgentSlot, free: Resources) {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
@@ -618,15 +627,15 @@ impl HierarchicalAllocator {
         if agent.free == free {
             return;
         }
-        // Where there is quota, what a claim is cut to may be other numbers of what is left, which it did not refuse.
+        // With quota, even a smaller remainder may be cut to other ports or set items, which no filter covers.
         if self.roles.has_quota() || !agent.free.contains(&free) {
             self.dirty.insert(slot.index());
         }
         self.put_free(slot, free);
-        self.sort_in(slot);
+        self.update_idle(slot);
     }
 
-    /// A claim came, or its wishes changed; the role stays.
+    /// Adds a framework role or updates its preferences. The role name must not change.
     pub fn put_framework_role(&mut self, framework_role: FrameworkRoleSlot, preferences: OfferPreferences) {
         let index = framework_role.index();
         let before = self.framework_roles.get(index).and_then(Option::as_ref);
@@ -636,18 +645,18 @@ impl HierarchicalAllocator {
         self.gpus.set(index, preferences.gpus);
         self.regions.set(index, preferences.regions);
         self.borrowers.set(index, preferences.revocable);
-        self.choosy.set(index, preferences.minimum.is_some());
+        self.with_minimum.set(index, preferences.minimum.is_some());
         let role = preferences.role.clone();
         let ready = FrameworkRole::new(preferences, &mut self.kinds);
         match put(&mut self.framework_roles, index, ready) {
             None => self.roles.insert(framework_role, &role),
             Some(_) => self.awake.insert(index),
         }
-        self.stirred = true;
+        self.demand_changed = true;
         self.constrain(framework_role);
     }
 
-    /// A claim left. What it held has been credited.
+    /// Removes a framework role. The caller has already credited its resources.
     pub fn remove_framework_role(&mut self, framework_role: FrameworkRoleSlot) {
         self.set_framework_role_active(framework_role, false);
         self.revive(framework_role);
@@ -656,7 +665,12 @@ impl HierarchicalAllocator {
         }
         self.constrain(framework_role);
         self.roles.remove(framework_role);
-        let preferences = [&mut self.gpus, &mut self.regions, &mut self.choosy, &mut self.awake];
+        let preferences = [
+            &mut self.gpus,
+            &mut self.regions,
+            &mut self.with_minimum,
+            &mut self.awake,
+        ];
         for row in preferences
             .into_iter()
             .chain([&mut self.last, &mut self.once, &mut self.borrowers])
@@ -665,40 +679,40 @@ impl HierarchicalAllocator {
         }
     }
 
-    /// Nothing is offered to an inactive claim (suppressed, or its framework is away).
+    /// Activates or deactivates a framework role. An inactive one (suppressed or disconnected) gets no offers.
     pub fn set_framework_role_active(&mut self, framework_role: FrameworkRoleSlot, active: bool) {
         if self.roles.set_active(framework_role, active) {
             self.active.set(framework_role.index(), active);
             self.awake.set(framework_role.index(), active);
-            self.stirred |= active;
+            self.demand_changed |= active;
         }
     }
 
-    /// When the claim is served; `Regular` for a new one.
-    pub fn set_turn(&mut self, framework_role: FrameworkRoleSlot, turn: Turn) {
-        self.stirred |= turn != Turn::Last && self.last.contains(framework_role.index());
-        self.last.set(framework_role.index(), turn == Turn::Last);
-        self.once.set(framework_role.index(), turn == Turn::Once);
+    /// Sets the framework role's priority. The default is `Regular`.
+    pub fn set_priority(&mut self, framework_role: FrameworkRoleSlot, priority: OfferPriority) {
+        self.demand_changed |= priority != OfferPriority::Last && self.last.contains(framework_role.index());
+        self.last.set(framework_role.index(), priority == OfferPriority::Last);
+        self.once.set(framework_role.index(), priority == OfferPriority::Once);
     }
 
-    /// How many claims are active.
+    /// Returns the number of active framework roles.
     pub fn active_framework_roles(&self) -> usize {
         self.roles.active()
     }
 
-    /// The active claim, if there is exactly one.
+    /// Returns the active framework role, if there is exactly one.
     pub fn only_active_framework_role(&self) -> Option<FrameworkRoleSlot> {
         let index = (self.active_framework_roles() == 1).then(|| self.active.iter().next())??;
         Some(FrameworkRoleSlot::from_index(index as u32))
     }
 
-    /// Whether somebody may want more than when this was asked last.
-    pub fn take_stirred(&mut self) -> bool {
-        std::mem::take(&mut self.stirred)
+    /// Returns true if demand may have grown since the last call.
+    pub fn take_demand_changed(&mut self) -> bool {
+        std::mem::take(&mut self.demand_changed)
     }
 
-    /// What the claim could have of these resources of the agent if they were free and nobody came before it; `held` where a
-    /// claim is charged for them.
+    /// Returns the part of these resources that the framework role would be offered if they were free and it were
+    /// served first. `held` is the framework role that is currently charged for them.
     pub fn view(
         &mut self,
         framework_role: FrameworkRoleSlot,
@@ -712,38 +726,39 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// These resources of the agent, which are not free, are lent: unreserved ones can be had back for guarantees.
+    /// Sets the resources that are lent on the agent. The unreserved ones count as headroom, because they can be
+    /// preempted.
     pub fn set_lent(&mut self, agent: AgentSlot, lent: &Resources) {
-        let (_, plain) = self.kinds.both(lent);
+        let (_, plain) = self.kinds.sum_all_and_plain(lent);
         self.put_lent(agent, plain);
     }
 
-    /// The claim holds more than was decided here, for example a task that a returning agent told of.
+    /// Charges resources that `allocate` did not grant, such as a task that a reregistering agent reports.
     pub fn charge(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all, plain) = self.kinds.both(resources);
+        let (all, plain) = self.kinds.sum_all_and_plain(resources);
         self.roles.charge(framework_role, &all, &plain);
     }
 
-    /// The claim holds less.
+    /// Subtracts resources from the framework role's allocation.
     pub fn credit(&mut self, framework_role: FrameworkRoleSlot, resources: &Resources) {
-        let (all, plain) = self.kinds.both(resources);
+        let (all, plain) = self.kinds.sum_all_and_plain(resources);
         self.roles.credit(framework_role, &all, &plain);
     }
 
-    /// How much the claim holds.
+    /// Returns the framework role's allocation.
     pub fn held(&self, framework_role: FrameworkRoleSlot) -> Quantities {
         self.named(&self.roles.held(framework_role))
     }
 
-    /// Gives a role a weight in thousandths, at least 1; `None` for the default, 1000.
+    /// Sets a role's weight in thousandths, at least 1. `None` restores the default, 1000.
     pub fn set_weight(&mut self, role: &str, weight: Option<u64>) {
         self.roles.set_weight(role, weight);
     }
 
-    /// Gives a role a quota, or takes it away. What is consumed already stays, even where it is more than the limit.
+    /// Sets or removes a role's quota. Existing allocations stay, even above the limit.
     pub fn set_quota(&mut self, role: &str, quota: Option<Quota>) {
         let quota = quota.map(|quota| {
-            let mut guarantees = Amounts::default();
+            let mut guarantees = ResourceVector::default();
             for (name, amount) in &quota.guarantees {
                 guarantees.raise(self.kinds.intern(name), amount.thousandths());
             }
@@ -754,12 +769,13 @@ impl HierarchicalAllocator {
         self.roles.set_quota(role, quota);
     }
 
-    /// What of its quota a role consumes; also of roles without quota, which count for those above them.
+    /// Returns a role's quota consumption. Roles without quota have one too, since it counts for their ancestors.
     pub fn consumed(&self, role: &str) -> Quantities {
         self.named(&self.roles.consumed(role))
     }
 
-    /// Until then the claim is not to be offered these resources of the agent, nor a part of them.
+    /// Adds an offer filter: the framework role is not offered these resources of the agent, or a subset, before
+    /// `until`.
     pub fn refuse(
         &mut self,
         framework_role: FrameworkRoleSlot,
@@ -774,12 +790,12 @@ impl HierarchicalAllocator {
             state.refused.insert(framework_role.index());
         }
         if self.filters.refuse(framework_role, agent, resources, until) {
-            // What was refused before it may be offered again.
-            self.ask_again(agent);
+            // An older filter was evicted, so its resources may be offered again.
+            self.invalidate_filters(agent);
         }
     }
 
-    /// Forgets what the claim refused.
+    /// Removes all offer filters of the framework role.
     pub fn revive(&mut self, framework_role: FrameworkRoleSlot) {
         let agents = self.filters.forget_framework_role(framework_role);
         for agent in &agents {
@@ -789,90 +805,93 @@ impl HierarchicalAllocator {
         }
         if !agents.is_empty() {
             self.awake.insert(framework_role.index());
-            self.stirred = true;
+            self.demand_changed = true;
         }
     }
 
-    /// No refusal ends before this.
+    /// Returns a lower bound for the next filter expiry.
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.filters.next_end()
+        self.filters.next_expiry()
     }
 
-    /// Ends the refusals that are over.
+    /// Removes expired offer filters.
     pub fn expire(&mut self, now: Timestamp) {
         for agent in self.filters.expire(now) {
-            self.ask_again(agent);
+            self.invalidate_filters(agent);
         }
     }
 
-    /// Decides about everything that may have changed since the last call; one decision for each claim and agent.
+    /// Allocates everything that may have changed since the last call. Appends at most one decision per framework role
+    /// and agent.
     pub fn allocate(&mut self, decisions: &mut Vec<Decision>) {
         self.prepare();
         self.visits();
         if !self.visited.is_empty() {
-            self.stirred = true;
+            self.demand_changed = true;
             let visited = std::mem::take(&mut self.visited);
             for (_, slot, all) in &visited {
-                self.settle(*slot, *all, decisions);
-                self.sort_in(*slot);
+                self.allocate_agent(*slot, *all, decisions);
+                self.update_idle(*slot);
                 self.dirty.remove(slot.index());
             }
             self.visited = visited;
             self.visited.clear();
         }
         self.awake.clear();
-        if self.kept_free {
+        if self.withheld {
             for kind in 0..self.kinds.len() {
-                *self.surplus_then.at(kind) = self.surplus(kind);
+                *self.surplus_when_withheld.at(kind) = self.surplus(kind);
             }
         }
     }
 
-    /// What is free on an agent.
+    /// Returns the free resources of an agent.
     pub fn free(&self, agent: AgentSlot) -> Option<&Resources> {
         Some(&self.agent(agent)?.free)
     }
 
-    /// Whether the claim may hold anything of the agent: that is active, and as its wishes ask.
+    /// Returns true if the agent is active and matches the framework role's preferences.
     pub fn is_open(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
         self.open(framework_role, agent).is_some()
     }
 
-    /// Whether the claim refused these resources of the agent.
+    /// Returns true if an offer filter of the framework role covers these resources of the agent.
     pub fn refuses(&self, framework_role: FrameworkRoleSlot, agent: AgentSlot, resources: &Resources) -> bool {
         self.filters.of_agent(agent).refuses(framework_role, resources)
     }
 
-    /// Says what is inconsistent inside.
+    /// Checks the allocator's internal invariants.
     ///
     /// # Errors
-    /// A sentence about the first thing that does not hold.
+    /// A description of the first violation.
     pub fn check(&self) -> Result<(), String> {
-        let (mut available, mut lent) = (Amounts::default(), Amounts::default());
+        let (mut available, mut lent) = (ResourceVector::default(), ResourceVector::default());
         for (index, agent) in self.agents.iter().enumerate() {
             let slot = AgentSlot::from_index(index as u32);
             let idle = agent
                 .as_ref()
                 .is_some_and(|agent| agent.active && !agent.free.is_empty());
             if idle != self.idle.contains(index) {
-                return Err(format!("{slot:?} is idle: {idle}, but is not counted so"));
+                return Err(format!(
+                    "the idle set disagrees with {slot:?}, for which idle is {idle}"
+                ));
             }
             let Some(agent) = agent else { continue };
             if agent.active {
                 available.add(&agent.plain);
                 lent.add(&agent.lent);
             }
-            let mut refused = Bits::default();
+            let mut refused = BitSet::default();
             self.filters.of_agent(slot).refusing(&agent.free, &mut refused);
-            if agent.refused_known && !refused.iter().eq(agent.refused.iter()) {
-                return Err(format!("who refused {slot:?} is out of date"));
+            if agent.refused_is_current && !refused.iter().eq(agent.refused.iter()) {
+                return Err(format!("the cached offer filters of {slot:?} are stale"));
             }
         }
         if available != self.available {
-            return Err("what is free is out of date".to_owned());
+            return Err("the total of free resources is stale".to_owned());
         }
         if lent != self.lent {
-            return Err("what is lent is out of date".to_owned());
+            return Err("the total of lent resources is stale".to_owned());
         }
         self.filters.check()?;
         self.roles.check()
@@ -880,12 +899,12 @@ impl HierarchicalAllocator {
 }
 
 impl HierarchicalAllocator {
-    /// Takes over what is free on an agent, and nothing else.
+    /// Replaces an agent's free resources without marking it dirty.
     pub(super) fn put_free(&mut self, slot: AgentSlot, free: Resources) {
         let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) else {
             return;
         };
-        let (all, plain) = self.kinds.both(&free);
+        let (all, plain) = self.kinds.sum_all_and_plain(&free);
         if agent.active {
             self.available.subtract(&agent.plain);
             self.available.add(&plain);
@@ -893,20 +912,20 @@ impl HierarchicalAllocator {
         (agent.all, agent.plain) = (all, plain);
         agent.is_plain = free.iter().all(is_plain);
         agent.free = free;
-        agent.refused_known = false;
+        agent.refused_is_current = false;
     }
 
-    /// Refusals about an agent ended.
-    fn ask_again(&mut self, slot: AgentSlot) {
-        self.stirred = true;
+    /// Marks an agent dirty after offer filters on it were removed.
+    fn invalidate_filters(&mut self, slot: AgentSlot) {
+        self.demand_changed = true;
         if let Some(agent) = self.agents.get_mut(slot.index()).and_then(Option::as_mut) {
-            agent.refused_known = false;
+            agent.refused_is_current = false;
             self.dirty.insert(slot.index());
-            self.sort_in(slot);
+            self.update_idle(slot);
         }
     }
 
-    fn named(&self, amounts: &Amounts) -> Quantities {
+    fn named(&self, amounts: &ResourceVector) -> Quantities {
         let mut named = Quantities::default();
         for (kind, amount) in amounts.iter() {
             named.raise(self.kinds.name(kind), amount);

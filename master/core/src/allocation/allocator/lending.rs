@@ -1,38 +1,38 @@
-//! What is idle although it is kept for somebody, who may borrow it, and who wants it back.
+//! Allocator queries for revocable resources: what can be lent, to whom, and who would preempt it.
 //!
-//! As with offers that are held too long, the code that decides answers: what is lent is counted as free, claims are chosen,
-//! and all is put back as it was.
+//! Like the contention checks, these are dry runs: lent resources are counted as free, framework roles are chosen, and
+//! the state is restored.
 
 use proffer_proto::resources::{Entry, Resources};
 use proffer_proto::roles::is_below;
 
-use super::contention::Among;
+use super::contention::CandidateFilter;
 use super::eligibility::Grant;
 use super::hierarchical::HierarchicalAllocator;
-use super::resource_vector::{Amounts, is_plain};
+use super::resource_vector::{ResourceVector, is_plain};
 use super::{AgentSlot, FrameworkRoleSlot, Slot};
 use crate::state::time::Timestamp;
 
-/// Whether an entry can be lent at all: data on a disk cannot be taken back.
+/// Returns true if an entry can be lent. Volumes cannot, because data on a disk cannot be preempted.
 fn can_be_lent(entry: &Entry) -> bool {
     let key = entry.key();
     !key.is_revocable() && !key.is_shared() && key.disk().is_none()
 }
 
 impl HierarchicalAllocator {
-    /// Whether an active claim takes what may be taken back.
+    /// Returns true if an active framework role accepts revocable resources.
     pub fn has_borrowers(&self) -> bool {
         (0..self.active.words()).any(|index| self.active.word(index) & self.borrowers.word(index) != 0)
     }
 
-    /// What has to be kept free of a kind and is not lent already.
+    /// Returns the headroom of a resource kind that is not yet lent.
     fn kept(&self, kind: usize) -> u64 {
         let required = self.roles.required().map_or(0, |required| required.get(kind));
         required.saturating_sub(self.lent.get(kind))
     }
 
-    /// What is free on the agent although it is kept for somebody, who does not want it: what is reserved, and what is kept free
-    /// for guarantees. Who refused something there wants it if the refusal ends before `until`, and so do those that are
+    /// Returns the agent's free resources that are set aside but unwanted: reservations and guarantee headroom. A
+    /// framework role counts as wanting them if its filter on the agent expires before `until`, or if it is in
     /// `returning`.
     pub fn lendable(&self, at: AgentSlot, until: Timestamp, returning: &[FrameworkRoleSlot]) -> Resources {
         let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
@@ -53,7 +53,7 @@ impl HierarchicalAllocator {
                 framework_role.preferences.role == role || is_below(&framework_role.preferences.role, role)
             })
         };
-        let mut used = Amounts::default();
+        let mut used = ResourceVector::default();
         agent.free.bounded(|entry| {
             if !can_be_lent(entry) {
                 return Some(0);
@@ -72,7 +72,7 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// The claim that comes first of those that would take these revocable resources of the agent, and what of them.
+    /// Returns the first framework role that would accept these revocable resources of the agent, and its part of them.
     pub fn borrower(&mut self, at: AgentSlot, resources: &Resources) -> Option<(FrameworkRoleSlot, Resources)> {
         self.agent(at).filter(|agent| agent.active)?;
         self.as_if_free(at, &[], resources.clone(), |allocator| {
@@ -85,22 +85,22 @@ impl HierarchicalAllocator {
         })
     }
 
-    /// Who would be given what of the agent, one after the other, if what is lent there were free.
+    /// Returns the grants, in order, that would be made on the agent if its lent resources were free.
     pub fn reclaim(&mut self, at: AgentSlot, lent: &Resources) -> Vec<(FrameworkRoleSlot, Resources)> {
         let Some(agent) = self.agent(at).filter(|agent| agent.active) else {
             return Vec::new();
         };
         let free = agent.free.clone() + lent;
         let before = agent.lent.clone();
-        self.put_lent(at, Amounts::default());
+        self.put_lent(at, ResourceVector::default());
         let grants = self.as_if_free(at, &[], free, |allocator| {
             let mut grants = Vec::new();
-            while let Some((_, framework_role, grant)) = allocator.choose_among(at, true, &Among::Regular) {
+            while let Some((_, framework_role, grant)) = allocator.choose_among(at, true, &CandidateFilter::Regular) {
                 let decision = allocator.grant(at, framework_role, grant);
                 grants.push((framework_role, decision.resources));
             }
             for (framework_role, resources) in &grants {
-                let (all, plain) = allocator.kinds.both(resources);
+                let (all, plain) = allocator.kinds.sum_all_and_plain(resources);
                 allocator.roles.credit(*framework_role, &all, &plain);
             }
             grants
@@ -109,8 +109,8 @@ impl HierarchicalAllocator {
         grants
     }
 
-    /// So much of what is plain is lent on the agent.
-    pub(super) fn put_lent(&mut self, at: AgentSlot, lent: Amounts) {
+    /// Sets the amount of plain resources lent on the agent.
+    pub(super) fn put_lent(&mut self, at: AgentSlot, lent: ResourceVector) {
         let Some(agent) = self.agents.get_mut(at.index()).and_then(Option::as_mut) else {
             return;
         };

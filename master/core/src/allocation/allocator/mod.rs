@@ -1,31 +1,33 @@
-//! The allocator decides who is offered what.
+//! The allocator: decides which framework is offered which resources.
 //!
-//! It knows agents, claims, roles and refusals. A *claim* is one role of one framework, with what it wants and holds.
-//! The allocator hears of every change and remembers which decisions it may affect. `allocate` looks only at those, so
-//! a step in which nothing changed costs nothing. What it decides counts as held by the claim from then on.
+//! It tracks agents, roles, offer filters and *framework roles*. A framework role is one role of one framework, with
+//! its preferences and its allocation. The caller reports every change, and the allocator remembers which decisions it
+//! may affect. `allocate` revisits only those, so a step without changes costs nothing. A decision is charged to its
+//! framework role immediately.
 //!
-//! Some items are public only for the benchmark, and for replaying decisions. [`Master::step`](crate::Master::step)
-//! drives a master.
+//! Some items are public only for the benchmark and for replaying decisions. Use [`Master::step`](crate::Master::step)
+//! to drive a master.
 //!
-//! # What may be offered
+//! # Eligibility
 //!
-//! A claim is offered everything that is free on an agent and open to it: resources that are not reserved, and those
-//! reserved for its role or one above. It is offered nothing of an agent that
+//! A framework role is offered all free resources of an agent that it may use: unreserved ones, and those reserved for
+//! its role or an ancestor. An agent is skipped if:
 //!
-//! - its wishes exclude (GPUs, region, constraints);
-//! - has too little free;
-//! - has no room for any shape of its declared demand;
-//! - it refused, with as much or more.
+//! - the preferences exclude it (GPUs, region, offer constraints);
+//! - its free resources are below the minimum offer size;
+//! - no shape of the declared demand fits;
+//! - an offer filter covers its free resources.
 //!
 //! # Quota
 //!
-//! A role *consumes* what its claims and those of the roles below hold unreserved, and what is reserved for these
-//! roles, used or not. Revocable resources do not count. All kinds of resources can have guarantees and limits. One
-//! port, or one string of a set, counts as 1.
+//! A role's *consumption* is the unreserved allocation of the role and its descendants, plus their reservations, used
+//! or not. Revocable resources do not count. Every resource kind can have a guarantee and a limit. One port or one set
+//! item counts as 1.
 //!
-//! - *Limit*: no offer makes a role consume more than its limit. An agent is cut to fit.
-//! - *Guarantee*: what guarantees still lack is kept free for their roles. A claim below an unmet guarantee is served
-//!   before all others, but of guaranteed kinds gets only what is guaranteed. Then the rest is shared fairly.
+//! - *Limit*: no offer takes a role's consumption above its limit. Offers are cut to fit.
+//! - *Guarantee*: the unmet part of every guarantee is kept free as *headroom*. Framework roles under an unmet
+//!   guarantee are served first, but get only the guaranteed amount of guaranteed kinds. The rest is then shared
+//!   fairly.
 
 mod bitset;
 mod constraints;
@@ -57,133 +59,133 @@ pub use quantities::Quantities;
 
 use crate::state::time::Timestamp;
 
-/// The least that is offered to who asks for no other minimum: this many thousandths of a processor...
+/// The default minimum offer size is this many thousandths of a CPU, or `MEM_MIN` of memory.
 const CPUS_MIN: u64 = 10;
-/// ...or this many thousandths of a megabyte.
+/// In thousandths of a megabyte.
 const MEM_MIN: u64 = 32_000;
 
-/// These free resources of the agent go to the claim.
+/// A decision to offer free resources of an agent to a framework role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// Where they are.
+    /// The agent that has the resources.
     pub agent: AgentSlot,
-    /// Who is to be offered them.
+    /// The recipient of the offer.
     pub framework_role: FrameworkRoleSlot,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub resources: Resources,
-    /// It uses up the claim's `Once`: another would have taken some of it.
+    /// True if this used up the priority `Once`, because another framework role would have taken some of the resources.
     pub used_up: bool,
 }
 
-/// What an agent is.
+/// The properties of an agent that allocation depends on.
 #[derive(Debug, Clone, Copy)]
 pub struct AgentDescription<'a> {
-    /// All it has, free or not.
+    /// All resources, free or not.
     pub total: &'a Resources,
-    /// Its name, for constraints.
+    /// The host name, for offer constraints.
     pub hostname: &'a str,
-    /// Its attributes, for constraints.
+    /// The attributes, for offer constraints.
     pub attributes: &'a [v1::Attribute],
-    /// Where it is.
+    /// The fault domain.
     pub domain: Option<&'a v1::DomainInfo>,
 }
 
 impl<'a> AgentDescription<'a> {
-    /// Its region, if it told.
+    /// Returns the region, if the agent reported one.
     pub fn region(&self) -> Option<&'a str> {
         domain::region(self.domain?)
     }
 
-    /// Its zone, if it told.
+    /// Returns the zone, if the agent reported one.
     pub fn zone(&self) -> Option<&'a str> {
         domain::zone(self.domain?)
     }
 }
 
-/// What a claim may be offered at all.
+/// The conditions that offers to a framework role must meet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OfferPreferences {
     /// The role; a path such as `ads/batch`.
     pub role: String,
-    /// Nothing below all of these is offered; the allocator's default where there is none.
+    /// The minimum offer size: an offer must contain at least one of these. `None` selects the allocator's default.
     pub minimum: Option<Vec<Quantities>>,
-    /// Agents with GPUs are only offered to claims that know what to do with them.
+    /// The framework is GPU-aware, and may be offered agents with GPUs.
     pub gpus: bool,
-    /// Agents in another region than the masters are only offered to claims that know of regions.
+    /// The framework is region-aware, and may be offered agents outside the masters' region.
     pub regions: bool,
-    /// What may be taken back is only offered to claims that know of that.
+    /// The framework accepts revocable resources.
     pub revocable: bool,
-    /// Resources that were reserved again, for a role below the first one, are not offered: the claim could not read them.
-    pub plainly_reserved: bool,
-    /// Only agents that these accept are offered.
+    /// The framework cannot read refined reservations, so they are not offered.
+    pub no_refinement: bool,
+    /// Only agents that satisfy these constraints are offered.
     pub constraints: Option<Arc<Constraints>>,
-    /// Declared demand: only agents on which one of these shapes fits are offered; with an empty list nothing is. `None`
-    /// where nothing was declared. It is for the caller to lower the counts as demand is met.
+    /// Declared demand: only agents on which one of these shapes fits are offered, so an empty list stops all offers.
+    /// `None` if no demand was declared. The caller lowers the counts as demand is met.
     pub demand: Option<Vec<Shape>>,
 }
 
-/// When a claim is served, beside its share.
+/// A framework role's place in the allocation order, which overrides its share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Turn {
-    /// In the order of the policy.
+pub enum OfferPriority {
+    /// Served in policy order.
     #[default]
     Regular,
-    /// In the order of the policy for one agent that another wants, too; from then on as `Last`.
+    /// Served in policy order for one contended agent, and as `Last` afterwards.
     Once,
-    /// After all claims whose turn is another.
+    /// Served after all others.
     Last,
 }
 
-/// Some resources that a claim waits for, so many times.
+/// A unit of declared demand: a set of resources and a count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// Of this agent only.
+    /// Restricts the shape to one agent.
     pub agent: Option<AgentSlot>,
-    /// What is wanted at least.
+    /// The minimum resources.
     pub resources: Quantities,
-    /// How often; a shape that is wanted zero times is not looked at.
+    /// The number of instances wanted. A shape with count zero is ignored.
     pub count: u32,
 }
 
-/// What a role may have and is to have. A kind without guarantee has none, a kind without limit has no bound.
+/// A role's guarantees and limits. A missing resource kind has no guarantee, or no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// By kind of resource, what is kept free for the role until it has it.
+    /// The amounts that are kept free for the role until it consumes them, by resource kind.
     pub guarantees: BTreeMap<String, Scalar>,
-    /// By kind of resource, the most that the role may have.
+    /// The maximum consumption, by resource kind.
     pub limits: BTreeMap<String, Scalar>,
 }
 
-/// Why a claim is not offered an agent.
+/// The reason why an agent is not offered to a framework role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// The claim is suppressed, or its framework is away.
+    /// The role is suppressed, or the framework is disconnected.
     FrameworkRoleInactive,
-    /// Nothing of the agent is offered to anybody.
+    /// The agent is not offered to any framework.
     AgentInactive,
-    /// Everything is in use, or in offers.
+    /// All resources are allocated or offered.
     NothingFree,
-    /// All that is free is reserved for other roles, or may be taken back while the claim does not want such resources.
+    /// All free resources are reserved for other roles, or are revocable and the framework does not accept those.
     Reserved,
-    /// The agent has GPUs and the claim does not know of them.
+    /// The agent has GPUs and the framework is not GPU-aware.
     Gpus,
-    /// The agent is in another region and the claim does not know of regions.
+    /// The agent is in another region and the framework is not region-aware.
     Region,
-    /// The claim's constraints do not accept the agent.
+    /// The agent does not satisfy the offer constraints.
     Constraints,
-    /// The claim refused it, until then.
+    /// An offer filter applies until this time.
     Refused(Timestamp),
-    /// What is free is less than the claim's minimum.
+    /// The free resources are below the minimum offer size.
     TooSmall,
     /// No shape of the declared demand fits.
     NoShapeFits,
-    /// What the limit of a role leaves is not worth offering.
+    /// A role's limit leaves too little for an offer.
     Limit {
         /// The role that has the limit.
         role: String,
         /// The kind of resource that is limited.
         resource: String,
     },
-    /// What is not kept free for the guarantees of others is not worth offering.
+    /// The headroom for other roles' guarantees leaves too little for an offer.
     Headroom,
 }

@@ -1,62 +1,63 @@
-//! Refusals: which claim does not want which resources of which agent, and until when.
+//! Offer filters and their expiry: the resources that a framework role has declined on an agent.
 //!
-//! Kept by agent and by what was refused there: most claims refuse the same, because they were offered the same. What a
-//! refusal means for the resources that are free now is then asked once for all of them.
+//! Filters are grouped by agent and then by the declined resources. Most framework roles decline the same resources,
+//! because they were offered the same, so one comparison with the free resources covers the whole group.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use proffer_proto::resources::Resources;
 
-use super::bitset::Bits;
+use super::bitset::BitSet;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, Slot};
 use crate::state::time::Timestamp;
 
-/// How many different refusals are kept of one claim and agent; beyond that the one that ends first is dropped.
-const KEPT_MAX: usize = 8;
+/// The maximum number of filters per framework role and agent. Beyond it, the filter that expires first is evicted.
+const FILTERS_PER_PAIR_MAX: usize = 8;
 
-/// The same resources of one agent, refused by some claims.
+/// The filters of one agent that cover identical resources.
 #[derive(Debug)]
-struct Refused {
+struct FilterGroup {
     resources: Resources,
-    /// To tell different resources apart at a glance.
+    /// A hash of `resources`, for fast comparison.
     hash: u64,
-    framework_roles: Bits,
-    /// Until when, by claim, in the order of the claims.
+    framework_roles: BitSet,
+    /// Expiry times, sorted by framework role.
     until: Vec<(FrameworkRoleSlot, Timestamp)>,
 }
 
-/// The refusals of one agent.
+/// The offer filters of one agent.
 #[derive(Debug, Default)]
-pub(super) struct OfAgent {
-    refused: Vec<Refused>,
-    /// No refusal ends before this.
+pub(super) struct AgentFilters {
+    refused: Vec<FilterGroup>,
+    /// A lower bound for the next expiry.
     soonest: Option<Timestamp>,
 }
 
-/// All refusals that are in force.
+/// All active offer filters.
 #[derive(Debug, Default)]
-pub(super) struct Filters {
-    agents: Vec<OfAgent>,
-    /// The agents with refusals, by when the first of them may end.
+pub(super) struct OfferFilters {
+    agents: Vec<AgentFilters>,
+    /// Agents with filters, ordered by their earliest possible expiry.
     ends: BTreeSet<(Timestamp, AgentSlot)>,
-    /// How many refusals there are of each claim.
+    /// The number of filters of each framework role.
     counts: Vec<u32>,
 }
 
-static NOTHING: OfAgent = OfAgent {
+static NO_FILTERS: AgentFilters = AgentFilters {
     refused: Vec::new(),
     soonest: None,
 };
 
 fn hash(resources: &Resources) -> u64 {
-    // Its keys are fixed, and nothing depends on the value but how fast a difference is seen.
+    // The hasher's keys are fixed, and the value affects only the speed of comparisons, so the core stays
+    // deterministic.
     let mut hasher = DefaultHasher::new();
     resources.hash(&mut hasher);
     hasher.finish()
 }
 
-impl Refused {
+impl FilterGroup {
     fn position(&self, framework_role: FrameworkRoleSlot) -> Option<usize> {
         if !self.framework_roles.contains(framework_role.index()) {
             return None;
@@ -76,7 +77,7 @@ impl Refused {
         self.framework_roles.insert(framework_role.index());
     }
 
-    /// Says whether there was one.
+    /// Returns true if the framework role had a filter in this group.
     fn drop_framework_role(&mut self, framework_role: FrameworkRoleSlot) -> bool {
         let Some(position) = self.position(framework_role) else {
             return false;
@@ -87,8 +88,8 @@ impl Refused {
     }
 }
 
-impl OfAgent {
-    /// True when the claim refused these resources, or more.
+impl AgentFilters {
+    /// Returns true if a filter of the framework role covers these resources.
     pub(super) fn refuses(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> bool {
         let mut by_framework_role = self
             .refused
@@ -97,7 +98,7 @@ impl OfAgent {
         by_framework_role.any(|refused| refused.resources.contains(resources))
     }
 
-    /// Until when the claim refuses these resources.
+    /// Returns the latest expiry of the framework role's filters that cover these resources.
     pub(super) fn until(&self, framework_role: FrameworkRoleSlot, resources: &Resources) -> Option<Timestamp> {
         let covering = self
             .refused
@@ -106,7 +107,7 @@ impl OfAgent {
         covering.filter_map(|refused| refused.until(framework_role)).max()
     }
 
-    /// The claims of which a refusal ends before then.
+    /// Returns the framework roles with a filter that expires before `until`.
     pub(super) fn ending_before(&self, until: Timestamp) -> Vec<FrameworkRoleSlot> {
         if self.soonest.is_none_or(|soonest| soonest >= until) {
             return Vec::new();
@@ -117,8 +118,8 @@ impl OfAgent {
             .collect()
     }
 
-    /// Puts in the claims that refuse these resources.
-    pub(super) fn refusing(&self, resources: &Resources, framework_roles: &mut Bits) {
+    /// Fills the set with the framework roles whose filters cover these resources.
+    pub(super) fn refusing(&self, resources: &Resources, framework_roles: &mut BitSet) {
         framework_roles.clear();
         for refused in &self.refused {
             if refused.resources.contains(resources) {
@@ -127,14 +128,14 @@ impl OfAgent {
         }
     }
 
-    fn end_of_first(&self) -> Option<Timestamp> {
+    fn first_expiry(&self) -> Option<Timestamp> {
         let ends = self.refused.iter().flat_map(|refused| &refused.until);
         ends.map(|entry| entry.1).min()
     }
 }
 
-impl Filters {
-    /// Says whether an earlier refusal of other resources was dropped for it, so that these may be offered again.
+impl OfferFilters {
+    /// Adds a filter. Returns true if an older filter was evicted, so that its resources may be offered again.
     pub(super) fn refuse(
         &mut self,
         framework_role: FrameworkRoleSlot,
@@ -143,10 +144,10 @@ impl Filters {
         until: Timestamp,
     ) -> bool {
         if self.agents.len() <= agent.index() {
-            self.agents.resize_with(agent.index() + 1, OfAgent::default);
+            self.agents.resize_with(agent.index() + 1, AgentFilters::default);
         }
         let of_agent = &mut self.agents[agent.index()];
-        let covers = |old: &Refused| {
+        let covers = |old: &FilterGroup| {
             let covered = old.until(framework_role).is_some_and(|end| end >= until);
             covered && old.resources.contains(&resources)
         };
@@ -166,7 +167,7 @@ impl Filters {
                 first = Some((index, end));
             }
         }
-        let evicted = first.filter(|_| kept >= KEPT_MAX);
+        let evicted = first.filter(|_| kept >= FILTERS_PER_PAIR_MAX);
         if let Some((first, _)) = evicted {
             of_agent.refused[first].drop_framework_role(framework_role);
             dropped += 1;
@@ -179,10 +180,10 @@ impl Filters {
         match same.find(|refused| refused.hash == hash && refused.resources == resources) {
             Some(refused) => refused.put(framework_role, until),
             None => {
-                let mut refused = Refused {
+                let mut refused = FilterGroup {
                     resources,
                     hash,
-                    framework_roles: Bits::default(),
+                    framework_roles: BitSet::default(),
                     until: Vec::new(),
                 };
                 refused.put(framework_role, until);
@@ -193,10 +194,10 @@ impl Filters {
             self.counts.resize(framework_role.index() + 1, 0);
         }
         self.counts[framework_role.index()] = self.counts[framework_role.index()] + 1 - dropped;
-        // What was dropped may have been the first to end; only then are all looked at.
+        // A full scan is needed only if a removed filter may have been the first to expire.
         let soonest = of_agent.soonest;
         if dropped > 0 {
-            let first = of_agent.end_of_first();
+            let first = of_agent.first_expiry();
             self.set_soonest(agent, first);
         } else if soonest.is_none_or(|soonest| until < soonest) {
             self.set_soonest(agent, Some(until));
@@ -217,12 +218,11 @@ impl Filters {
         }
     }
 
-    /// Who refused what of an agent.
-    pub(super) fn of_agent(&self, agent: AgentSlot) -> &OfAgent {
-        self.agents.get(agent.index()).unwrap_or(&NOTHING)
+    pub(super) fn of_agent(&self, agent: AgentSlot) -> &AgentFilters {
+        self.agents.get(agent.index()).unwrap_or(&NO_FILTERS)
     }
 
-    /// Forgets the refusals of a claim, and gives the agents that they were about.
+    /// Removes the filters of a framework role, and returns the affected agents.
     pub(super) fn forget_framework_role(&mut self, framework_role: FrameworkRoleSlot) -> Vec<AgentSlot> {
         let mut agents = Vec::new();
         let Some(count) = self.counts.get_mut(framework_role.index()) else {
@@ -270,12 +270,12 @@ impl Filters {
         self.counts.iter().sum::<u32>() as usize
     }
 
-    /// No refusal ends before this.
-    pub(super) fn next_end(&self) -> Option<Timestamp> {
+    /// Returns a lower bound for the next expiry.
+    pub(super) fn next_expiry(&self) -> Option<Timestamp> {
         self.ends.first().map(|(until, _)| *until)
     }
 
-    /// Ends what is over, and gives the agents that it was about.
+    /// Removes expired filters, and returns the affected agents.
     pub(super) fn expire(&mut self, now: Timestamp) -> Vec<AgentSlot> {
         let mut agents = Vec::new();
         while let Some(&(until, agent)) = self.ends.first()
@@ -296,7 +296,7 @@ impl Filters {
                 });
             }
             of_agent.refused.retain(|refused| !refused.until.is_empty());
-            let first = of_agent.end_of_first();
+            let first = of_agent.first_expiry();
             self.set_soonest(agent, first);
             if ended {
                 agents.push(agent);
@@ -305,24 +305,26 @@ impl Filters {
         agents
     }
 
-    /// Says what does not add up.
+    /// Checks the internal invariants.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut counts = vec![0; self.counts.len()];
         for (index, of_agent) in self.agents.iter().enumerate() {
             let agent = AgentSlot::from_index(index as u32);
-            let first = of_agent.end_of_first();
+            let first = of_agent.first_expiry();
             if first.is_some() != of_agent.soonest.is_some() || first < of_agent.soonest {
-                return Err(format!("refusals of {agent:?} end before they are looked at"));
+                return Err(format!(
+                    "offer filters of {agent:?} expire before their scheduled expiry"
+                ));
             }
             if of_agent
                 .soonest
                 .is_some_and(|soonest| !self.ends.contains(&(soonest, agent)))
             {
-                return Err(format!("refusals of {agent:?} never end"));
+                return Err(format!("offer filters of {agent:?} have no scheduled expiry"));
             }
             for refused in &of_agent.refused {
                 if refused.framework_roles.len() != refused.until.len() {
-                    return Err(format!("refusals of {agent:?} are counted wrong"));
+                    return Err(format!("an offer filter group of {agent:?} has an inconsistent size"));
                 }
                 for (framework_role, _) in &refused.until {
                     counts[framework_role.index()] += 1;
@@ -330,7 +332,7 @@ impl Filters {
             }
         }
         if counts != self.counts {
-            return Err("refusals are counted wrong".to_owned());
+            return Err("the offer filter counts are inconsistent".to_owned());
         }
         Ok(())
     }

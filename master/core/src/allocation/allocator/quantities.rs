@@ -1,21 +1,21 @@
-//! Amounts by name, without reservations: what callers and the allocator tell each other.
+//! Resource quantities by name, without reservations: the amount type of the allocator's public API.
 
 use std::collections::BTreeMap;
 
 use proffer_proto::resources::{Resources, Scalar};
 
-/// Thousandths by name; no entry is zero. Numbers of a range and strings of a set count 1000 each.
+/// Non-zero amounts in thousandths, by resource name. Each number of a range and each item of a set counts as 1000.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Quantities(BTreeMap<String, u64>);
 
 impl Quantities {
-    /// From amounts by name; those that are zero are left out.
+    /// Creates quantities from named amounts, omitting zeros.
     pub fn from_amounts(amounts: impl IntoIterator<Item = (String, Scalar)>) -> Self {
         let amounts = amounts.into_iter().map(|(name, amount)| (name, amount.thousandths()));
         Quantities(amounts.filter(|(_, amount)| *amount > 0).collect())
     }
 
-    /// All of the resources, whatever their reservation.
+    /// Sums the resources, ignoring reservations.
     pub fn of(resources: &Resources) -> Self {
         let mut quantities = Self::default();
         quantities.add(resources);
@@ -41,7 +41,7 @@ impl Quantities {
         }
     }
 
-    /// Both together.
+    /// Returns the sum of both.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         let mut sum = self.clone();
@@ -51,7 +51,7 @@ impl Quantities {
         sum
     }
 
-    /// True when there is at least as much of every kind here.
+    /// Returns true if `self` has at least as much of every kind as `other`.
     pub fn contains(&self, other: &Self) -> bool {
         let mut amounts = other.iter();
         amounts.all(|(name, amount)| self.0.get(name).is_some_and(|own| *own >= amount))

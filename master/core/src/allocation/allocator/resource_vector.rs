@@ -1,37 +1,38 @@
-//! Amounts by kind of resource as a dense vector: what everything in the allocator is reckoned in.
+//! Dense vectors of amounts by resource kind, the allocator's internal representation.
 //!
-//! Amounts are thousandths. Numbers of a range and strings of a set count 1000 each, so that a quota may count ports.
+//! Amounts are in thousandths. Each number of a range and each item of a set counts as 1000, so that quota can count
+//! ports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_proto::resources::{Entry, Resources};
 
-/// Position of processors in every vector of amounts.
+/// The index of CPUs in every vector.
 pub(super) const CPUS: usize = 0;
-/// Position of memory.
+/// The index of memory.
 pub(super) const MEM: usize = 1;
 const KNOWN: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
-/// So many kinds need no memory of their own.
-pub(super) const FEW: usize = 6;
+/// The number of kinds that are stored without a heap allocation.
+pub(super) const INLINE_KINDS: usize = 6;
 
-/// The kinds of resources that were ever seen, by name.
+/// Interns resource names as vector indices.
 #[derive(Debug)]
-pub(super) struct Kinds {
+pub(super) struct ResourceKinds {
     names: Vec<Arc<str>>,
     others: BTreeMap<Arc<str>, usize>,
 }
 
-impl Default for Kinds {
+impl Default for ResourceKinds {
     fn default() -> Self {
-        Kinds {
+        ResourceKinds {
             names: KNOWN.iter().map(|name| Arc::from(*name)).collect(),
             others: BTreeMap::new(),
         }
     }
 }
 
-impl Kinds {
+impl ResourceKinds {
     pub(super) fn len(&self) -> usize {
         self.names.len()
     }
@@ -55,9 +56,9 @@ impl Kinds {
         self.names.len() - 1
     }
 
-    /// The sum of the entries that are wanted.
-    pub(super) fn sum(&mut self, resources: &Resources, mut wanted: impl FnMut(&Entry) -> bool) -> Amounts {
-        let mut sum = Amounts::default();
+    /// Sums the entries that match the predicate.
+    pub(super) fn sum(&mut self, resources: &Resources, mut wanted: impl FnMut(&Entry) -> bool) -> ResourceVector {
+        let mut sum = ResourceVector::default();
         for entry in resources {
             if wanted(entry) {
                 sum.raise(self.intern(entry.name()), entry.thousandths());
@@ -66,9 +67,9 @@ impl Kinds {
         sum
     }
 
-    /// All of the resources, and the part that is plain.
-    pub(super) fn both(&mut self, resources: &Resources) -> (Amounts, Amounts) {
-        let mut sums = (Amounts::default(), Amounts::default());
+    /// Returns the sum of all entries, and the sum of the plain ones.
+    pub(super) fn sum_all_and_plain(&mut self, resources: &Resources) -> (ResourceVector, ResourceVector) {
+        let mut sums = (ResourceVector::default(), ResourceVector::default());
         for entry in resources {
             let (kind, amount) = (self.intern(entry.name()), entry.thousandths());
             sums.0.raise(kind, amount);
@@ -80,43 +81,43 @@ impl Kinds {
     }
 }
 
-/// Neither reserved nor revocable: what quota decides about.
+/// Returns true if the entry is *plain*: neither reserved nor revocable. Quota applies to plain resources.
 pub(super) fn is_plain(entry: &Entry) -> bool {
     entry.key().reservations().is_empty() && !entry.key().is_revocable()
 }
 
-/// Thousandths by kind. Sums that would not fit stay at the largest value.
+/// Thousandths by resource kind. Arithmetic saturates.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Amounts {
-    pub(super) few: [u64; FEW],
-    pub(super) more: Vec<u64>,
+pub(super) struct ResourceVector {
+    pub(super) inline: [u64; INLINE_KINDS],
+    pub(super) overflow: Vec<u64>,
 }
 
-impl Amounts {
-    /// The same amount of each of so many kinds.
+impl ResourceVector {
+    /// Creates a vector with the same amount of every kind.
     pub(super) fn filled(kinds: usize, amount: u64) -> Self {
-        Amounts {
-            few: [amount; FEW],
-            more: vec![amount; kinds.saturating_sub(FEW)],
+        ResourceVector {
+            inline: [amount; INLINE_KINDS],
+            overflow: vec![amount; kinds.saturating_sub(INLINE_KINDS)],
         }
     }
 
     pub(super) fn get(&self, kind: usize) -> u64 {
-        match self.few.get(kind) {
+        match self.inline.get(kind) {
             Some(amount) => *amount,
-            None => self.more.get(kind - FEW).copied().unwrap_or(0),
+            None => self.overflow.get(kind - INLINE_KINDS).copied().unwrap_or(0),
         }
     }
 
     pub(super) fn at(&mut self, kind: usize) -> &mut u64 {
-        if kind < FEW {
-            return &mut self.few[kind];
+        if kind < INLINE_KINDS {
+            return &mut self.inline[kind];
         }
-        let kind = kind - FEW;
-        if self.more.len() <= kind {
-            self.more.resize(kind + 1, 0);
+        let kind = kind - INLINE_KINDS;
+        if self.overflow.len() <= kind {
+            self.overflow.resize(kind + 1, 0);
         }
-        &mut self.more[kind]
+        &mut self.overflow[kind]
     }
 
     pub(super) fn raise(&mut self, kind: usize, by: u64) {
@@ -129,62 +130,62 @@ impl Amounts {
         *amount = amount.saturating_sub(by);
     }
 
-    // Plain loops over the few: every compiler turns them into a handful of vector instructions.
+    // The compiler vectorizes these simple loops over the inline array.
 
-    pub(super) fn add(&mut self, other: &Amounts) {
-        for kind in 0..FEW {
-            self.few[kind] = self.few[kind].saturating_add(other.few[kind]);
+    pub(super) fn add(&mut self, other: &ResourceVector) {
+        for kind in 0..INLINE_KINDS {
+            self.inline[kind] = self.inline[kind].saturating_add(other.inline[kind]);
         }
-        for (kind, other) in other.more.iter().enumerate().filter(|(_, other)| **other > 0) {
-            self.raise(kind + FEW, *other);
+        for (kind, other) in other.overflow.iter().enumerate().filter(|(_, other)| **other > 0) {
+            self.raise(kind + INLINE_KINDS, *other);
         }
     }
 
-    pub(super) fn subtract(&mut self, other: &Amounts) {
-        for kind in 0..FEW {
-            self.few[kind] = self.few[kind].saturating_sub(other.few[kind]);
+    pub(super) fn subtract(&mut self, other: &ResourceVector) {
+        for kind in 0..INLINE_KINDS {
+            self.inline[kind] = self.inline[kind].saturating_sub(other.inline[kind]);
         }
-        for (own, other) in self.more.iter_mut().zip(&other.more) {
+        for (own, other) in self.overflow.iter_mut().zip(&other.overflow) {
             *own = own.saturating_sub(*other);
         }
     }
 
     pub(super) fn is_zero(&self) -> bool {
-        self.few == [0; FEW] && self.more.iter().all(|amount| *amount == 0)
+        self.inline == [0; INLINE_KINDS] && self.overflow.iter().all(|amount| *amount == 0)
     }
 
-    /// True when there is at least this much of every kind here.
-    pub(super) fn contains(&self, other: &Amounts) -> bool {
+    /// Returns true if `self` has at least as much of every kind as `other`.
+    pub(super) fn contains(&self, other: &ResourceVector) -> bool {
         let mut all = true;
-        for kind in 0..FEW {
-            all &= self.few[kind] >= other.few[kind];
+        for kind in 0..INLINE_KINDS {
+            all &= self.inline[kind] >= other.inline[kind];
         }
-        all && (other.more.iter().enumerate()).all(|(kind, other)| self.get(kind + FEW) >= *other)
+        all && (other.overflow.iter().enumerate()).all(|(kind, other)| self.get(kind + INLINE_KINDS) >= *other)
     }
 
-    /// The lesser of both, kind by kind.
-    pub(super) fn lesser(&self, other: &Amounts) -> Amounts {
+    /// Returns the element-wise minimum.
+    pub(super) fn lesser(&self, other: &ResourceVector) -> ResourceVector {
         let mut lesser = self.clone();
-        for kind in 0..FEW {
-            lesser.few[kind] = lesser.few[kind].min(other.few[kind]);
+        for kind in 0..INLINE_KINDS {
+            lesser.inline[kind] = lesser.inline[kind].min(other.inline[kind]);
         }
-        for (kind, own) in lesser.more.iter_mut().enumerate() {
-            *own = (*own).min(other.get(kind + FEW));
+        for (kind, own) in lesser.overflow.iter_mut().enumerate() {
+            *own = (*own).min(other.get(kind + INLINE_KINDS));
         }
         lesser
     }
 
-    /// The kinds of which there is something.
+    /// Iterates over the non-zero amounts.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, u64)> + '_ {
-        let all = self.few.iter().chain(&self.more).copied().enumerate();
+        let all = self.inline.iter().chain(&self.overflow).copied().enumerate();
         all.filter(|(_, amount)| *amount > 0)
     }
 }
 
-impl PartialEq for Amounts {
+impl PartialEq for ResourceVector {
     fn eq(&self, other: &Self) -> bool {
         self.contains(other) && other.contains(self)
     }
 }
 
-impl Eq for Amounts {}
+impl Eq for ResourceVector {}

@@ -42,7 +42,7 @@ pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
     let Some(state) = allocation.agents.get(agent) else {
         return Resources::new();
     };
-    let offers = allocation.in_use[agent]
+    let offers = allocation.agent_usage[agent]
         .offers
         .iter()
         .map(|number| &allocation.offers[number]);
@@ -200,7 +200,12 @@ pub(super) fn call_back(allocation: &mut Allocation, step: &mut Step<'_>, number
 
 fn call_back_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, mut missing: Resources) {
     let lent = |number: &&OfferNumber| allocation.offers[number].loan.is_some();
-    let offers: Vec<OfferNumber> = allocation.in_use[agent].offers.iter().filter(lent).copied().collect();
+    let offers: Vec<OfferNumber> = allocation.agent_usage[agent]
+        .offers
+        .iter()
+        .filter(lent)
+        .copied()
+        .collect();
     let tasks = allocation.agents[agent].tasks.iter().copied();
     let mut tasks: Vec<(Lent, TaskSlot)> = tasks
         .filter_map(|slot| {

@@ -40,7 +40,7 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
 
 /// The offers on an agent that were made a while ago; what is lent is called back in another way.
 fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
-    let offers = allocation.in_use[agent].offers.iter();
+    let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
         let offer = &allocation.offers[number];
         offer.loan.is_none() && offers::is_held_for(allocation, step, offer, offer_clock::AGE_MIN)

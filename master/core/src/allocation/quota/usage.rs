@@ -71,7 +71,7 @@ pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -
         for executor in agent.executors.values() {
             sums.allocated(&executor.role, &executor.resources);
         }
-        for offer in allocation.in_use[slot]
+        for offer in allocation.agent_usage[slot]
             .offers
             .iter()
             .map(|number| &allocation.offers[number])

@@ -6,7 +6,7 @@
 
 use proffer_proto::resources::{Entry, Resources};
 
-use crate::allocation::agent_usage::{InUse, less};
+use crate::allocation::agent_usage::{AgentUsage, less};
 
 /// Neither reserved nor revocable: what both sides are compared as.
 pub(super) fn bare(resources: &Resources) -> Resources {
@@ -40,7 +40,7 @@ pub(super) fn pick(supply: &Resources, wanted: &Resources) -> Resources {
     picked
 }
 
-impl InUse {
+impl AgentUsage {
     /// Whether anything there is lent.
     pub(crate) fn lends(&self) -> bool {
         !self.backing.is_empty() || self.used.iter().any(|entry| entry.key().is_revocable())

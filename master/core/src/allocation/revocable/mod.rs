@@ -84,7 +84,7 @@ pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
 
 /// Tells the allocator what can be had back of what is lent on the agent: not what is promised, for which a claim is charged already.
 pub(crate) fn tell_lent(allocation: &mut Allocation, agent: AgentSlot) {
-    let mut lent = allocation.in_use[agent].backing.clone();
+    let mut lent = allocation.agent_usage[agent].backing.clone();
     if let Some(recall) = allocation.revocable.recalls.get(&agent) {
         lent = lent.without(&recall.promised());
     }
@@ -161,7 +161,7 @@ pub(super) fn end(allocation: &mut Allocation, step: &Step<'_>) {
 /// What holds after every step: behind what is held that is revocable stands as much, where the agent has it.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     for (slot, agent) in allocation.agents.iter() {
-        let own = &allocation.in_use[slot];
+        let own = &allocation.agent_usage[slot];
         let held = backing::bare(&own.used.revocable());
         let behind = backing::bare(&own.backing);
         if !held.contains(&behind) && !allocation.revocable.recalls.contains_key(&slot) {
@@ -186,7 +186,7 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
 fn settle(allocation: &mut Allocation, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut freed = false;
     for slot in agents {
-        if allocation.agents.get(*slot).is_none() || !allocation.in_use[*slot].lends() {
+        if allocation.agents.get(*slot).is_none() || !allocation.agent_usage[*slot].lends() {
             allocation.revocable.lending.remove(slot);
             continue;
         }
@@ -194,7 +194,7 @@ fn settle(allocation: &mut Allocation, agents: &BTreeSet<AgentSlot>) -> bool {
         if allocation.revocable.recalls.contains_key(slot) {
             continue;
         }
-        let own = &mut allocation.in_use[*slot];
+        let own = &mut allocation.agent_usage[*slot];
         let before = own.backing.clone();
         own.unback();
         if own.backing != before {

@@ -100,7 +100,7 @@ fn lend_on(
         let Some((framework_role, part)) = allocation.allocator.borrower(agent, &revocable) else {
             return;
         };
-        allocation.in_use[agent].backing += &pick(&idle, &part);
+        allocation.agent_usage[agent].backing += &pick(&idle, &part);
         allocation.allocator.charge(framework_role, &part);
         let number = offers::make(allocation, step, framework_role, agent, part, false);
         allocation.revocable.totals.offers += 1;

@@ -122,7 +122,7 @@ fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Recall) -> bool
         let state = &allocation.framework_roles[framework_role];
         let framework = &allocation.frameworks[state.framework];
         let there = state.subscribed && !state.suppressed && !framework.removing && framework.stream().is_some();
-        there && !allocation.allocator.is_content(framework_role)
+        there && !allocation.allocator.is_demand_met(framework_role)
     };
     let there = allocation.agents.get(agent).is_some_and(|agent| agent.is_offered());
     there && recall.promised.iter().any(|(framework_role, _)| wants(*framework_role))
@@ -171,7 +171,7 @@ pub(super) fn recall(allocation: &mut Allocation, step: &mut Step<'_>, agents: &
 
 /// Who wants what of what is lent on an agent.
 fn wanted_on(allocation: &mut Allocation, now: Timestamp, agent: AgentSlot) -> Vec<(FrameworkRoleSlot, Resources)> {
-    let backing = allocation.in_use[agent].backing.clone();
+    let backing = allocation.agent_usage[agent].backing.clone();
     if backing.is_empty() {
         return Vec::new();
     }
@@ -231,7 +231,7 @@ fn rescind_offers(
     promised: &[(FrameworkRoleSlot, Resources)],
 ) -> bool {
     let mut missing = bare(&promised.iter().map(|(_, resources)| resources).sum());
-    let numbers: Vec<OfferNumber> = allocation.in_use[agent].offers.iter().rev().copied().collect();
+    let numbers: Vec<OfferNumber> = allocation.agent_usage[agent].offers.iter().rev().copied().collect();
     let mut rescinded = false;
     for number in numbers {
         let lent = bare(&allocation.offers[&number].resources.revocable());

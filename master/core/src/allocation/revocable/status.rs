@@ -62,7 +62,7 @@ fn agent_of(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loan
         task_id: Some(task.record.id()),
         ..loan(allocation, task.framework_role, &task.resources)
     });
-    let own = &allocation.in_use[slot];
+    let own = &allocation.agent_usage[slot];
     let offers = own.offers.iter().map(|number| &allocation.offers[number]);
     let of_offers = offers.map(|offer| loan(allocation, offer.framework_role, &offer.resources));
     let loans = of_tasks.chain(of_offers).filter(|loan| !loan.resources.is_empty());

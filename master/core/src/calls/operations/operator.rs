@@ -159,7 +159,7 @@ impl ResourceOrder {
 
 /// Takes offers back until the resources are free, those first that hold some of them.
 fn make_room(leader: &mut LeaderState, step: &mut Step<'_>, slot: AgentSlot, wanted: &Resources) {
-    for number in leader.in_use[slot].offers.clone() {
+    for number in leader.agent_usage[slot].offers.clone() {
         if agent_usage::free(leader, slot).contains(wanted) {
             return;
         }

@@ -231,16 +231,20 @@ fn below_use(plan: &Plan<'_>, leader: &LeaderState, asked: &[Asked], violations:
     let used = usage::of_roles(leader, &roles);
     for (asked, resource, limit) in lowered {
         let role = &asked.quota.role;
-        let in_use = used.get(role.as_str()).map_or(0, |usage| usage.consumed(resource));
-        if in_use <= limit {
+        let agent_usage = used.get(role.as_str()).map_or(0, |usage| usage.consumed(resource));
+        if agent_usage <= limit {
             continue;
         }
         violations.push(Violation {
             role: role.clone(),
             resource: resource.clone(),
             field: asked.field("limits", resource),
-            problem: format!("is {}, less than the {} in use or reserved", show(limit), show(in_use)),
-            accepted: format!("{} or more, until tasks of {role:?} have ended", show(in_use)),
+            problem: format!(
+                "is {}, less than the {} in use or reserved",
+                show(limit),
+                show(agent_usage)
+            ),
+            accepted: format!("{} or more, until tasks of {role:?} have ended", show(agent_usage)),
             forcible: true,
         });
     }

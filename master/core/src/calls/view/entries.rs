@@ -253,9 +253,9 @@ impl View {
             Place::Agent(slot) => {
                 let is_same_offer = |number| own.offers[number].resources == other.offers[number].resources;
                 is_same_agent(slot)
-                    && std::ptr::eq(&own.in_use[slot], &other.in_use[slot])
-                    && own.in_use[slot].parked.is_empty()
-                    && own.in_use[slot].offers.iter().all(is_same_offer)
+                    && std::ptr::eq(&own.agent_usage[slot], &other.agent_usage[slot])
+                    && own.agent_usage[slot].parked.is_empty()
+                    && own.agent_usage[slot].offers.iter().all(is_same_offer)
                     && own.agents[slot].tasks.iter().copied().all(is_same_task)
             }
             Place::Framework(_) | Place::Removed(_) => false,

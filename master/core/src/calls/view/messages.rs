@@ -87,12 +87,12 @@ fn agent_holding(allocation: &Allocation, slot: AgentSlot, held: Resources) -> g
         offered_resources: sums.offered.to_wire(),
         capabilities: agent.capabilities.clone(),
         unreachable_time: agent.unreachable_since().map(time),
-        resources_in_use: agent.usage.iter().flat_map(in_use).collect(),
+        resources_in_use: agent.usage.iter().flat_map(agent_usage).collect(),
     }
 }
 
 /// What each role uses. An older agent tells only the sum.
-fn in_use(usage: &link::Usage) -> Vec<Resource> {
+fn agent_usage(usage: &link::Usage) -> Vec<Resource> {
     let role = |own: &link::RoleUsage| amounts(&own.role, own.cpus, own.mem_bytes, own.disk_bytes);
     match usage.roles.is_empty() {
         true => amounts("", usage.cpus, usage.mem_bytes, usage.disk_bytes).into(),
@@ -168,7 +168,9 @@ mod tests {
             roles: Vec::new(),
         };
         let told = |usage: &link::Usage| -> Vec<(Option<String>, f64)> {
-            let cpus = in_use(usage).into_iter().filter(|resource| resource.name == "cpus");
+            let cpus = agent_usage(usage)
+                .into_iter()
+                .filter(|resource| resource.name == "cpus");
             let told = cpus.map(|resource| {
                 let role = resource.allocation_info.and_then(|info| info.role);
                 (role, resource.scalar.unwrap_or_default().value)

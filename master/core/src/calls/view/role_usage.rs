@@ -21,7 +21,7 @@ pub(super) struct Sums {
 impl Sums {
     /// `held` is what its tasks hold.
     pub(super) fn of_agent(allocation: &Allocation, slot: AgentSlot, agent: &Agent, held: Resources) -> Self {
-        let own = &allocation.in_use[slot];
+        let own = &allocation.agent_usage[slot];
         let mut sums = Sums::of(
             allocation,
             own.offers.iter().map(|offer| &allocation.offers[offer]),

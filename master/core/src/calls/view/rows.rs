@@ -191,7 +191,7 @@ impl<'a> Agent<'a> {
 
     /// What is offered or in use.
     pub fn used(self) -> &'a Resources {
-        &self.view.allocation.in_use[self.slot].used
+        &self.view.allocation.agent_usage[self.slot].used
     }
 
     /// What is in offers that are not answered.
@@ -201,7 +201,7 @@ impl<'a> Agent<'a> {
 
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.allocation.in_use[self.slot].offers.iter();
+        let numbers = self.view.allocation.agent_usage[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 

@@ -15,8 +15,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Policy;
-use super::amounts::Amounts;
-use super::bits::Bits;
+use super::amounts::ResourceVector;
+use super::bits::BitSet;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
 use quota::Standing;
 
@@ -59,9 +59,9 @@ struct Node {
     /// The exclusive or of their indices: the index itself where it is one.
     active_mix: u32,
     /// All that is held below it.
-    held: Amounts,
+    held: ResourceVector,
     /// What of quota is consumed below it: what is held and neither reserved nor revocable, and what is reserved.
-    consumed: Amounts,
+    consumed: ResourceVector,
     /// Set where it or a role below it has quota.
     standing: Option<Box<Standing>>,
     order: BTreeSet<(Rank, NodeSlot)>,
@@ -85,17 +85,17 @@ pub(super) struct Roles {
     /// By node, the only active claim below it.
     sole: Vec<u32>,
     /// What shares are parts of.
-    total: Amounts,
+    total: ResourceVector,
     /// Shares are those of an earlier total.
     stale: bool,
     /// How many roles have quota.
     quotas: usize,
     /// Active claims below a guarantee that is not met.
-    needy: Bits,
+    needy: BitSet,
     /// Active claims below a limit that leaves nothing worth offering.
-    exhausted: Bits,
+    exhausted: BitSet,
     /// Claims for which a limit has more room than when it kept something from them.
-    eased: Bits,
+    eased: BitSet,
     /// A guarantee grew since this was asked.
     needs_grew: bool,
 }
@@ -113,12 +113,12 @@ impl Roles {
             root,
             leaves: Vec::new(),
             sole: vec![NONE_OR_MANY],
-            total: Amounts::default(),
+            total: ResourceVector::default(),
             stale: false,
             quotas: 0,
-            needy: Bits::default(),
-            exhausted: Bits::default(),
-            eased: Bits::default(),
+            needy: BitSet::default(),
+            exhausted: BitSet::default(),
+            eased: BitSet::default(),
             needs_grew: false,
         }
     }
@@ -271,7 +271,7 @@ impl Roles {
     }
 
     /// The claim holds more: in all, and of what quota decides about.
-    pub(super) fn charge(&mut self, framework_role: FrameworkRoleSlot, all: &Amounts, plain: &Amounts) {
+    pub(super) fn charge(&mut self, framework_role: FrameworkRoleSlot, all: &ResourceVector, plain: &ResourceVector) {
         if let Some(leaf) = self.leaf(framework_role) {
             self.each_up(leaf, |node| {
                 node.held.add(all);
@@ -282,7 +282,7 @@ impl Roles {
     }
 
     /// The claim holds less.
-    pub(super) fn credit(&mut self, framework_role: FrameworkRoleSlot, all: &Amounts, plain: &Amounts) {
+    pub(super) fn credit(&mut self, framework_role: FrameworkRoleSlot, all: &ResourceVector, plain: &ResourceVector) {
         if let Some(leaf) = self.leaf(framework_role) {
             self.each_up(leaf, |node| {
                 node.held.subtract(all);
@@ -292,7 +292,7 @@ impl Roles {
         }
     }
 
-    pub(super) fn held(&self, framework_role: FrameworkRoleSlot) -> Amounts {
+    pub(super) fn held(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
         let leaf = self.leaf(framework_role);
         leaf.map(|leaf| self.nodes[leaf].held.clone()).unwrap_or_default()
     }
@@ -315,7 +315,7 @@ impl Roles {
     }
 
     /// The cluster changed, and every share with it.
-    pub(super) fn set_total(&mut self, total: Amounts) {
+    pub(super) fn set_total(&mut self, total: ResourceVector) {
         self.total = total;
         self.stale = true;
     }
@@ -336,7 +336,7 @@ impl Roles {
     /// once. `count` is how many candidates there are.
     pub(super) fn first(
         &self,
-        candidates: &Bits,
+        candidates: &BitSet,
         count: usize,
         mut wanted: impl FnMut(FrameworkRoleSlot) -> bool,
     ) -> Option<FrameworkRoleSlot> {
@@ -358,7 +358,7 @@ impl Roles {
     fn walk(
         &self,
         at: NodeSlot,
-        candidates: &Bits,
+        candidates: &BitSet,
         wanted: &mut impl FnMut(FrameworkRoleSlot) -> bool,
     ) -> Option<FrameworkRoleSlot> {
         self.nodes[at].order.iter().find_map(|(_, child)| {

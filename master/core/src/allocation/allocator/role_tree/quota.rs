@@ -7,7 +7,7 @@
 //!
 //! What a limit leaves is reckoned for every role on the path; the least counts.
 
-use super::{Amounts, Bits, Node, NodeSlot, Roles};
+use super::{BitSet, Node, NodeSlot, ResourceVector, Roles};
 use crate::allocation::allocator::resource_vector::{CPUS, MEM};
 use crate::allocation::allocator::{CPUS_MIN, MEM_MIN};
 use crate::state::slots::{FrameworkRoleSlot, Slot};
@@ -16,12 +16,12 @@ use crate::state::slots::{FrameworkRoleSlot, Slot};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Standing {
     set: bool,
-    guarantees: Amounts,
+    guarantees: ResourceVector,
     limits: Vec<(usize, u64)>,
     /// What the roles below it need together.
-    inner: Amounts,
-    need: Amounts,
-    own: Amounts,
+    inner: ResourceVector,
+    need: ResourceVector,
+    own: ResourceVector,
     has_own: bool,
     exhausted: bool,
     /// A limit kept something from a claim below.
@@ -29,19 +29,19 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    fn left(&self, consumed: &Amounts, kind: usize) -> Option<u64> {
+    fn left(&self, consumed: &ResourceVector, kind: usize) -> Option<u64> {
         let (_, limit) = self.limits.iter().find(|(limited, _)| *limited == kind)?;
         Some(limit.saturating_sub(consumed.get(kind)))
     }
 
     /// No claim with the default minimum can be offered anything of what is not reserved.
-    fn is_exhausted(&self, consumed: &Amounts) -> bool {
+    fn is_exhausted(&self, consumed: &ResourceVector) -> bool {
         let less = |kind, least| self.left(consumed, kind).is_some_and(|left| left < least);
         !self.limits.is_empty() && less(CPUS, CPUS_MIN) && less(MEM, MEM_MIN)
     }
 
-    fn reckon(&self, consumed: &Amounts) -> (Amounts, Amounts) {
-        let (mut need, mut own) = (self.inner.clone(), Amounts::default());
+    fn reckon(&self, consumed: &ResourceVector) -> (ResourceVector, ResourceVector) {
+        let (mut need, mut own) = (self.inner.clone(), ResourceVector::default());
         for (kind, guarantee) in self.guarantees.iter() {
             let missing = guarantee.saturating_sub(consumed.get(kind));
             let inner = self.inner.get(kind);
@@ -57,7 +57,7 @@ impl Roles {
     pub(in crate::allocation::allocator) fn set_quota(
         &mut self,
         role: &str,
-        quota: Option<(Amounts, Vec<(usize, u64)>)>,
+        quota: Option<(ResourceVector, Vec<(usize, u64)>)>,
     ) {
         let node = match (self.find(role), &quota) {
             (Some(node), _) => node,
@@ -90,7 +90,7 @@ impl Roles {
     }
 
     /// An agent has this much reserved for the role.
-    pub(in crate::allocation::allocator) fn reserve(&mut self, role: &str, amounts: &Amounts) {
+    pub(in crate::allocation::allocator) fn reserve(&mut self, role: &str, amounts: &ResourceVector) {
         let node = self.role(role);
         self.keep(node);
         self.up(node, |node| node.consumed.add(amounts));
@@ -98,7 +98,7 @@ impl Roles {
     }
 
     /// An agent no longer has that reserved.
-    pub(in crate::allocation::allocator) fn unreserve(&mut self, role: &str, amounts: &Amounts) {
+    pub(in crate::allocation::allocator) fn unreserve(&mut self, role: &str, amounts: &ResourceVector) {
         let Some(node) = self.find(role) else { return };
         self.up(node, |node| node.consumed.subtract(amounts));
         self.consumed_changed(node, true);
@@ -110,29 +110,29 @@ impl Roles {
     }
 
     /// What of its quota a role consumes.
-    pub(in crate::allocation::allocator) fn consumed(&self, role: &str) -> Amounts {
+    pub(in crate::allocation::allocator) fn consumed(&self, role: &str) -> ResourceVector {
         let node = self.find(role);
         node.map(|node| self.nodes[node].consumed.clone()).unwrap_or_default()
     }
 
     /// What has to stay free so that every guarantee can be met.
-    pub(in crate::allocation::allocator) fn required(&self) -> Option<&Amounts> {
+    pub(in crate::allocation::allocator) fn required(&self) -> Option<&ResourceVector> {
         self.nodes[self.root].standing.as_ref().map(|standing| &standing.need)
     }
 
     /// Active claims below a guarantee that is not met.
-    pub(in crate::allocation::allocator) fn needy(&self) -> &Bits {
+    pub(in crate::allocation::allocator) fn needy(&self) -> &BitSet {
         &self.needy
     }
 
     /// Active claims below a limit that leaves nothing worth offering to who asks for no minimum of its own.
-    pub(in crate::allocation::allocator) fn exhausted(&self) -> &Bits {
+    pub(in crate::allocation::allocator) fn exhausted(&self) -> &BitSet {
         &self.exhausted
     }
 
     /// What the claim is entitled to by guarantees.
-    pub(in crate::allocation::allocator) fn entitled(&self, framework_role: FrameworkRoleSlot) -> Amounts {
-        let mut entitled = Amounts::default();
+    pub(in crate::allocation::allocator) fn entitled(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
+        let mut entitled = ResourceVector::default();
         for standing in self.standings(framework_role).filter(|(_, standing)| standing.has_own) {
             entitled.add(&standing.1.own);
         }
@@ -150,8 +150,12 @@ impl Roles {
     }
 
     /// What limits leave of each of so many kinds.
-    pub(in crate::allocation::allocator) fn left(&self, framework_role: FrameworkRoleSlot, kinds: usize) -> Amounts {
-        let mut left = Amounts::filled(kinds, u64::MAX);
+    pub(in crate::allocation::allocator) fn left(
+        &self,
+        framework_role: FrameworkRoleSlot,
+        kinds: usize,
+    ) -> ResourceVector {
+        let mut left = ResourceVector::filled(kinds, u64::MAX);
         for (node, standing) in self.standings(framework_role) {
             for (kind, limit) in &standing.limits {
                 let amount = left.at(*kind);
@@ -188,7 +192,7 @@ impl Roles {
     }
 
     /// A limit on the claim's path kept something from it: when there is more room, the claim is to hear of it.
-    pub(in crate::allocation::allocator) fn keep_back(&mut self, framework_role: FrameworkRoleSlot) {
+    pub(in crate::allocation::allocator) fn mark_limited(&mut self, framework_role: FrameworkRoleSlot) {
         let Some(leaf) = self.leaf(framework_role) else { return };
         self.up(leaf, |node| {
             if let Some(standing) = node.standing.as_deref_mut() {
@@ -199,7 +203,7 @@ impl Roles {
 
     /// Claims for which there is more room than when something was kept from them. They are told once.
     /// Says whether there are any.
-    pub(in crate::allocation::allocator) fn take_eased(&mut self, into: &mut Bits) -> bool {
+    pub(in crate::allocation::allocator) fn take_eased(&mut self, into: &mut BitSet) -> bool {
         let any = !self.eased.is_empty();
         if any {
             into.extend(&self.eased);
@@ -252,7 +256,7 @@ impl Roles {
             }
         }
         if remark {
-            let mut framework_roles = Bits::default();
+            let mut framework_roles = BitSet::default();
             self.active_below(slot, &mut framework_roles);
             for framework_role in framework_roles.iter() {
                 self.mark(FrameworkRoleSlot::from_index(framework_role as u32), true);
@@ -272,7 +276,7 @@ impl Roles {
         self.eased = framework_roles;
     }
 
-    fn active_below(&self, at: NodeSlot, framework_roles: &mut Bits) {
+    fn active_below(&self, at: NodeSlot, framework_roles: &mut BitSet) {
         if let Some(framework_role) = self.nodes[at].framework_role {
             framework_roles.set(framework_role.index(), self.nodes[at].active > 0);
         }
@@ -298,7 +302,7 @@ impl Roles {
             let Some(standing) = node.standing.as_deref() else {
                 continue;
             };
-            let mut inner = Amounts::default();
+            let mut inner = ResourceVector::default();
             for child in node.children.values() {
                 if let Some(child) = self.nodes[*child].standing.as_deref() {
                     inner.add(&child.need);

@@ -1,8 +1,8 @@
 //! The parts of the allocator by themselves.
 
-use super::super::amounts::{Amounts, Kinds};
-use super::super::bits::Bits;
-use super::super::filters::Filters;
+use super::super::amounts::{ResourceKinds, ResourceVector};
+use super::super::bits::BitSet;
+use super::super::filters::OfferFilters;
 use super::super::roles::Roles;
 use super::super::{HierarchicalAllocator, Policy, Slot};
 use super::{agent, framework_role, preferences, put_agent, resources};
@@ -18,9 +18,9 @@ fn an_idle_allocation_looks_at_nothing() {
     let mut decisions = Vec::new();
     allocator.allocate(&mut decisions);
     assert!(decisions.is_empty());
-    assert_eq!(allocator.looked_at(), 0);
+    assert_eq!(allocator.pending_visits(), 0);
     allocator.set_framework_role_active(framework_role(7), true);
-    assert_eq!(allocator.looked_at(), 100);
+    assert_eq!(allocator.pending_visits(), 100);
     allocator.allocate(&mut decisions);
     assert_eq!(decisions.len(), 100);
     for decision in decisions.drain(..) {
@@ -33,19 +33,19 @@ fn an_idle_allocation_looks_at_nothing() {
             Timestamp(1000),
         );
     }
-    assert_eq!(allocator.looked_at(), 100);
+    assert_eq!(allocator.pending_visits(), 100);
     allocator.allocate(&mut decisions);
     allocator.expire(Timestamp(999));
-    assert_eq!((decisions.len(), allocator.looked_at()), (0, 0));
+    assert_eq!((decisions.len(), allocator.pending_visits()), (0, 0));
     allocator.set_free(agent(3), resources("cpus:0.5;mem:64"));
-    assert_eq!(allocator.looked_at(), 0, "what shrank is no news");
+    assert_eq!(allocator.pending_visits(), 0, "what shrank is no news");
     allocator.expire(Timestamp(1000));
-    assert_eq!(allocator.looked_at(), 100);
+    assert_eq!(allocator.pending_visits(), 100);
 }
 
 #[test]
 fn a_share_is_that_of_the_dominant_resource() {
-    let mut kinds = Kinds::default();
+    let mut kinds = ResourceKinds::default();
     let mut amounts = |text: &str| kinds.sum(&resources(text), |_| true);
     let total = amounts("cpus:10;mem:1000");
     let mut share = |text: &str| amounts(text).dominant_share(&total);
@@ -58,7 +58,7 @@ fn a_share_is_that_of_the_dominant_resource() {
 
 #[test]
 fn what_is_added_to_amounts_can_be_taken_away() {
-    let mut kinds = Kinds::default();
+    let mut kinds = ResourceKinds::default();
     let mut sum = kinds.sum(&resources("cpus:1.5;mem:32;ports:[1-2];a:1;b:2;c:{x,y,z}"), |_| true);
     sum.add(&kinds.sum(&resources("cpus(eng):0.5;c:{u}"), |_| true));
     let named: Vec<_> = sum
@@ -79,19 +79,19 @@ fn what_is_added_to_amounts_can_be_taken_away() {
     assert_eq!(sum.lesser(&part), part);
     sum.subtract(&kinds.sum(&resources("cpus:2;a:1;b:2;c:{x,y,z,u};mem:64;ports:[5-9]"), |_| true));
     assert!(sum.is_zero());
-    assert_eq!(sum, Amounts::default());
+    assert_eq!(sum, ResourceVector::default());
 }
 
 #[test]
 fn bits_are_a_set() {
-    let mut bits = Bits::default();
+    let mut bits = BitSet::default();
     for index in [3, 64, 3, 1000] {
         bits.insert(index);
     }
     bits.remove(5000);
     assert_eq!(bits.iter().collect::<Vec<_>>(), [3, 64, 1000]);
     assert_eq!((bits.len(), bits.contains(64), bits.contains(65)), (3, true, false));
-    let mut other = Bits::default();
+    let mut other = BitSet::default();
     other.extend(&bits);
     other.set(3, false);
     assert_eq!(other.iter().collect::<Vec<_>>(), [64, 1000]);
@@ -102,10 +102,10 @@ fn bits_are_a_set() {
 #[test]
 fn empty_roles_are_forgotten() {
     let mut roles = Roles::new(Policy::Drf);
-    let mut kinds = Kinds::default();
+    let mut kinds = ResourceKinds::default();
     let cpu = kinds.sum(&resources("cpus:1"), |_| true);
-    let any: Bits = {
-        let mut any = Bits::default();
+    let any: BitSet = {
+        let mut any = BitSet::default();
         any.insert(1);
         any.insert(2);
         any
@@ -140,8 +140,8 @@ fn empty_roles_are_forgotten() {
 #[test]
 fn few_candidates_come_in_the_order_of_a_walk() {
     let mut roles = Roles::new(Policy::Drf);
-    let mut kinds = Kinds::default();
-    let mut all = Bits::default();
+    let mut kinds = ResourceKinds::default();
+    let mut all = BitSet::default();
     roles.set_total(kinds.sum(&resources("cpus:1000"), |_| true));
     for index in 0..400u32 {
         let role = ["a", "a/b", "c/d/e", "f"][index as usize % 4];
@@ -151,7 +151,7 @@ fn few_candidates_come_in_the_order_of_a_walk() {
         roles.charge(framework_role(index), &held, &held);
         all.insert(index as usize);
     }
-    let order = |candidates: &Bits, count| {
+    let order = |candidates: &BitSet, count| {
         let mut met = Vec::new();
         roles.first(candidates, count, |framework_role| {
             met.push(framework_role);
@@ -162,7 +162,7 @@ fn few_candidates_come_in_the_order_of_a_walk() {
     let walked = order(&all, all.len());
     assert_eq!(walked.len(), 400);
     for begin in 0..40 {
-        let mut few = Bits::default();
+        let mut few = BitSet::default();
         (0..10).for_each(|step| few.insert((begin * 13 + step * 37) % 400));
         let expected: Vec<_> = walked
             .iter()
@@ -175,8 +175,8 @@ fn few_candidates_come_in_the_order_of_a_walk() {
 
 #[test]
 fn refusals_end_in_order_and_are_bounded() {
-    let mut filters = Filters::default();
-    let refused = |filters: &Filters, text: &str| filters.refuses(framework_role(1), agent(1), &resources(text));
+    let mut filters = OfferFilters::default();
+    let refused = |filters: &OfferFilters, text: &str| filters.refuses(framework_role(1), agent(1), &resources(text));
     filters.refuse(framework_role(1), agent(1), resources("cpus:2;mem:64"), Timestamp(10));
     filters.refuse(framework_role(1), agent(1), resources("cpus:1"), Timestamp(20));
     // Covered by the one before it, and over before it.
@@ -185,7 +185,7 @@ fn refusals_end_in_order_and_are_bounded() {
     assert!(!refused(&filters, "cpus:3"));
     assert!(!filters.refuses(framework_role(2), agent(1), &resources("cpus:1")));
     assert!(!filters.refuses(framework_role(1), agent(2), &resources("cpus:1")));
-    assert_eq!(filters.next_end(), Some(Timestamp(10)));
+    assert_eq!(filters.next_expiry(), Some(Timestamp(10)));
     assert_eq!(filters.expire(Timestamp(9)), []);
     assert_eq!(filters.expire(Timestamp(10)), [agent(1)]);
     filters.check().expect("consistent");
@@ -203,7 +203,7 @@ fn refusals_end_in_order_and_are_bounded() {
     assert!(!refused(&filters, "x1:1"), "the one that ends first made room");
     assert!(refused(&filters, "x100:1"));
     assert_eq!(filters.forget_framework_role(framework_role(1)), [agent(1)]);
-    assert_eq!((filters.next_end(), filters.len()), (None, 0));
+    assert_eq!((filters.next_expiry(), filters.len()), (None, 0));
     for count in 1..=100u64 {
         let larger = format!("cpus:{count}");
         filters.refuse(framework_role(1), agent(1), resources(&larger), Timestamp(1000 + count));

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::super::decide::Stage;
 use super::super::{
-    AgentOrder, Constraints, Decision, HierarchicalAllocator, OfferPreferences, Policy, Shape, Slot, Turn,
+    AgentOrder, Constraints, Decision, HierarchicalAllocator, OfferPreferences, OfferPriority, Policy, Shape, Slot,
 };
 use super::brute_force::{ReferenceFrameworkRole, Sum, Twin, TwinAgent};
 use super::{agent, framework_role, quantities, quota, resources};
@@ -241,10 +241,13 @@ impl Pair {
         self.twin.once.remove(&by);
     }
 
-    fn set_turn(&mut self, by: u32, turn: Turn) {
+    fn set_priority(&mut self, by: u32, turn: OfferPriority) {
         if self.twin.framework_roles.contains_key(&by) {
-            self.ours.set_turn(framework_role(by), turn);
-            let rows = [(&mut self.twin.last, Turn::Last), (&mut self.twin.once, Turn::Once)];
+            self.ours.set_priority(framework_role(by), turn);
+            let rows = [
+                (&mut self.twin.last, OfferPriority::Last),
+                (&mut self.twin.once, OfferPriority::Once),
+            ];
             for (row, own) in rows {
                 match turn == own {
                     true => row.insert(by),
@@ -352,7 +355,10 @@ impl Pair {
             22 => self.reserve(on, ["a", "b", "a/x"][usize::from(what) % 3]),
             23 if what.is_multiple_of(3) => self.remove_agent(on),
             23 => self.remove_framework_role(by),
-            24 | 25 => self.set_turn(by, [Turn::Regular, Turn::Once, Turn::Last][usize::from(what) % 3]),
+            24 | 25 => self.set_priority(
+                by,
+                [OfferPriority::Regular, OfferPriority::Once, OfferPriority::Last][usize::from(what) % 3],
+            ),
             _ => {}
         }
         self.ours.expire(self.now);
