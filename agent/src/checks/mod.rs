@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use proffer_units::format_duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -101,7 +102,7 @@ async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (Seen, St
     match proffer_http::timeout(limit, ask).await {
         Ok(Ok(seen)) => seen,
         Ok(Err(problem)) => (Seen::Nothing, problem),
-        Err(_) => (Seen::Nothing, format!("no answer within {}", seconds(limit))),
+        Err(_) => (Seen::Nothing, format!("no answer within {}", format_duration(limit))),
     }
 }
 
@@ -116,8 +117,4 @@ async fn connect((host, port): (IpAddr, u16), tree: Option<&Hierarchy>) -> std::
         }
         _ => Ok(stream),
     }
-}
-
-fn seconds(time: Duration) -> String {
-    format!("{} s", time.as_secs_f64())
 }

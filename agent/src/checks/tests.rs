@@ -185,7 +185,7 @@ async fn a_question_that_nobody_answers_ends_with_its_time_and_its_connection_wi
     });
     let limit = Duration::from_millis(50);
     let (seen, message) = within(limit, grpc::ask((HOST, port), "", None, &Output::default())).await;
-    assert_eq!((seen, message.as_str()), (Seen::Nothing, "no answer within 0.05 s"));
+    assert_eq!((seen, message.as_str()), (Seen::Nothing, "no answer within 50 ms"));
     tokio::time::timeout(Duration::from_secs(20), left)
         .await
         .unwrap()

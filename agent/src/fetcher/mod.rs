@@ -23,13 +23,13 @@ use std::time::Duration;
 use proffer_images::checksum::{self, Checksum};
 use proffer_images::transport::{self, Proxies};
 use proffer_proto::v1::command_info::Uri;
+use proffer_units::format_bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
 use self::artifact::Source;
 use self::cache::{Cache, Content};
 use self::download::{Downloaded, Order, Version};
-use self::progress::mebibytes;
 use self::unpack::Budget;
 use crate::beneath::Destination;
 use crate::container::User;
@@ -380,7 +380,7 @@ impl Run<'_> {
         })?;
         if let Some(downloaded) = &downloaded {
             fetcher.counts.bytes.fetch_add(downloaded.bytes, Relaxed);
-            progress.say(&format!("{}, {}", mebibytes(downloaded.bytes), downloaded.checksum));
+            progress.say(&format!("{}, {}", format_bytes(downloaded.bytes), downloaded.checksum));
         }
         Ok(downloaded)
     }

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use proffer_units::format_bytes;
+
 /// The file in the sandbox.
 pub(crate) const FILE: &str = "fetch.log";
 /// How often it is said how far a download is.
@@ -56,12 +58,8 @@ impl Progress {
         }
         self.said = Instant::now();
         match total {
-            Some(total) => self.say(&format!("{} of {}", mebibytes(bytes), mebibytes(total))),
-            None => self.say(&mebibytes(bytes)),
+            Some(total) => self.say(&format!("{} of {}", format_bytes(bytes), format_bytes(total))),
+            None => self.say(&format_bytes(bytes)),
         }
     }
-}
-
-pub(super) fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }

@@ -13,7 +13,7 @@ use super::resources::{self, Range, ResourcesField, Totals, Typed};
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Dual, OptionalText, Row, optional};
-use crate::times::show_time;
+use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AgentsCommand {
@@ -97,7 +97,7 @@ impl Row for AgentRow {
             self.hostname.clone(),
             self.address.to_string(),
             match since {
-                Some(since) => format!("{} since {}", self.state, show_time(since)),
+                Some(since) => format!("{} since {}", self.state, format_time(since)),
                 None if self.disk_full => format!("{} (disk full)", self.state),
                 None => self.state.to_owned(),
             },

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{ClusterArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Growing, Row};
-use crate::times::show_time;
+use crate::times::format_time;
 
 /// How long the master waits for the next event before it says that there is none.
 const WAIT: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ fn row(event: &Event) -> EventRow {
     EventRow {
         number: event.number,
         time_ms: event.time.nanoseconds / 1_000_000,
-        time: show_time(event.time),
+        time: format_time(event.time),
         event: event.kind.clone(),
         subject: event.subject.clone(),
         message: event.message.clone(),

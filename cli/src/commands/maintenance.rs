@@ -8,13 +8,12 @@ use proffer_proto::permissions::shell_word;
 use proffer_proto::v1::allocator::inverse_offer_status::Status;
 use proffer_proto::v1::maintenance::{Schedule, Window};
 use proffer_proto::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
-use proffer_units::unix_time;
+use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
-use crate::times::show_span;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MaintenanceCommand {
@@ -115,8 +114,8 @@ impl Row for MachineRow {
             self.machine.clone(),
             self.stage().to_owned(),
             shown(self.running.map(|running| running.to_string())),
-            shown(self.left().map(show_span)),
-            shown(span.map(Duration::from_secs).map(show_span)),
+            shown(self.left().map(format_duration)),
+            shown(span.map(Duration::from_secs).map(format_duration)),
             self.accepted.join(","),
             self.declined.join(","),
             self.asked.join(","),

@@ -9,6 +9,7 @@ use proffer_proto::v1::agent::response::get_containers::Container;
 use proffer_proto::v1::cgroup_info::blkio::Operation;
 use proffer_sdk::CallError;
 use proffer_sdk::operator::{AgentClient, Passes};
+use proffer_units::format_bytes;
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs, agents, all_tasks, find_task, is_active, session};
@@ -69,7 +70,7 @@ impl Row for StatsRow {
     fn cells(&self) -> Vec<String> {
         let number = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.2}"));
         let percent = |value: Option<f64>| value.map_or("-".into(), |value| format!("{value:.0}%"));
-        let bytes = |value: Option<u64>| value.map_or("-".into(), size);
+        let bytes = |value: Option<u64>| value.map_or("-".into(), format_bytes);
         let waits = [
             self.cpu_pressure_percent,
             self.memory_pressure_percent,
@@ -240,20 +241,6 @@ fn disk_bytes(statistics: &ResourceStatistics, operation: Operation) -> Option<u
     own.filter_map(|value| value.value).reduce(|sum, value| sum + value)
 }
 
-fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 {
-        format!("{bytes} B")
-    } else {
-        format!("{value:.1} {}", UNITS[unit])
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -276,14 +263,6 @@ mod tests {
             throttled(&ResourceStatistics::default(), &now),
             None,
             "it was not there before"
-        );
-    }
-
-    #[test]
-    fn sizes_are_for_people() {
-        assert_eq!(
-            [0, 1023, 1024, 5 << 30].map(size),
-            ["0 B", "1023 B", "1.0 KiB", "5.0 GiB"]
         );
     }
 }

@@ -56,7 +56,7 @@ impl Unit {
         match self {
             Self::Number => text::amount((value * 1000.0).round() as u64),
             Self::Bytes => text::bytes(value as u64),
-            Self::Seconds => text::span((value * 1000.0) as i64).replace(".0 s", " s"),
+            Self::Seconds => text::span((value * 1000.0) as i64),
             Self::Percent => format!("{} %", text::amount((value * 10.0).round() as u64 * 100)),
         }
     }

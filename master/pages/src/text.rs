@@ -1,64 +1,21 @@
 //! Numbers, times and names as the pages and `proffer status` write them.
 
+use std::time::Duration;
+
+use proffer_units::calendar::{Date, DateTime};
+pub use proffer_units::{
+    format_bytes as bytes, format_count as count, format_mebibytes as space, format_thousandths as amount,
+};
+use proffer_units::{format_duration, format_timestamp};
+
 /// Longer names are cut in their middle.
 const NAME_LETTERS_MAX: usize = 120;
-
-const SECOND: i64 = 1000;
-const MINUTE: i64 = 60 * SECOND;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
-
-/// A number with commas, such as `98,214`.
-pub fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
 
 /// A number of things, such as `1 task` and `2 tasks`.
 pub fn things(number: u64, one: &str) -> String {
     match number {
         1 => format!("1 {one}"),
         _ => format!("{} {one}s", count(number)),
-    }
-}
-
-/// An amount in thousandths: three digits where it is small, whole where it is large.
-pub fn amount(thousandths: u64) -> String {
-    let (whole, rest) = (thousandths / 1000, thousandths % 1000);
-    let text = match whole {
-        0..10 => format!("{whole}.{:02}", rest / 10),
-        10..100 => format!("{whole}.{}", rest / 100),
-        _ => return count((thousandths + 500) / 1000),
-    };
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
-}
-
-/// An amount of memory or disk, which resources have in thousandths of a MiB.
-pub fn space(thousandths: u64) -> String {
-    let mut value = thousandths;
-    for unit in ["MiB", "GiB", "TiB"] {
-        // 1,024 GiB are 1 TiB, but 1,536 MiB are better read than 1.5 GiB only where they are exact.
-        if value < 1024 * 1000 {
-            return format!("{} {unit}", amount(value));
-        }
-        value /= 1024;
-    }
-    format!("{} PiB", amount(value))
-}
-
-/// A number of bytes.
-pub fn bytes(bytes: u64) -> String {
-    match bytes {
-        0..1024 => format!("{bytes} B"),
-        1024..1_048_576 => format!("{} KiB", amount(bytes.saturating_mul(1000) / 1024)),
-        _ => space(u64::try_from(u128::from(bytes) * 1000 / 1_048_576).unwrap_or(u64::MAX)),
     }
 }
 
@@ -75,59 +32,13 @@ pub fn percent(thousandths: u64) -> String {
     format!("{}.{}", thousandths / 10, thousandths % 10)
 }
 
-/// A span by its two largest units, such as `4 min 12 s`; below ten seconds with a tenth.
+/// Formats a duration given in milliseconds, such as `4 min 12 s`. Negative durations become zero.
 pub fn span(millis: i64) -> String {
-    let millis = millis.max(0);
-    if millis < 10 * SECOND {
-        return format!("{}.{} s", millis / SECOND, millis % SECOND / 100);
-    }
-    const UNITS: [(&str, i64); 4] = [("d", DAY), ("h", HOUR), ("min", MINUTE), ("s", SECOND)];
-    let first = UNITS.iter().position(|(_, unit)| millis >= *unit).unwrap_or(3);
-    let (name, unit) = UNITS[first];
-    let whole = millis / unit;
-    match UNITS.get(first + 1) {
-        // After ten of them the smaller unit tells nothing more.
-        Some((smaller, size)) if whole < 10 && millis % unit / size > 0 => {
-            format!("{whole} {name} {} {smaller}", millis % unit / size)
-        }
-        _ => format!("{whole} {name}"),
-    }
+    format_duration(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
-/// A moment of the calendar, in UTC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
-    /// Year, month and day, both from 1 on.
-    pub date: (i64, u8, u8),
-    /// Hour, minute and second.
-    pub time: (u8, u8, u8),
-}
-
-impl Moment {
-    /// From seconds since 1970. Years are counted from March, so that a leap day is the last of its year.
-    pub fn of_seconds(seconds: i64) -> Self {
-        let (days, of_day) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-        let since_march_0 = days + 719_468;
-        let (era, day) = (since_march_0.div_euclid(146_097), since_march_0.rem_euclid(146_097));
-        let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let in_next_year = i64::from(month >= 10);
-        let small = |number: i64| u8::try_from(number).unwrap_or_default();
-        Self {
-            date: (
-                year + era * 400 + in_next_year,
-                small(month + 3 - 12 * in_next_year),
-                small(day),
-            ),
-            time: (small(of_day / 3600), small(of_day / 60 % 60), small(of_day % 60)),
-        }
-    }
-
-    fn of_millis(millis: i64) -> Self {
-        Self::of_seconds(millis.div_euclid(SECOND))
-    }
+fn date_time(millis: i64) -> DateTime {
+    DateTime::from_unix_seconds(millis.div_euclid(1000))
 }
 
 /// The time of day, with the date where that is another one: `14:02:11` or `21 Dec 14:02`.
@@ -135,12 +46,15 @@ pub fn clock(millis: i64, now: i64) -> String {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
     ];
-    let (at, today) = (Moment::of_millis(millis), Moment::of_millis(now));
-    let ((year, month, day), (hour, minute, second)) = (at.date, at.time);
-    let month = MONTHS.get(usize::from(month).wrapping_sub(1)).unwrap_or(&"");
+    let (at, today) = (date_time(millis), date_time(now));
+    let Date { year, month, day } = at.date;
+    let DateTime {
+        hour, minute, second, ..
+    } = at;
+    let month = MONTHS[month as usize - 1];
     if at.date == today.date {
         format!("{hour:02}:{minute:02}:{second:02}")
-    } else if year == today.date.0 {
+    } else if year == today.date.year {
         format!("{day} {month} {hour:02}:{minute:02}")
     } else {
         format!("{day} {month} {year}")
@@ -158,9 +72,9 @@ pub fn short_clock(millis: i64, now: i64) -> String {
 
 /// The whole time in UTC, such as `2026-03-01 12:30:05 UTC`.
 pub fn whole_time(millis: i64) -> String {
-    let Moment { date, time } = Moment::of_millis(millis);
-    let ((year, month, day), (hour, minute, second)) = (date, time);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    format_timestamp(millis.div_euclid(1000))
+        .replace('T', " ")
+        .replace('Z', " UTC")
 }
 
 /// Text of users on one line: what would not be seen, or would turn the rest round, is shown as a sign.
@@ -272,19 +186,6 @@ mod tests {
 
     #[test]
     fn numbers_are_short_and_exact_where_it_matters() {
-        assert_eq!(
-            [0, 999, 1000, 98_214, 1_000_000].map(count),
-            ["0", "999", "1,000", "98,214", "1,000,000"]
-        );
-        assert_eq!(
-            [0, 500, 1250, 22_000, 22_500, 120_495_400].map(amount),
-            ["0", "0.5", "1.25", "22", "22.5", "120,495"]
-        );
-        assert_eq!(
-            [0, 512_000, 1_536_000, 340_787_200_000].map(space),
-            ["0 MiB", "512 MiB", "1.5 GiB", "325 TiB"]
-        );
-        assert_eq!([12, 2048, 41 << 20].map(bytes), ["12 B", "2 KiB", "41 MiB"]);
         assert_eq!(percent(share(314, 1000)), "31.4");
         assert_eq!(
             (share(1, 0), things(1, "task"), things(1200, "task")),
@@ -293,21 +194,8 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_one_or_two_units() {
-        let shown = [
-            800,
-            12_000,
-            252_000,
-            24 * MINUTE,
-            6 * DAY + 23 * HOUR,
-            12 * DAY + 3 * HOUR,
-            -5,
-        ]
-        .map(span);
-        assert_eq!(
-            shown,
-            ["0.8 s", "12 s", "4 min 12 s", "24 min", "6 d 23 h", "12 d", "0.0 s"]
-        );
+    fn negative_spans_are_zero() {
+        assert_eq!([252_000, -5].map(span), ["4 min 12 s", "0 s"]);
     }
 
     #[test]
@@ -318,7 +206,7 @@ mod tests {
             (clock(now, now), short_clock(now, now)),
             ("23:59:59".into(), "23:59".into())
         );
-        assert_eq!(clock(now - DAY, now), "30 Dec 23:59");
+        assert_eq!(clock(now - 86_400_000, now), "30 Dec 23:59");
         assert_eq!(short_clock(951_782_400_000, now), "29 Feb 2000");
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::{StreamExt, TryStreamExt};
+use proffer_units::format_bytes;
 use tokio::sync::Semaphore;
 
 use self::layer::Made;
@@ -265,18 +266,14 @@ impl Pull {
                 if needed <= space.size {
                     self.budget.request_space(needed);
                 }
-                Err(format!("needs {}, and {} are free", size(needed), size(space.free)))
+                Err(format!(
+                    "needs {}, and {} are free",
+                    format_bytes(needed),
+                    format_bytes(space.free)
+                ))
             }
             _ => Ok(()),
         }
-    }
-}
-
-/// A size for people.
-fn size(bytes: u64) -> String {
-    match bytes {
-        0..10_000_000_000 => format!("{} MB", bytes.div_ceil(1_000_000)),
-        _ => format!("{} GB", bytes / 1_000_000_000),
     }
 }
 

@@ -144,7 +144,7 @@ fn unused_images_and_then_other_data_yield_to_a_pull() {
         let last_use = std::time::SystemTime::now() - std::time::Duration::from_secs(3600 * hours);
         note.set_modified(last_use).unwrap();
     }
-    assert!(place.get(&name("huge")).unwrap_err().contains("needs 19 MB"));
+    assert!(place.get(&name("huge")).unwrap_err().contains("needs 17.1 MiB"));
     assert_eq!(kept(), ["2", "3"], "nothing is evicted in vain");
     place.get(&name("4")).unwrap();
     assert_eq!(kept(), ["2", "4"], "the least recently used one is evicted");

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use proffer_pages::text::plain;
 use proffer_services::ServiceSpec;
-use proffer_units::unix_time;
+use proffer_units::{format_duration, unix_time};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print, printable};
-use crate::times::show_span;
 
 /// So many instances are named that wait for the same.
 const NAMES_MAX: usize = 5;
@@ -271,7 +270,7 @@ fn seconds_since(at_ms: &Value) -> Option<f64> {
 }
 
 fn ago(seconds: f64) -> String {
-    format!("{} ago", show_span(Duration::from_secs_f64(seconds)))
+    format!("{} ago", format_duration(Duration::from_secs_f64(seconds)))
 }
 
 /// That instances of one version run from different images, which happens where a tag moved while they were started.

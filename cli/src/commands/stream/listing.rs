@@ -1,7 +1,10 @@
 //! What the scheduler says, as tables for people and as JSON for programs.
 
+use std::time::Duration;
+
 use proffer_stream_engine::sql::PlannerVersion;
 use proffer_streaming::scheduler::{JobPhase, JobStatus, Outcome};
+use proffer_units::format_duration;
 use proffer_units::unix_time;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
@@ -46,7 +49,7 @@ impl Row for Job {
         let numbers = [self.version, self.attempt, self.restarts, self.epoch];
         let mut cells = vec![self.name.clone(), self.phase.clone(), self.workers.to_string()];
         cells.extend(numbers.map(|number| number.to_string()));
-        cells.push(self.lag_ms.map(time).unwrap_or_default());
+        cells.push(self.lag_ms.map(format_millis).unwrap_or_default());
         cells.push(self.role.clone().unwrap_or_default());
         cells.push(self.trouble.clone().unwrap_or_default());
         cells
@@ -229,7 +232,7 @@ impl Row for Savepoint {
     fn cells(&self) -> Vec<String> {
         let now = unix_time::now().as_millis() as u64;
         let age = i64::try_from(now.saturating_sub(self.at_ms)).unwrap_or_default();
-        vec![self.epoch.to_string(), time(age), self.manifest.clone()]
+        vec![self.epoch.to_string(), format_millis(age), self.manifest.clone()]
     }
 }
 
@@ -243,12 +246,11 @@ pub(super) fn savepoints(output: &OutputArgs, value: &Value) -> Result<(), Failu
     Ok(rows(output.output, &savepoints.collect::<Vec<_>>())?)
 }
 
-/// A time in its largest fitting unit.
-pub(super) fn time(ms: i64) -> String {
-    match ms {
-        ..10_000 => format!("{ms} ms"),
-        10_000..600_000 => format!("{} s", ms / 1_000),
-        600_000..36_000_000 => format!("{} min", ms / 60_000),
-        _ => format!("{} h", ms / 3_600_000),
-    }
+/// Formats a duration in milliseconds. A lag is negative if event time is ahead of the clock.
+pub(super) fn format_millis(millis: i64) -> String {
+    let sign = if millis < 0 { "-" } else { "" };
+    format!(
+        "{sign}{}",
+        format_duration(Duration::from_millis(millis.unsigned_abs()))
+    )
 }

@@ -7,7 +7,7 @@ use proffer_streaming::report::Vertex;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::listing::{jobs, read, time};
+use super::listing::{format_millis, jobs, read};
 use crate::commands::OutputArgs;
 use crate::commands::service::client::Client;
 use crate::exit::Failure;
@@ -42,8 +42,8 @@ impl Row for Step {
             rate(self.0.rows_out_per_s),
             share(*busy),
             share(self.0.held_back),
-            format!("{:.1} MiB", self.0.state_bytes as f64 / f64::from(1 << 20)),
-            self.0.lag_ms.map(time).unwrap_or_default(),
+            proffer_units::format_bytes(self.0.state_bytes),
+            self.0.lag_ms.map(format_millis).unwrap_or_default(),
             self.0.late.to_string(),
             self.0.rejected.to_string(),
         ]

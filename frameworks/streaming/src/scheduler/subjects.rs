@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use proffer_sdk::Publisher;
 use proffer_sdk::proto::v1::scheduler::Subject;
 use proffer_sdk::proto::v1::scheduler::subject::{Condition, Figure, Part};
+use proffer_units::format_duration;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -272,7 +273,7 @@ fn running(job: &JobStatus, past: &Past) -> Told {
     if report.committed_age_ms > COMMITTED_MS.max(job.versions.spec.epoch_ms.saturating_mul(EPOCHS)) {
         let text = format!(
             "No snapshot of {name} has counted for {}.",
-            span(report.committed_age_ms / 1_000)
+            format_duration(Duration::from_secs(report.committed_age_ms / 1_000))
         );
         return behind(text, trouble);
     }
@@ -284,7 +285,7 @@ fn running(job: &JobStatus, past: &Past) -> Told {
         return troubled(text, Some(shortfall.clone()));
     }
     let lag = lag_ms(Some(report));
-    let far = span(u64::try_from(lag / 1_000).unwrap_or_default());
+    let far = format_duration(Duration::from_secs(u64::try_from(lag / 1_000).unwrap_or_default()));
     if lag > BEHIND_MS && past.falls_back() {
         let text = format!("{name} is {far} behind, and falls further back.");
         return behind(text, Some(slowest(report).unwrap_or_else(|| NOT_BUSY.to_owned())));
@@ -315,13 +316,4 @@ fn slowest(report: &Status) -> Option<String> {
             "The step {name} takes {percent:.0} % of the workers' time, and the steps before it wait: more workers help."
         ),
     })
-}
-
-fn span(seconds: u64) -> String {
-    match seconds {
-        ..60 => format!("{seconds} s"),
-        60..3_600 => format!("{} min", seconds / 60),
-        3_600..86_400 => format!("{} h", seconds / 3_600),
-        _ => format!("{} d", seconds / 86_400),
-    }
 }
