@@ -102,11 +102,13 @@ class Expressions:
         value = self.expression(columns, kind, 1)
         forms = [("COUNT(*)", "int"), (f"COUNT({value})", "int"), (f"MIN({value})", kind), (f"MAX({value})", kind)]
         is_number = kind in ("int", "dec", "dbl")
+        # A sum has precision 38. DuckDB drops fractional digits when it unifies two such decimals of different scales.
+        summand = f"CAST({value} AS DECIMAL(20,2))" if kind == "dec" else value
         if is_number:
-            forms += [(f"SUM({value})", kind)] * 2 + [(f"AVG({value})", "inexact")]
+            forms += [(f"SUM({summand})", kind)] * 2 + [(f"AVG({value})", "inexact")]
         if not over:
             forms += [(f"COUNT(DISTINCT {value})", "int"), (f"BOOL_OR({self.condition(columns)})", "bool")]
-            forms += [(f"SUM(DISTINCT {value})", kind)] * is_number
+            forms += [(f"SUM(DISTINCT {summand})", kind)] * is_number
             if self.chance(0.15):
                 return self.rare_aggregate(columns)
         text, kind = self.rng.choice(forms)

@@ -108,8 +108,11 @@ impl Over {
         pane.groups.slots(&keys, &self.hashes, &mut self.slots);
         pane.grow();
         let rows = self.format.rows(&columns);
-        for ((row, &slot), &time) in rows.iter().zip(&self.slots).zip(times) {
-            pane.wait(slot, time, row.as_ref().into());
+        let mut rows = rows.iter();
+        for (&slot, &time) in self.slots.iter().zip(times) {
+            // The input of `COUNT(*) OVER ()` has no columns, and so no encoded rows.
+            let row = rows.next().map(|row| row.as_ref().into());
+            pane.wait(slot, time, row.unwrap_or_default());
         }
         self.panes.insert(key, pane);
     }
