@@ -18,7 +18,7 @@ use proffer_proto::v1::{Offer, TaskState};
 use proffer_sdk::Task;
 use proffer_sdk::offers::Matcher;
 use proffer_tests::bench::{self, Stamp, monotonic_nanos};
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, TestFramework, host, place};
 
 const BENCH: &str = "images";
@@ -29,7 +29,7 @@ const SYSTEM_FILES: usize = 6_000;
 
 /// The image, and who hears its payload.
 struct Bench {
-    workshop: Workshop,
+    workshop: ImageRegistry,
     image: String,
     stamp: Stamp,
     /// The path of the payload, which is the same on the host and in the image.
@@ -58,7 +58,7 @@ async fn main() -> anyhow::Result<()> {
 
 impl Bench {
     fn build(divisor: usize) -> anyhow::Result<Self> {
-        let workshop = Workshop::open()?;
+        let workshop = ImageRegistry::open()?;
         workshop.tool("chmod", &["755", "."])?;
         let stamp = Stamp::build(&workshop.path(""))?;
         let program = stamp.program.display().to_string();
@@ -195,7 +195,7 @@ async fn start() -> anyhow::Result<(Cluster, TestFramework, Offer)> {
     let builder = Cluster::builder("bench-images").cpus(1_000.0).mem(64_000).disk(0);
     let mut cluster = builder.start().await?;
     let mut framework = cluster.framework(BENCH).await?;
-    framework.acknowledge_beside();
+    framework.acknowledge_in_background();
     let offer = framework.next_offer().await?;
     Ok((cluster, framework, offer))
 }

@@ -37,7 +37,7 @@ async fn main() -> anyhow::Result<()> {
     let directory = cluster.local().directory().to_owned();
     let mut stamp = Stamp::build(&directory)?;
     let mut framework = cluster.framework(BENCH).await?;
-    framework.acknowledge_beside();
+    framework.acknowledge_in_background();
     let mut offer = one_by_one(&mut framework, &mut stamp, singles).await?;
     for &tasks in floods {
         offer = flood(&mut framework, &mut stamp, offer, tasks).await?;

@@ -75,7 +75,7 @@ async fn starts(directory: &Path, rounds: usize) -> anyhow::Result<()> {
         .start()
         .await?;
     let mut framework = cluster.framework(BENCH).await?;
-    framework.acknowledge_beside();
+    framework.acknowledge_in_background();
     let mut took: Vec<Vec<f64>> = vec![Vec::new(); kinds.len()];
     for round in 0..rounds + rounds / 10 {
         for (kind, took) in kinds.iter().zip(&mut took) {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 const BENCH: &str = "services-scale";
 /// How often it is looked whether all instances run.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long any of it may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -158,7 +158,7 @@ impl Bench {
                 return Ok(());
             }
             ensure!(begun.elapsed() < PATIENCE, "no ballast on {agent}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -187,7 +187,7 @@ impl Bench {
                 return Ok(());
             }
             ensure!(begun.elapsed() < PATIENCE, "{} of {instances} run", service["running"]);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -253,7 +253,7 @@ impl Bench {
             .is_none_or(serde_json::Map::is_empty)
         {
             ensure!(begun.elapsed() < PATIENCE, "the service does not end");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.services.signal(Signal::TERM);
         self.services

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::Cluster;
 use proffer_tests::bench;
-use proffer_tests::front::{Front, Outcome, Proxy, web};
+use proffer_tests::front::{Outcome, ProxiedCluster, Proxy, web};
 use tokio::sync::watch;
 
 const BENCH: &str = "services-update";
@@ -20,14 +20,14 @@ const BENCH: &str = "services-update";
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     bench::print_machine(BENCH);
-    if !Proxy::Nginx.is_here() {
+    if !Proxy::Nginx.is_installed() {
         return Ok(());
     }
     let usual = if bench::is_quick() { 10_000 } else { 100_000 };
     let requests = bench::number("--requests=")?.unwrap_or(usual);
     let rate: u32 = bench::number("--rate=")?.unwrap_or(1_000);
     let cluster = Cluster::builder("bench-services-update").masters(3).agents(2);
-    let mut front = Front::start(cluster.start().await?, &[]).await?;
+    let mut front = ProxiedCluster::start(cluster.start().await?, &[]).await?;
     let mut spec = web("web", 4)?;
     spec.labels = [("proxy.http.host".to_owned(), "127.0.0.1".to_owned())].into();
     front.put(&spec).await?;

@@ -176,7 +176,7 @@ impl Measured {
         let workers = self.streams.workers(JOB).await?;
         // Most of what is resident is the program itself, which all of its processes share.
         for (figure, mib) in [
-            ("idle_worker_memory.max.mib", bench::own_mib as fn(u32) -> _),
+            ("idle_worker_memory.max.mib", bench::anonymous_mib as fn(u32) -> _),
             ("idle_worker_resident.max.mib", bench::resident_mib),
         ] {
             let memory = workers.values().map(|pid| mib(*pid));

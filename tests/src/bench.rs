@@ -1,4 +1,5 @@
-//! What the benchmarks share: figures as JSON lines, the machine they ran on, a payload that tells when it runs.
+//! Benchmark helpers: JSON result lines, machine description, process metrics, and a payload that reports its start
+//! time.
 
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
@@ -9,29 +10,23 @@ use anyhow::{Context, ensure};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-/// One figure, printed as one line of JSON.
+/// One benchmark result, printed as a line of JSON.
 #[derive(Debug, Serialize)]
 pub struct Figure<'a> {
-    /// The benchmark.
     pub bench: &'a str,
-    /// What was measured; names its statistic and, last, its unit.
+    /// The name of the metric, with its statistic and, last, its unit.
     pub figure: &'a str,
-    /// The value.
     pub value: f64,
-    /// Its unit.
     pub unit: &'a str,
-    /// How many samples it is from.
     pub samples: usize,
 }
 
 impl Figure<'_> {
-    /// Prints it on standard output.
     pub fn print(&self) {
         println!("{}", serde_json::to_string(self).expect("a figure is plain data"));
     }
 }
 
-/// Prints one figure.
 pub fn print(bench: &str, figure: &str, value: f64, unit: &str, samples: usize) {
     Figure {
         bench,
@@ -52,20 +47,19 @@ pub fn print_percentiles(bench: &str, figure: &str, unit: &str, samples: &mut [f
     }
 }
 
-/// A percentile of sorted samples, by the nearest rank.
+/// A percentile of sorted samples, by the nearest-rank method.
 pub fn percentile(sorted: &[f64], share: f64) -> f64 {
     let rank = (sorted.len() as f64 * share).ceil() as usize;
     sorted[rank.clamp(1, sorted.len()) - 1]
 }
 
-/// The median of samples.
 pub fn median(samples: &[f64]) -> f64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);
     percentile(&sorted, 0.5)
 }
 
-/// What a benchmark runs on, on standard error.
+/// Prints a description of the machine to standard error.
 pub fn print_machine(bench: &str) {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -75,67 +69,51 @@ pub fn print_machine(bench: &str) {
     );
 }
 
-/// Whether `--quick` was given: a run of under 20 s.
+/// Returns true if `--quick` was passed, which asks for a run of under 20 s.
 pub fn is_quick() -> bool {
     has_flag("--quick")
 }
 
-/// Whether this argument was given.
 pub fn has_flag(flag: &str) -> bool {
     std::env::args().any(|arg| arg == flag)
 }
 
-/// Whether a part of a benchmark is to be run: all are, unless `--only=PART` names one.
+/// Returns true if this part of a benchmark should run. All parts run unless `--only=PART` selects one.
 pub fn wants(part: &str) -> bool {
     let only = std::env::args().find_map(|arg| arg.strip_prefix("--only=").map(str::to_owned));
     only.is_none_or(|only| only == part)
 }
 
-/// The other build of `proffer` that `--program=PATH` names, to be compared with this one in turn.
+/// The other `proffer` build that `--program=PATH` names, for a comparison in alternating runs.
 pub fn program() -> Option<PathBuf> {
     std::env::args().find_map(|arg| arg.strip_prefix("--program=").map(PathBuf::from))
 }
 
-/// The number of an option such as `--puts=N`, if it was given.
-///
-/// # Errors
-/// It is no number.
+/// The value of a numeric option such as `--puts=N`.
 pub fn number<T: std::str::FromStr<Err = std::num::ParseIntError>>(option: &str) -> anyhow::Result<Option<T>> {
     let text = std::env::args().find_map(|arg| arg.strip_prefix(option).map(str::to_owned));
     let number = text.map(|text| text.parse().with_context(|| format!("{option}{text} is no number")));
     number.transpose()
 }
 
-/// The resident memory of a process, MiB.
-///
-/// # Errors
-/// It has ended.
+/// The resident set size of a process, in MiB.
 pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     memory_mib(pid, "VmRSS:")
 }
 
-/// The most resident memory that a process has had, MiB.
-///
-/// # Errors
-/// It has ended.
-pub fn most_resident_mib(pid: u32) -> anyhow::Result<f64> {
+/// The peak resident set size of a process, in MiB.
+pub fn peak_resident_mib(pid: u32) -> anyhow::Result<f64> {
     memory_mib(pid, "VmHWM:")
 }
 
-/// Lets [`most_resident_mib`] begin anew.
-///
-/// # Errors
-/// The process has ended, or is another user's.
-pub fn forget_most_resident(pid: u32) -> anyhow::Result<()> {
+/// Resets the peak that [`peak_resident_mib`] reports.
+pub fn reset_peak_resident(pid: u32) -> anyhow::Result<()> {
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").with_context(|| format!("cannot write {path}"))
 }
 
-/// The memory of a process that no other one has and that the system cannot take back, MiB: without the pages of its program.
-///
-/// # Errors
-/// It has ended.
-pub fn own_mib(pid: u32) -> anyhow::Result<f64> {
+/// The anonymous memory of a process, in MiB. It excludes the pages of its executable.
+pub fn anonymous_mib(pid: u32) -> anyhow::Result<f64> {
     line_mib(&format!("/proc/{pid}/smaps_rollup"), "Private_Dirty:")
 }
 
@@ -143,7 +121,7 @@ fn memory_mib(pid: u32, name: &str) -> anyhow::Result<f64> {
     line_mib(&format!("/proc/{pid}/status"), name)
 }
 
-/// What a line of a file says in KiB.
+/// Reads a KiB value from a line of a `/proc` file, and converts it to MiB.
 fn line_mib(path: &str, name: &str) -> anyhow::Result<f64> {
     let status = std::fs::read_to_string(path)?;
     let line = status.lines().find(|line| line.starts_with(name));
@@ -151,20 +129,17 @@ fn line_mib(path: &str, name: &str) -> anyhow::Result<f64> {
     Ok(kib.with_context(|| format!("no {name}"))?.parse::<f64>()? / 1024.0)
 }
 
-/// The processor time that a process has used so far, in seconds.
-///
-/// # Errors
-/// It has ended.
+/// The CPU time of a process so far, in seconds.
 pub fn processor_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name, in brackets, may hold anything.
+    // The command name, in parentheses, may contain any character.
     let fields = stat.rsplit_once(')').context("no name")?.1;
     let ticks = fields.split_whitespace().skip(11).take(2);
     let ticks = ticks.map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(ticks as f64 / TICKS_PER_SECOND)
 }
 
-/// Linux counts the processor time of processes in hundredths of a second, whatever its own clock.
+/// Linux reports the CPU time of processes in hundredths of a second, regardless of its timer frequency.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Nanoseconds of the monotonic clock, which all processes of the machine share.
@@ -173,11 +148,10 @@ pub fn monotonic_nanos() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// A static program (x86-64) whose first act is to send the time to a UDP port of the loopback: `stamp PORT ID [STAY_SECONDS]`.
-/// It sends `ID first-nanos last-nanos`: the second just before it ends, where it does not stay.
+/// A static x86-64 program that reports its start time to a loopback UDP port: `stamp PORT ID [STAY_SECONDS]`. It sends
+/// `ID first-nanos last-nanos`. Without `STAY_SECONDS`, the second time is taken just before it exits.
 #[derive(Debug)]
 pub struct Stamp {
-    /// The program.
     pub program: PathBuf,
     port: u16,
     stamps: mpsc::UnboundedReceiver<String>,
@@ -186,7 +160,7 @@ pub struct Stamp {
 /// How long a stamp is waited for.
 const STAMP_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Without a C library, whose start takes longer than a launch where a virtual machine traps CPUID.
+/// Uses no C library, whose start-up takes longer than a launch if a hypervisor traps CPUID.
 const STAMP_SOURCE: &str = r#"
 #![no_std]
 #![no_main]
@@ -245,9 +219,6 @@ unsafe extern "C" fn start(stack: *const usize) -> ! {
 
 impl Stamp {
     /// Compiles the program into `directory`, which every user must be able to read.
-    ///
-    /// # Errors
-    /// No `rustc`, or another processor.
     pub fn build(directory: &Path) -> anyhow::Result<Self> {
         let source = directory.join("stamp.rs");
         let program = directory.join("stamp");
@@ -270,20 +241,17 @@ impl Stamp {
         let socket = UdpSocket::bind("127.0.0.1:0")?;
         let port = socket.local_addr()?.port();
         let (sender, stamps) = mpsc::unbounded_channel();
-        // The socket holds a few hundred datagrams only, so they are taken out as they come.
+        // The socket buffers only a few hundred datagrams, so a thread drains it continuously.
         std::thread::spawn(move || receive_all(&socket, &sender));
         Ok(Stamp { program, port, stamps })
     }
 
-    /// The line that runs it as a task.
+    /// The command line that runs it as a task.
     pub fn arguments(&self, id: &str, stay_seconds: u64) -> Vec<String> {
         vec![self.port.to_string(), id.to_owned(), stay_seconds.to_string()]
     }
 
     /// The next stamp: the id, and the first and last time in nanoseconds.
-    ///
-    /// # Errors
-    /// None came in time.
     pub async fn receive(&mut self) -> anyhow::Result<(String, u64, u64)> {
         let text = tokio::time::timeout(STAMP_DEADLINE, self.stamps.recv()).await;
         let text = text.ok().flatten().context("no stamp came in time")?;

@@ -1,4 +1,4 @@
-//! A caller of a cluster with one credential, or with none: its commands, HTTP requests and SDK clients.
+//! A test client with one credential or none. It runs commands, sends HTTP requests and creates SDK clients.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -15,7 +15,7 @@ use crate::{DEADLINE, cluster};
 /// The user and group id of `nobody`.
 const NOBODY: u32 = 65_534;
 
-/// A caller of a cluster.
+/// A test client of a cluster.
 #[derive(Debug, Clone)]
 pub struct Caller {
     /// The name of its principal.
@@ -30,9 +30,7 @@ pub struct Caller {
 pub struct CommandOutput {
     /// The exit code; -1 after a signal.
     pub code: i32,
-    /// Standard output.
     pub stdout: String,
-    /// Standard error.
     pub stderr: String,
 }
 
@@ -45,9 +43,6 @@ impl CommandOutput {
 
 impl Caller {
     /// A caller of the masters at `host:port,...`. Without a token it is unauthenticated, also on a master's host.
-    ///
-    /// # Errors
-    /// The addresses or the token are invalid, or `proffer-under-test` is not built.
     pub fn new(name: &str, masters: &str, token: Option<&str>) -> anyhow::Result<Self> {
         let credential = token.map(Credential::read).transpose()?;
         Ok(Self {
@@ -58,7 +53,6 @@ impl Caller {
         })
     }
 
-    /// Its token.
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -79,9 +73,6 @@ impl Caller {
     }
 
     /// Runs `proffer access add NAME FLAGS`, and returns the new principal.
-    ///
-    /// # Errors
-    /// The command fails.
     pub async fn add(&self, name: &str, flags: &[&str]) -> anyhow::Result<Caller> {
         let token = self.succeed(&[&["access", "add", name], flags].concat()).await?;
         Caller::new(name, &self.masters.to_string(), Some(&token))
@@ -106,9 +97,6 @@ impl Caller {
     }
 
     /// Runs a `proffer` command to its end.
-    ///
-    /// # Errors
-    /// It does not start, or times out.
     pub async fn run(&self, args: &[&str]) -> anyhow::Result<CommandOutput> {
         let output = tokio::time::timeout(DEADLINE, self.command(args).output()).await;
         let output = output.with_context(|| format!("{args:?} as {} timed out", self.name))??;
@@ -120,9 +108,6 @@ impl Caller {
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    ///
-    /// # Errors
-    /// It fails.
     pub async fn succeed(&self, args: &[&str]) -> anyhow::Result<String> {
         let output = self.run(args).await?;
         ensure!(output.code == 0, "{args:?} as {}: {output:?}", self.name);
@@ -130,9 +115,6 @@ impl Caller {
     }
 
     /// Repeats a command until it succeeds, and returns its standard output.
-    ///
-    /// # Errors
-    /// It does not succeed in time.
     pub async fn retry(&self, args: &[&str]) -> anyhow::Result<String> {
         let mut last = None;
         let succeeds = async || Ok(last.insert(self.run(args).await?).code == 0);
@@ -142,9 +124,6 @@ impl Caller {
     }
 
     /// Runs a command with `-o json`. It must succeed.
-    ///
-    /// # Errors
-    /// It fails, or prints no JSON.
     pub async fn json(&self, args: &[&str]) -> anyhow::Result<Value> {
         let text = self.succeed(&[args, &["-o", "json"]].concat()).await?;
         serde_json::from_str(&text).with_context(|| format!("{args:?} printed {text}"))
@@ -160,9 +139,6 @@ impl Caller {
     }
 
     /// Sends an HTTP request, and returns the status and the body. A body that is JSON is sent with that content type.
-    ///
-    /// # Errors
-    /// No response arrives.
     pub async fn http(&self, method: &str, address: &str, path: &str, body: &str) -> anyhow::Result<(u16, String)> {
         let request = self.request(method, address, path);
         let request = match serde_json::from_str::<Value>(body) {

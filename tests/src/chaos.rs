@@ -1,8 +1,8 @@
-//! A campaign against services: processes of all kinds are killed as `kill -9` does while updates roll, and in the end there
-//! have to be exactly the wanted instances at the wanted version, each once.
+//! Chaos test for services: kills random processes with SIGKILL during rolling updates. In the end, each desired
+//! instance must run exactly once at the desired version.
 //!
-//! What there is, is asked of the agents: a container is there or not, whatever masters and schedulers think. What is killed,
-//! and when, comes from a seed; what the machine makes of it does not.
+//! The agents' containers are the ground truth, whatever masters and schedulers report. A seed chooses the victims and
+//! the timing, but the run itself is not deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,66 +14,60 @@ use serde_json::{Value, json};
 use crate::http::ask;
 use crate::{Cluster, DEADLINE, cluster};
 
-/// How long all may take to be as wanted, once nothing is killed any more.
+/// How long the service may take to converge after the last kill.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(180);
 
-/// What is done.
+/// Parameters of a chaos run.
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
-    /// Where chance begins.
     pub seed: u64,
-    /// How many processes are killed.
+    /// Number of processes to kill.
     pub kills: usize,
-    /// How many instances are wanted.
     pub instances: usize,
-    /// How many agents there are.
     pub agents: usize,
-    /// How many sidecars run beside each instance.
+    /// Sidecars per instance.
     pub sidecars: usize,
 }
 
-/// What became of it.
+/// Results of a chaos run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// How many schedulers, masters and agents were killed.
+    /// Kill counts of schedulers, masters and agents.
     pub killed: BTreeMap<&'static str, usize>,
-    /// How many updates were begun.
+    /// Number of updates started.
     pub updates: usize,
-    /// How often everything was looked at.
+    /// Number of full checks.
     pub looks: usize,
-    /// Instances that were there twice at any of these times.
+    /// Instances that ran twice at any check.
     pub duplicates: usize,
-    /// Instances that were missing or too many, or had another version, at any of these times.
+    /// Instances that were missing, surplus or at the wrong version at any check.
     pub wrong: usize,
-    /// The longest time after which all was as wanted, in seconds.
+    /// The longest time to converge, in seconds.
     pub settled_max_seconds: f64,
 }
 
 /// The processes that may be killed.
-struct World {
+struct ChaosRun {
     cluster: Cluster,
     schedulers: Vec<LocalProcess>,
     controls: Vec<String>,
     masters: usize,
     campaign: Campaign,
-    chance: Chance,
-    /// The number of the version that is wanted.
+    chance: SplitMix,
+    /// The desired version.
     version: usize,
     outcome: Outcome,
 }
 
-/// Carries a campaign out.
-///
-/// # Errors
-/// Something is not as wanted within a long time, or a process does not start again.
+/// Runs a chaos campaign.
 pub async fn run(cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
-    let mut world = World {
+    let mut world = ChaosRun {
         cluster,
         schedulers: Vec::new(),
         controls: Vec::new(),
         masters,
         campaign,
-        chance: Chance(campaign.seed),
+        chance: SplitMix(campaign.seed),
         version: 0,
         outcome: Outcome::default(),
     };
@@ -93,7 +87,7 @@ pub async fn run(cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow
                 break;
             }
         }
-        // Most updates are overtaken by the next; now and then all is looked at.
+        // Most updates are superseded by the next one. Some run to completion and are checked.
         if world.chance.below(4) == 0 {
             world.look().await?;
         }
@@ -102,7 +96,7 @@ pub async fn run(cluster: Cluster, masters: usize, campaign: Campaign) -> anyhow
     world.end().await
 }
 
-impl World {
+impl ChaosRun {
     async fn start_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
         let masters = self.cluster.masters().to_string();
         let args = ["services", "--control", "127.0.0.1:0", "--master", &masters];
@@ -119,7 +113,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks whichever scheduler is the active one, until one answers.
+    /// Sends a request to the active scheduler, and retries until one responds.
     async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
         let (began, masters) = (Instant::now(), self.cluster.addresses());
         loop {
@@ -138,7 +132,7 @@ impl World {
         }
     }
 
-    /// Wants another version, in one of the ways in which there are updates.
+    /// Requests a new version, with a random update strategy.
     async fn update(&mut self) -> anyhow::Result<()> {
         self.version += 1;
         let mut policy = match self.chance.below(4) {
@@ -164,7 +158,7 @@ impl World {
         Ok(())
     }
 
-    /// What tells the instances of the wanted version from others.
+    /// The command argument that identifies instances of the desired version.
     fn command(&self) -> usize {
         1_000_000 + self.version
     }
@@ -195,7 +189,7 @@ impl World {
         Ok(())
     }
 
-    /// Waits until the update is done, and looks at every container.
+    /// Waits for the update to finish, and checks every container.
     async fn look(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         let mut service;
@@ -215,7 +209,7 @@ impl World {
             .flatten()
             .filter_map(|one| Some(one["task_id"].as_str()?.to_owned()))
             .collect();
-        // What was told to end takes its time; what nobody knows of never goes.
+        // A killed task needs time to exit, but an orphan never does.
         let mut containers = self.containers().await?;
         let parts = 1 + self.campaign.sidecars;
         let whole = |lines: &Vec<String>| lines.len() == parts;
@@ -225,7 +219,7 @@ impl World {
             tokio::time::sleep(Duration::from_millis(50)).await;
             containers = self.containers().await?;
         }
-        // The shell may not have made way for the command yet.
+        // The shell may not have executed the command yet.
         let wanted = self.command().to_string();
         let is_right = |lines: &&Vec<String>| whole(lines) && lines.iter().all(|line| line.contains(&wanted));
         let right = containers.values().filter(is_right).count();
@@ -242,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    /// The instances that have a container, with the command lines of all that each has.
+    /// The command lines of the containers of each instance.
     async fn containers(&mut self) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
         let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for agent in 0..self.campaign.agents {
@@ -271,10 +265,10 @@ impl World {
     }
 }
 
-/// Repeatable chance: the generator splitmix64.
-pub(crate) struct Chance(pub(crate) u64);
+/// A seeded random number generator (splitmix64).
+pub(crate) struct SplitMix(pub(crate) u64);
 
-impl Chance {
+impl SplitMix {
     pub(crate) fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;

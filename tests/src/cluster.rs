@@ -1,7 +1,7 @@
 //! A local cluster of real processes for one test.
 //!
-//! The processes listen on kernel-chosen ports and keep their state and logs in a directory of the test, which is
-//! removed by [`Cluster::stop`] and kept, with its path printed, where the test does not come so far.
+//! The processes listen on kernel-chosen ports and keep their state and logs in a test directory. [`Cluster::stop`]
+//! removes it. If the test fails earlier, the directory is kept and its path is printed.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,18 +21,18 @@ use crate::{Caller, credential, faults};
 
 /// Each agent of a test process gets this many ports of its own.
 const PORTS_PER_AGENT: u16 = 20;
-/// Below every ephemeral range in use.
+/// Below the ephemeral port ranges.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// A follower under load is never without something on its way to it.
+/// A follower under load always lags by some entries.
 const BEHIND_MAX: u64 = 100;
-/// How much of each log a failed test shows.
+/// Number of lines that a failed test prints from each log.
 const LOG_LINES: usize = 40;
 
-/// Keeps masters at the last release's level of the registry, which has no key.
+/// Keeps masters at registry level 3, which has no cluster key.
 pub const AS_RELEASED: &str = "--compatibility=3";
 
-/// A running cluster.
+/// A running test cluster.
 #[derive(Debug)]
 pub struct Cluster {
     name: String,
@@ -41,7 +41,7 @@ pub struct Cluster {
     expected_errors: Vec<String>,
 }
 
-/// Says what a cluster consists of.
+/// Configures a test cluster.
 #[derive(Debug)]
 pub struct Builder {
     name: String,
@@ -62,19 +62,19 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// So many masters; one unless told otherwise.
+    /// Sets the number of masters. The default is one.
     pub fn masters(mut self, masters: usize) -> Self {
         self.masters = masters;
         self
     }
 
-    /// So many agents; one unless told otherwise.
+    /// Sets the number of agents. The default is one.
     pub fn agents(mut self, agents: usize) -> Self {
         self.agents = agents;
         self
     }
 
-    /// The processors of each agent.
+    /// Sets the CPUs of each agent.
     pub fn cpus(mut self, cpus: f64) -> Self {
         self.cpus = cpus;
         self
@@ -86,7 +86,7 @@ impl Builder {
         self
     }
 
-    /// The disk of each agent, MiB; with none, tasks that take all of an offer have no limit of it.
+    /// Sets the disk of each agent, in MiB. With zero, a task that uses a whole offer has no disk limit.
     pub fn disk(mut self, disk_mib: u64) -> Self {
         self.disk_mib = disk_mib;
         self
@@ -110,7 +110,7 @@ impl Builder {
         self
     }
 
-    /// One more role for the default principal, which has `*` in any case.
+    /// Grants the default principal a role in addition to `*`.
     pub fn role(mut self, role: &str) -> Self {
         self.roles.push(role.to_owned());
         self
@@ -122,25 +122,25 @@ impl Builder {
         self
     }
 
-    /// Its processes can be made to fail by [`crate::faults`].
+    /// Enables the failpoints of [`crate::faults`].
     pub fn faults(mut self) -> Self {
         self.faults = true;
         self
     }
 
-    /// Its masters have no `cluster.key`, as those of an older version.
+    /// Starts the masters without `cluster.key`, like those of an older release.
     pub fn without_key(mut self) -> Self {
         self.has_key = false;
         self
     }
 
-    /// Its processes are of another build of `proffer-under-test`, with which this one is to be compared.
+    /// Runs another build of `proffer-under-test`, for a comparison.
     pub fn program(mut self, program: Option<PathBuf>) -> Self {
         self.program = program;
         self
     }
 
-    /// Its processes are those of the last release, if `PROFFER_RELEASED` names its program. Otherwise this version plays them.
+    /// Runs the released program that `PROFFER_RELEASED` names. If it is unset, this build stands in.
     pub fn released(self) -> Self {
         match released() {
             Some(program) => self.without_key().program(Some(program)),
@@ -155,11 +155,8 @@ impl Builder {
     }
 
     /// Starts it, and waits until its agents have registered.
-    ///
-    /// # Errors
-    /// A process did not come up; the error holds the end of its log.
     pub async fn start(mut self) -> anyhow::Result<Cluster> {
-        // Frameworks that a test plays by hand hold offers while it looks at something else.
+        // Manually driven frameworks hold offers while the test checks something else.
         let is_set = self.master_args.iter().any(|arg| arg.starts_with("--offer-patience"));
         if !is_set && !self.default_offer_patience {
             self.master_args.push("--offer-patience=1min".to_owned());
@@ -215,7 +212,7 @@ impl Builder {
 }
 
 impl Cluster {
-    /// A cluster for the test of that name.
+    /// Creates a builder for the named test.
     pub fn builder(name: &str) -> Builder {
         Builder {
             name: name.to_owned(),
@@ -236,10 +233,7 @@ impl Cluster {
         }
     }
 
-    /// Its processes.
-    ///
-    /// # Panics
-    /// After [`Cluster::stop`].
+    /// The cluster's processes.
     pub fn local(&mut self) -> &mut LocalCluster {
         self.local.as_mut().expect("the cluster is running")
     }
@@ -249,7 +243,7 @@ impl Cluster {
         self.local().master()
     }
 
-    /// The program of its first master, which schedulers are started from too.
+    /// The program of the first master, which also runs the schedulers.
     pub fn program(&mut self) -> PathBuf {
         self.master().spec().program.clone()
     }
@@ -259,52 +253,46 @@ impl Cluster {
         self.local().agent(index)
     }
 
-    /// The ports of an agent, both ends included.
+    /// The port range of an agent, inclusive.
     pub fn ports(&self, agent: usize) -> (u16, u16) {
         self.ports[agent]
     }
 
     /// Its masters, with the [default token](credential).
-    ///
-    /// # Panics
-    /// The token's file is damaged.
     pub fn masters(&mut self) -> Masters {
         credential::masters(&self.addresses()).expect("the addresses and the token are valid")
     }
 
     /// The addresses of its masters, as commands take them.
-    ///
-    /// # Panics
-    /// After [`Cluster::stop`].
     pub fn addresses(&self) -> String {
         let local = self.local.as_ref().expect("the cluster is running");
         local.master_addresses().join(",")
     }
 
-    /// The administrator, with the token that the first master keeps.
+    /// A client with the administrator's token of the first master.
     pub fn administrator(&mut self) -> anyhow::Result<Caller> {
         let file = self.local().master_work_directory(0).join("admin");
         Caller::new("admin", &self.addresses(), Some(&format!("@{}", file.display())))
     }
 
-    /// What signs the certificates of its machines.
+    /// The cluster's certificate authority.
     pub fn authority(&mut self) -> anyhow::Result<Arc<Authority>> {
         let key = std::fs::read_to_string(self.local().master_work_directory(0).join("cluster.key"))?;
         Ok(Arc::new(Authority::from_pem(&key)?))
     }
 
-    /// Asks its leading master.
+    /// A client of the leading master's operator API.
     pub fn operator(&mut self) -> OperatorClient {
         OperatorClient::new(self.masters())
     }
 
-    /// A client for everything on one of its agents. That needs permissions for every role, so it is the administrator's.
+    /// A client of one agent's API. It uses the administrator's token, because it needs permissions for every role.
     pub async fn agent_client(&mut self, index: usize) -> anyhow::Result<AgentClient> {
         let address = self.local().agent_addresses()[index].clone();
         Ok(OperatorClient::new(self.local().masters()).agent(&address).await?)
     }
 
-    /// Kills an agent as `kill -9` does and starts it again.
+    /// Kills an agent with SIGKILL and restarts it.
     pub async fn restart_agent(&mut self, index: usize) -> anyhow::Result<()> {
         self.agent(index).kill();
         self.agent(index).restart()?;
@@ -312,7 +300,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills the first master as `kill -9` does and starts it again.
+    /// Kills the first master with SIGKILL and restarts it.
     pub async fn restart_master(&mut self) -> anyhow::Result<()> {
         self.master().kill();
         self.master().restart()?;
@@ -325,24 +313,21 @@ impl Cluster {
         Ok(self.local().leader(crate::DEADLINE).await?)
     }
 
-    /// Kills the leader as `kill -9` does, and returns its index.
+    /// Kills the leader with SIGKILL, and returns its index.
     pub async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.leader().await?;
         self.local().kill_master(leader);
         Ok(leader)
     }
 
-    /// The group as its leader knows it.
-    ///
-    /// # Errors
-    /// No master leads.
+    /// The Raft group as the leader reports it.
     pub async fn group(&mut self) -> anyhow::Result<MastersList> {
         let leader = self.leader().await?;
         let address = self.local().master_addresses()[leader].clone();
         group_at(&address).await
     }
 
-    /// Waits until the group is as `holds` says.
+    /// Waits until the Raft group satisfies `holds`.
     pub async fn wait_for_group(&mut self, what: &str, holds: impl Fn(&MastersList) -> bool) -> anyhow::Result<()> {
         let deadline = Instant::now() + crate::DEADLINE;
         loop {
@@ -355,7 +340,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every member is reached by the leader and lacks nothing.
+    /// Waits until every member is connected to the leader and has caught up.
     pub async fn caught_up(&mut self) -> anyhow::Result<()> {
         let whole = |group: &MastersList| {
             let up = |master: &Master| master.leads || (master.reachable() && master.behind_entries() <= BEHIND_MAX);
@@ -364,10 +349,10 @@ impl Cluster {
         self.wait_for_group("all masters to have caught up", whole).await
     }
 
-    /// Starts one more master, which is not of the cluster's own count; returns it and its address.
-    pub async fn newcomer(&mut self, name: &str, args: &[String]) -> anyhow::Result<(LocalProcess, String)> {
+    /// Starts an extra master that the cluster does not manage. Returns its process and address.
+    pub async fn start_extra_master(&mut self, name: &str, args: &[String]) -> anyhow::Result<(LocalProcess, String)> {
         let directory = self.local().directory().join(name);
-        // It may join this cluster, whose masters share a key.
+        // It needs the cluster key to join.
         let key = self.local().master_work_directory(0).join("cluster.key");
         if key.exists() {
             std::fs::create_dir_all(directory.join("work"))?;
@@ -375,7 +360,7 @@ impl Cluster {
         }
         let mut all = vec![
             "master".to_owned(),
-            format!("--listen={}", kept_address()?),
+            format!("--listen={}", reserved_address()?),
             format!("--work-dir={}", directory.join("work").display()),
         ];
         all.extend_from_slice(args);
@@ -390,20 +375,17 @@ impl Cluster {
         Ok((process, address))
     }
 
-    /// A framework of this test, subscribed.
+    /// Subscribes a test framework.
     pub async fn framework(&mut self, name: &str) -> anyhow::Result<TestFramework> {
         TestFramework::subscribe(self.masters(), proffer_sdk::Framework::new(name).build()).await
     }
 
-    /// An ERROR line with this text in a log is what the test wants.
+    /// Allows ERROR log lines that contain this text.
     pub fn expect_error(&mut self, text: &str) {
         self.expected_errors.push(text.to_owned());
     }
 
-    /// Stops everything in order, and looks whether anything was left behind or went wrong unannounced.
-    ///
-    /// # Errors
-    /// A process wrote an ERROR line that the test did not announce, or a cgroup or process is left.
+    /// Stops all processes. Fails if one logged an unexpected ERROR line, or if a cgroup or process is left.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         let local = self.local.take().context("the cluster is running")?;
         let directory = local.directory().to_owned();
@@ -447,7 +429,7 @@ impl Drop for Cluster {
             local.directory().display()
         );
         show_logs(local.directory());
-        // Tasks outlive a killed agent, so the agents are asked to end theirs first.
+        // Tasks outlive a killed agent, so stop the agents gracefully first.
         for index in 0..self.ports.len() {
             let agent = local.agent(index);
             if !agent.is_running() {
@@ -464,7 +446,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Shows how the logs of a cluster's processes end, as its files may be on a machine that nobody can reach.
+/// Prints the tail of each log, because the files of a CI machine may be inaccessible.
 fn show_logs(directory: &std::path::Path) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let Ok(text) = std::fs::read(entry.path().join("log")) else {
@@ -481,17 +463,15 @@ fn show_logs(directory: &std::path::Path) {
     }
 }
 
-/// The group as the master at that address knows it.
-///
-/// # Errors
-/// It does not answer.
+/// The Raft group as the master at this address reports it.
 pub async fn group_at(address: &str) -> anyhow::Result<MastersList> {
     let line = credential::connect(address).await?;
     let list = MastersClient::new(line).list(ListMasters {}).await?;
     Ok(list.into_inner())
 }
 
-/// Ports that no other cluster of this process uses; two test processes at once begin at different places.
+/// Allocates a port range that no other cluster of this process uses. Concurrent test processes start at different
+/// offsets.
 fn own_ports() -> (u16, u16) {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let blocks = (PORTS.end - PORTS.start) / PORTS_PER_AGENT;
@@ -501,17 +481,14 @@ fn own_ports() -> (u16, u16) {
     (begin, begin + PORTS_PER_AGENT - 1)
 }
 
-/// A port that nobody uses now, and that no connection is given by chance.
-///
-/// # Errors
-/// There is none.
+/// Returns a free port outside the ephemeral range.
 pub fn free_port() -> anyhow::Result<u16> {
     let (begin, end) = own_ports();
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     (begin..=end).find(is_free).context("none of twenty ports is free")
 }
 
-/// Waits until an agent has registered. Its log tells, as some tests count the calls that masters get.
+/// Waits until an agent has registered. It reads the log, because some tests count the calls that masters receive.
 async fn registered(agent: &LocalProcess) -> anyhow::Result<()> {
     let deadline = Instant::now() + crate::DEADLINE;
     while !String::from_utf8_lossy(&std::fs::read(agent.log_file())?).contains("registered with the master") {
@@ -525,12 +502,10 @@ async fn registered(agent: &LocalProcess) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An address for a master that no other test gets, also when the master has ended: its group and its agents still call it then.
-///
-/// # Errors
-/// No port is free.
-pub fn kept_address() -> anyhow::Result<String> {
-    // Linux gives a port that is bound so only to who asks for it by its number.
+/// Reserves an address for a master. No other test gets it even after the master exits, since its peers and agents
+/// still dial it.
+pub fn reserved_address() -> anyhow::Result<String> {
+    // Linux assigns a port that is bound this way only to a process that requests it by number.
     let socket = tokio::net::TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
@@ -539,12 +514,12 @@ pub fn kept_address() -> anyhow::Result<String> {
     Ok(address)
 }
 
-/// The program of the last release, where `tests/upgrade-from-release` has built it.
+/// The released program, if `tests/upgrade-from-release` has built it.
 pub fn released() -> Option<PathBuf> {
     std::env::var_os("PROFFER_RELEASED").map(PathBuf::from)
 }
 
-/// Stops a process of [`Builder::released`] in order, and starts this version in its place. Returns its address.
+/// Stops a process of [`Builder::released`] gracefully and starts this build instead. Returns its address.
 pub async fn upgrade(process: &mut LocalProcess) -> anyhow::Result<String> {
     process.signal(rustix::process::Signal::TERM);
     let status = process.wait(crate::DEADLINE).await;
@@ -555,10 +530,7 @@ pub async fn upgrade(process: &mut LocalProcess) -> anyhow::Result<String> {
     Ok(process.address(crate::DEADLINE).await?)
 }
 
-/// A binary that was built beside the test, where every task finds it.
-///
-/// # Errors
-/// It is not there, or cannot be copied.
+/// The path of a binary that was built with the test, in a location that tasks can access.
 pub fn built(name: &str) -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe()?;
     let directory = test
@@ -572,5 +544,5 @@ pub fn built(name: &str) -> anyhow::Result<PathBuf> {
             binary.display()
         );
     }
-    crate::place::for_tasks(binary)
+    crate::task_binaries::for_tasks(binary)
 }

@@ -77,9 +77,6 @@ pub fn environment(masters: &str) -> Vec<(String, String)> {
 }
 
 /// These masters with the default token, for the SDK.
-///
-/// # Errors
-/// An address or the token is invalid.
 pub fn masters(addresses: &str) -> anyhow::Result<Masters> {
     let masters: Masters = addresses.parse()?;
     Ok(match principal_file(addresses).and_then(read) {
@@ -88,18 +85,12 @@ pub fn masters(addresses: &str) -> anyhow::Result<Masters> {
     })
 }
 
-/// A connection to a master with the default token, for calls that the SDK has no function for.
-///
-/// # Errors
-/// It cannot be reached.
+/// Connects to a master with the default token, for calls that the SDK does not wrap.
 pub async fn connect(master: &str) -> anyhow::Result<Line> {
     Ok(masters(master)?.connect(master).await?)
 }
 
 /// The same with the administrator's token, which also stands in for the certificate of a simulated agent.
-///
-/// # Errors
-/// It cannot be reached.
 pub async fn connect_as_administrator(master: &str) -> anyhow::Result<Line> {
     Ok(master.parse::<Masters>()?.connect(master).await?)
 }
@@ -145,7 +136,7 @@ impl Interceptor for Bearer {
         if self.header.get().is_none()
             && let Some(header) = (self.find)(&self.master).and_then(|token| format!("Bearer {token}").parse().ok())
         {
-            // Another call may have found it meanwhile.
+            // Another call may have set it concurrently.
             let _ = self.header.set(header);
         }
         if let Some(header) = self.header.get() {

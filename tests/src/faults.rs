@@ -1,4 +1,4 @@
-//! Makes processes under test fail at the places that masters and agents name.
+//! Arms failpoints in masters and agents under test.
 
 use std::path::{Path, PathBuf};
 
@@ -9,15 +9,12 @@ use proffer_faults::Place;
 const FROM_START: &str = "PROFFER_FAULTS";
 const FILE: &str = "PROFFER_FAULTS_FILE";
 
-/// The setting of a process that can be made to fail while it runs.
+/// The environment variable that lets a test arm failpoints in a running process.
 pub fn file_below(directory: &Path) -> (String, String) {
     (FILE.to_owned(), directory.join("faults").display().to_string())
 }
 
-/// Lets a running process fail from now on, as `proffer_faults::armed` describes; an empty text calls it off.
-///
-/// # Errors
-/// It does not run, or was not started for that.
+/// Arms failpoints in a running process; see `proffer_faults::armed`. An empty string disarms them.
 pub fn arm(process: &LocalProcess, faults: &str) -> anyhow::Result<()> {
     let environment = &process.spec().environment;
     let (_, file) = environment
@@ -30,7 +27,7 @@ pub fn arm(process: &LocalProcess, faults: &str) -> anyhow::Result<()> {
     Ok(std::fs::rename(unfinished, path)?)
 }
 
-/// Lets a process fail from its next start on; an empty text calls it off.
+/// Arms failpoints for the next start of a process. An empty string disarms them.
 pub fn arm_next(process: &mut LocalProcess, faults: &str) {
     let environment = &mut process.spec_mut().environment;
     environment.retain(|(name, _)| name != FROM_START);
@@ -39,22 +36,19 @@ pub fn arm_next(process: &mut LocalProcess, faults: &str) {
     }
 }
 
-/// Lets a process end at its next hit of a place, as `kill -9` does.
+/// The fault specification that kills a process the next time it reaches a failpoint.
 pub fn end_at(place: Place) -> String {
     format!("{}=end", place.0)
 }
 
-/// How often a process has ended at a place.
+/// Counts how often a process has been killed at a failpoint.
 pub fn ends_at(process: &LocalProcess, place: Place) -> usize {
     let log = std::fs::read(process.log_file()).unwrap_or_default();
     let line = format!("fault: the process ends at {}\n", place.0);
     String::from_utf8_lossy(&log).matches(&line).count()
 }
 
-/// Waits until a process has ended at a place, where it had ended `before` times.
-///
-/// # Errors
-/// It ended in another way, or not in time.
+/// Waits until a process has been killed at a failpoint more than `before` times.
 pub async fn ended_at(process: &mut LocalProcess, place: Place, before: usize) -> anyhow::Result<()> {
     process.wait(crate::DEADLINE).await;
     ensure!(

@@ -1,4 +1,4 @@
-//! A framework that a test plays by hand: it sees every event and makes every call itself.
+//! A manually driven framework: the test sees every event and makes every call.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,12 +29,12 @@ pub struct TestFramework {
     operations: Vec<OperationStatus>,
     errors: Vec<String>,
     acknowledge: bool,
-    /// Where acknowledgements go that nobody waits for.
+    /// Queue for acknowledgements that are sent in the background.
     lane: Option<mpsc::UnboundedSender<(AgentId, TaskId, Vec<u8>)>>,
 }
 
 impl TestFramework {
-    /// Subscribes; with an id in `info` it takes over from an earlier one.
+    /// Subscribes. With an id in `info`, it fails over from an earlier scheduler.
     pub async fn subscribe(masters: Masters, mut info: FrameworkInfo) -> anyhow::Result<Self> {
         let connected = tokio::time::timeout(crate::DEADLINE, connect(&masters, info.clone())).await;
         let (events, calls) = connected.context("no subscription in time")??;
@@ -55,33 +55,30 @@ impl TestFramework {
         })
     }
 
-    /// Subscribes again with the same id, as a new scheduler process would; nothing else is remembered.
+    /// Resubscribes with the same id and no other state, as a new scheduler process would.
     pub async fn fail_over(self) -> anyhow::Result<Self> {
         Self::subscribe(self.masters, self.info).await
     }
 
-    /// The framework's id.
     pub fn id(&self) -> &FrameworkId {
         self.calls.framework_id()
     }
 
-    /// What it says of itself.
     pub fn info(&self) -> &FrameworkInfo {
         &self.info
     }
 
-    /// Makes calls.
     pub fn calls(&self) -> &Calls {
         &self.calls
     }
 
-    /// Leaves updates unacknowledged, or acknowledges them again.
+    /// Turns the automatic acknowledgement of status updates on or off.
     pub fn set_acknowledge(&mut self, acknowledge: bool) {
         self.acknowledge = acknowledge;
     }
 
-    /// Acknowledges from a task of its own, in order, as the driver of the SDK does: no event waits for an answer.
-    pub fn acknowledge_beside(&mut self) {
+    /// Sends acknowledgements in order from a background task, as the SDK driver does, so that they never delay events.
+    pub fn acknowledge_in_background(&mut self) {
         let (lane, mut queue) = mpsc::unbounded_channel();
         let calls = self.calls.clone();
         tokio::spawn(async move {
@@ -95,12 +92,12 @@ impl TestFramework {
         self.lane = Some(lane);
     }
 
-    /// Every status update so far, repeated ones too.
+    /// All status updates so far, including retries.
     pub fn updates(&self) -> &[TaskStatus] {
         &self.updates
     }
 
-    /// The offers taken back so far.
+    /// The offers rescinded so far.
     pub fn rescinded(&self) -> &[OfferId] {
         &self.rescinded
     }
@@ -110,18 +107,18 @@ impl TestFramework {
         &self.inverse_offers
     }
 
-    /// The next offer that has not been taken back.
+    /// The next offer that has not been rescinded.
     pub async fn next_offer(&mut self) -> anyhow::Result<Offer> {
         self.until("an offer", |framework| framework.offers.pop_front()).await
     }
 
-    /// An offer that is open and fits, if there is one.
+    /// Takes an outstanding offer that satisfies `fits`.
     pub fn take_offer(&mut self, fits: impl Fn(&Offer) -> bool) -> Option<Offer> {
         let index = self.offers.iter().position(fits)?;
         self.offers.remove(index)
     }
 
-    /// The next offer that has these amounts and a port; smaller ones are given back for long.
+    /// Waits for an offer with these amounts and a port. Smaller offers are declined with a long filter.
     pub async fn next_offer_of(&mut self, cpus: f64, mem_mib: f64) -> anyhow::Result<Offer> {
         loop {
             let offer = self.next_offer().await?;
@@ -134,7 +131,7 @@ impl TestFramework {
         }
     }
 
-    /// Launches one task on an offer, the rest of which is given back at once.
+    /// Launches one task on an offer, and declines the rest of it.
     pub async fn launch(&mut self, offer: Offer, task: Task) -> anyhow::Result<TaskInfo> {
         let placement = place(&offer, &task)?;
         let info = task.at(&placement);
@@ -142,7 +139,7 @@ impl TestFramework {
         Ok(info)
     }
 
-    /// Launches tasks as they are, without any check of this side.
+    /// Launches tasks without client-side validation.
     pub async fn launch_infos(&mut self, offer: &Offer, infos: Vec<TaskInfo>) -> anyhow::Result<()> {
         let filters = Filters {
             refuse_seconds: Some(0.0),
@@ -153,7 +150,7 @@ impl TestFramework {
         Ok(())
     }
 
-    /// Has operations done with an offer, the rest of which is given back at once.
+    /// Applies operations to an offer, and declines the rest of it.
     pub async fn accept(&mut self, offer: &Offer, operations: Vec<Operation>) -> anyhow::Result<()> {
         let filters = Filters {
             refuse_seconds: Some(0.0),
@@ -162,7 +159,7 @@ impl TestFramework {
         Ok(self.calls.accept(offers, operations, Some(filters)).await?)
     }
 
-    /// Waits for the next word about an operation that was not looked at, and returns it.
+    /// Waits for the next unseen status update of an operation.
     pub async fn wait_for_operation(&mut self, id: &str) -> anyhow::Result<OperationStatus> {
         let about = |status: &OperationStatus| status.operation_id.as_ref().is_some_and(|own| own.value == id);
         self.until(&format!("a status of {id}"), |framework| {
@@ -172,7 +169,7 @@ impl TestFramework {
         .await
     }
 
-    /// Gives an offer back for that time.
+    /// Declines an offer with a filter of this duration.
     pub async fn decline(&mut self, offer: Offer, refuse_seconds: f64) -> anyhow::Result<()> {
         let filters = Filters {
             refuse_seconds: Some(refuse_seconds),
@@ -180,7 +177,6 @@ impl TestFramework {
         Ok(self.calls.decline(vec![offer.id], Some(filters)).await?)
     }
 
-    /// Kills a task.
     pub async fn kill(&mut self, task: &TaskInfo, policy: Option<KillPolicy>) -> anyhow::Result<()> {
         Ok(self
             .calls
@@ -188,10 +184,7 @@ impl TestFramework {
             .await?)
     }
 
-    /// Waits until an update tells that state, and returns it.
-    ///
-    /// # Errors
-    /// The task ended in another way, or the deadline passed; the error tells what was seen.
+    /// Waits for a status update with this state. Fails if the task terminates in another state.
     pub async fn wait_for(&mut self, task: &TaskInfo, state: TaskState) -> anyhow::Result<TaskStatus> {
         let id = task.task_id.clone();
         let found = self
@@ -213,7 +206,7 @@ impl TestFramework {
         Ok(found)
     }
 
-    /// Waits for an update that answers a reconciliation (it has no uuid) and returns it.
+    /// Waits for a reconciliation update, which has no uuid.
     pub async fn wait_for_reconciliation(&mut self, id: &TaskId) -> anyhow::Result<TaskStatus> {
         let seen = self.updates.len();
         self.until("a reconciliation update", |framework| {
@@ -225,7 +218,7 @@ impl TestFramework {
         .await
     }
 
-    /// Waits until that offer is taken back.
+    /// Waits until the offer is rescinded.
     pub async fn wait_for_rescind(&mut self, offer: &OfferId) -> anyhow::Result<()> {
         self.until("a rescind", |framework| {
             framework.rescinded.contains(offer).then_some(())
@@ -238,7 +231,7 @@ impl TestFramework {
         self.until("an error", |framework| framework.errors.pop()).await
     }
 
-    /// Handles events for that long, whatever they are.
+    /// Handles events for this duration.
     pub async fn listen_for(&mut self, duration: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + duration;
         while let Ok(event) = timeout_at(deadline, self.events.next()).await {
@@ -247,7 +240,7 @@ impl TestFramework {
         Ok(())
     }
 
-    /// Handles events until `find` finds something.
+    /// Handles events until `find` returns a value.
     pub async fn until<T>(&mut self, what: &str, mut find: impl FnMut(&mut Self) -> Option<T>) -> anyhow::Result<T> {
         let deadline = Instant::now() + crate::DEADLINE;
         loop {
@@ -316,10 +309,7 @@ impl TestFramework {
     }
 }
 
-/// Where a task goes on one offer.
-///
-/// # Errors
-/// It does not fit.
+/// Places a task on one offer.
 pub fn place(offer: &Offer, task: &Task) -> anyhow::Result<Placement> {
     Matcher::new([offer])
         .place(task.shape())

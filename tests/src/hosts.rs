@@ -1,8 +1,7 @@
-//! Hosts on this machine: network namespaces on one bridge, whose network can fail while everything else goes on.
+//! Simulated hosts: network namespaces on one bridge, for tests of network partitions and power failures.
 //!
-//! Nothing here reaches the network of the machine: the bridge is in a namespace of its own, and no host has a route elsewhere.
-//! Processes of a host share the files of the machine. Dropping [`Hosts`] ends the processes of every host and removes the
-//! namespaces.
+//! No traffic reaches the machine's network: the bridge has its own namespace, and no host has another route. All hosts
+//! share the machine's file system. Dropping [`Hosts`] kills their processes and removes the namespaces.
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
@@ -15,13 +14,13 @@ use proffer::local::{LocalProcess, ProcessSpec};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// How many networks of hosts this process has made: tests have theirs at the same time.
+/// Numbers the networks of this process, since tests run concurrently.
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// Some hosts that reach each other, and nobody else.
+/// An isolated network of simulated hosts.
 #[derive(Debug)]
 pub struct Hosts {
-    /// What the names of the namespaces begin with.
+    /// Prefix of the namespace names.
     prefix: String,
     /// The first three bytes of each address. Concurrent tests need different ones, because commands find the administrator's token by
     /// the address of a master.
@@ -30,7 +29,7 @@ pub struct Hosts {
     directory: PathBuf,
 }
 
-/// Whether this machine can have hosts.
+/// Returns true if this machine can create simulated hosts.
 pub fn can_have_hosts() -> bool {
     for program in ["ip", "nft", "nsenter"] {
         if Command::new(program).arg("-V").output().is_err() {
@@ -42,10 +41,7 @@ pub fn can_have_hosts() -> bool {
 }
 
 impl Hosts {
-    /// Makes hosts of these names, of at most ten letters. What their processes keep lies below the directory.
-    ///
-    /// # Errors
-    /// A namespace or a link cannot be made.
+    /// Creates hosts with these names, of at most ten letters. Their processes store files under `directory`.
     pub fn new(directory: &Path, names: &[&str]) -> anyhow::Result<Self> {
         let number = COUNT.fetch_add(1, Relaxed);
         let hosts = Self {
@@ -83,18 +79,12 @@ impl Hosts {
     }
 
     /// The IP address of a host.
-    ///
-    /// # Panics
-    /// There is no such host.
     pub fn address(&self, name: &str) -> String {
         let number = self.names.iter().position(|known| known == name);
         format!("{}.{}", self.subnet, number.expect("a host of that name") + 1)
     }
 
     /// Starts a process on a host; `process` is its name there.
-    ///
-    /// # Errors
-    /// It cannot be started.
     pub fn start(&self, host: &str, process: &str, program: &Path, args: &[String]) -> anyhow::Result<LocalProcess> {
         Ok(LocalProcess::start(self.spec(host, process, program, args))?)
     }
@@ -113,10 +103,7 @@ impl Hosts {
         }
     }
 
-    /// Moves the calling thread to a host: what it connects to from then on, it connects to from there.
-    ///
-    /// # Errors
-    /// The kernel refuses it.
+    /// Moves the calling thread into a host's network namespace.
     pub fn enter(&self, host: &str) -> anyhow::Result<()> {
         let path = self.namespace_file(host);
         let namespace = File::open(&path).with_context(|| format!("open {}", path.display()))?;
@@ -124,10 +111,7 @@ impl Hosts {
         Ok(())
     }
 
-    /// From now on nothing passes between a host and those others, or anybody if none is named. Nobody is told: packets vanish.
-    ///
-    /// # Errors
-    /// The rules cannot be set.
+    /// Partitions a host from `others`, or from all hosts if the list is empty. Packets are dropped silently.
     pub fn cut(&self, host: &str, others: &[&str]) -> anyhow::Result<()> {
         let rule = |chain: &str, link: &str, side: &str| match others {
             [] => format!("add rule inet cut {chain} {link} != \"lo\" drop\n"),
@@ -151,25 +135,19 @@ impl Hosts {
         self.run_on(host, "nft", &["-f", &path.display().to_string()])
     }
 
-    /// Everything passes again.
-    ///
-    /// # Errors
-    /// The rules cannot be removed; so where nothing was cut.
+    /// Removes the partition of a host.
     pub fn heal(&self, host: &str) -> anyhow::Result<()> {
         self.run_on(host, "nft", &["delete", "table", "inet", "cut"])
     }
 
-    /// Ends everything that runs on a host at the same moment, as a power cut does. Its network stays cut until it is healed.
-    ///
-    /// # Errors
-    /// The network cannot be cut.
+    /// Simulates a power failure: kills all processes of a host. It stays partitioned until it is healed.
     pub fn power_off(&self, host: &str) -> anyhow::Result<()> {
         self.cut(host, &[])?;
         self.kill_all(host);
         Ok(())
     }
 
-    /// What is started while it looks is found in the next round.
+    /// Repeats the scan, to catch processes that were forked meanwhile.
     fn kill_all(&self, host: &str) {
         let Ok(own) = std::fs::metadata(self.namespace_file(host)) else {
             return;
@@ -180,7 +158,7 @@ impl Hosts {
                 return;
             }
             for pid in found {
-                // It may have ended meanwhile.
+                // It may have exited meanwhile.
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
@@ -196,7 +174,7 @@ impl Drop for Hosts {
     fn drop(&mut self) {
         for name in self.names.iter().map(String::as_str).chain(["switch"]) {
             self.kill_all(name);
-            // One that was never made cannot be removed.
+            // Fails if the namespace was never created.
             let _ = Command::new("ip")
                 .args(["netns", "delete", &self.namespace(name)])
                 .output();
@@ -204,7 +182,7 @@ impl Drop for Hosts {
     }
 }
 
-/// The processes whose network namespace has this inode, but for zombies, which nobody can kill.
+/// The processes in the network namespace with this inode, except zombies.
 fn processes_in(namespace: u64) -> Vec<Pid> {
     let wanted = format!("net:[{namespace}]");
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -214,7 +192,7 @@ fn processes_in(namespace: u64) -> Vec<Pid> {
             link.is_ok_and(|link| link.as_os_str() == wanted.as_str())
         })
         .filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
-        // The thread of a test that is there itself.
+        // A thread of the test itself may have entered the namespace.
         .filter(|pid| *pid != rustix::process::getpid())
         .collect()
 }

@@ -1,22 +1,16 @@
-//! One HTTP request to a port of a program.
+//! A minimal JSON-over-HTTP client for tests.
 
 use proffer_http::client::Request;
 use serde_json::Value;
 
 use crate::credential;
 
-/// One request; an answer without a body is null.
-///
-/// # Errors
-/// The answer does not come, or is no HTTP with JSON.
+/// Sends one request. An empty response body becomes JSON null.
 pub async fn request(address: &str, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, Value)> {
     send(Request::new(method, address, path).text(body)).await
 }
 
-/// One request to the control port of a scheduler, with the default token of its masters.
-///
-/// # Errors
-/// As [`request`].
+/// Sends one request to a scheduler's control port, with the default token of its masters.
 pub async fn ask(masters: &str, control: &str, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, Value)> {
     let request = Request::new(method, control, path).text(body);
     send(match credential::token(masters) {
@@ -26,10 +20,7 @@ pub async fn ask(masters: &str, control: &str, method: &str, path: &str, body: &
     .await
 }
 
-/// Sends a request that may have more than [`request`] gives it.
-///
-/// # Errors
-/// As [`request`].
+/// Sends a request that the caller has built.
 pub async fn send(request: Request) -> anyhow::Result<(u16, Value)> {
     let answer = request.send().await?;
     let body = match answer.body.is_empty() {

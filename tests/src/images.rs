@@ -1,4 +1,4 @@
-//! Images built by Debian's tools, a registry that has them, and podman to compare with.
+//! Container image fixtures: images built with Debian's tools, a local registry, and podman as a reference runtime.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -11,21 +11,21 @@ use crate::DEADLINE;
 
 /// The tools that every test here needs.
 const TOOLS: [&str; 4] = ["umoci", "skopeo", "docker-registry", "busybox"];
-/// What the images have of busybox.
+/// The busybox applets in the test images.
 const APPLETS: [&str; 18] = [
     "sh", "id", "ls", "cat", "echo", "pwd", "stat", "sleep", "env", "chown", "mkdir", "su", "touch", "true", "test",
     "grep", "httpd", "dd",
 ];
 
 /// A directory with images, and the registry that serves them.
-pub struct Workshop {
+pub struct ImageRegistry {
     directory: tempfile::TempDir,
     registry: Child,
     /// `127.0.0.1:port`
     pub registry_address: String,
 }
 
-/// Whether a tool is here; a test says that it is left out without it.
+/// Returns true if the tools are installed. Otherwise prints `skipped: <reason>`.
 pub fn has(tools: &[&str]) -> bool {
     let is_there = |tool: &&str| {
         let paths = std::env::var_os("PATH").unwrap_or_default();
@@ -38,7 +38,7 @@ pub fn has(tools: &[&str]) -> bool {
     missing.is_empty()
 }
 
-impl Workshop {
+impl ImageRegistry {
     /// Starts a registry without images.
     pub fn open() -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new()
@@ -59,7 +59,7 @@ impl Workshop {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        let workshop = Workshop {
+        let workshop = ImageRegistry {
             directory,
             registry,
             registry_address,
@@ -74,12 +74,12 @@ impl Workshop {
         Ok(workshop)
     }
 
-    /// A file of its directory.
+    /// A path in the registry's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Runs a tool in the directory, and returns what it says.
+    /// Runs a tool in the directory, and returns its output.
     pub fn tool(&self, program: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let output = Command::new(program)
             .args(arguments)
@@ -91,12 +91,12 @@ impl Workshop {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Builds an image of busybox with this configuration, as flags of `umoci config`, and gives it to the registry. Returns its name.
+    /// Builds a busybox image with these `umoci config` flags, and pushes it. Returns its reference.
     pub fn image(&self, name: &str, configuration: &[&str]) -> anyhow::Result<String> {
         self.image_with(name, &[], configuration)
     }
 
-    /// The same with further layers, which are tar files of its directory.
+    /// Like [`Self::image`], with extra layers from tar files in the directory.
     pub fn image_with(&self, name: &str, layers: &[&str], configuration: &[&str]) -> anyhow::Result<String> {
         let tag = format!("oci:{name}");
         self.tool("umoci", &["new", "--image", &tag])?;
@@ -115,12 +115,12 @@ impl Workshop {
         Ok(pushed)
     }
 
-    /// What podman says to the same. Its exit code has to be zero.
+    /// Runs the command with podman and returns its output. It must succeed.
     pub fn podman(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
         self.podman_run(image, &[&["--rm"], flags].concat(), command)
     }
 
-    /// The same, but the container is kept.
+    /// Like [`Self::podman`], but keeps the container.
     pub fn podman_run(&self, image: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<String> {
         let run = ["run", "--tls-verify=false", "--network", "host"];
         let limits = ["--ulimit", "nofile=1024:1024", "--ulimit", "nproc=5000:5000"];
@@ -170,7 +170,7 @@ fn pack(root: &Path, archive: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Drop for Workshop {
+impl Drop for ImageRegistry {
     fn drop(&mut self) {
         let _ = self.registry.kill();
         let _ = self.registry.wait();

@@ -1,28 +1,30 @@
-//! What the tests and benchmarks of Proffer share: the deterministic simulator and the local cluster harness.
+//! The test harness: local clusters, the deterministic simulator, load generators and benchmark helpers.
 
-// Tests tell why they are skipped, benchmarks their figures.
+// Tests print why they are skipped, and benchmarks print their results.
 #![allow(clippy::print_stdout)]
+// The harness is internal, so self-explanatory items need no doc comment.
+#![allow(missing_docs)]
 
 pub mod bench;
 pub mod caller;
+pub mod capabilities;
 pub mod chaos;
 pub mod cluster;
 pub mod credential;
 pub mod faults;
-pub mod fixture;
 pub mod framework;
-pub mod front;
-pub mod host;
 pub mod hosts;
 pub mod http;
 pub mod images;
 pub mod load;
 pub mod pages;
-mod place;
+pub mod proxies;
+pub mod registry_fixture;
 pub mod sim;
 pub mod site;
 pub mod streams;
 pub mod system;
+mod task_binaries;
 pub mod teams;
 pub mod vm;
 
@@ -30,16 +32,13 @@ use std::time::Duration;
 
 pub use caller::Caller;
 pub use cluster::Cluster;
-pub use framework::{TestFramework, place};
+pub use framework::{TestFramework, task_binaries};
 pub use teams::Teams;
 
-/// How long a condition is waited for before a test fails; long, because machines are busy.
+/// The timeout for waiting on a condition. It is long because test machines are busy.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Looks until a condition holds.
-///
-/// # Errors
-/// It cannot be looked at, or does not hold in time.
+/// Polls until a condition holds, or fails after [`DEADLINE`].
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let looking = async {
         while !holds().await? {

@@ -42,9 +42,6 @@ impl Layout {
     ///
     /// # Errors
     /// The cluster does not start, or the scenario fails. The logs are kept then.
-    ///
-    /// # Panics
-    /// The scenario panics.
     pub fn run(
         self,
         scenario: impl AsyncFnOnce(&mut Site) -> anyhow::Result<()> + Send + 'static,
@@ -81,9 +78,6 @@ impl Layout {
     }
 
     /// The host of a process, and all processes there.
-    ///
-    /// # Panics
-    /// The layout has no such process.
     pub fn machine(self, process: &str) -> (&'static str, &'static [&'static str]) {
         let found = self.hosts.iter().find(|(_, processes)| processes.contains(&process));
         *found.expect("a process of the layout")
@@ -223,9 +217,6 @@ impl Site {
     }
 
     /// Starts a shell line on a host, with the token of [`Site::user`]. It is stopped with the site.
-    ///
-    /// # Errors
-    /// It cannot be started.
     pub fn shell(&mut self, host: &str, name: &str, line: &str) -> anyhow::Result<()> {
         // The shell ignores the arguments that are appended.
         let args = ["-c".to_owned(), line.to_owned()];
@@ -236,9 +227,6 @@ impl Site {
     }
 
     /// Waits until every agent is active.
-    ///
-    /// # Errors
-    /// One is not in time.
     pub async fn wait_for_agents(&self) -> anyhow::Result<()> {
         let mut operator = self.user.operator();
         let all = async || {
@@ -249,9 +237,6 @@ impl Site {
     }
 
     /// The name of the leading master.
-    ///
-    /// # Errors
-    /// No master leads.
     pub async fn leader(&self) -> anyhow::Result<&'static str> {
         let mut operator = self.user.operator();
         operator.get_master().await?;
@@ -261,17 +246,11 @@ impl Site {
     }
 
     /// A process of the layout.
-    ///
-    /// # Panics
-    /// The layout has no such process.
     pub fn process(&mut self, name: &str) -> &mut LocalProcess {
         self.processes.get_mut(name).expect("a process of the layout")
     }
 
     /// Restarts a process. If it runs, it is stopped gracefully first.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn restart(&mut self, name: &str) -> anyhow::Result<()> {
         let process = self.process(name);
         process.signal(Signal::TERM);

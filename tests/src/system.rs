@@ -57,18 +57,12 @@ pub fn missing() -> Option<String> {
 }
 
 /// The text of a script in `tests/system`.
-///
-/// # Errors
-/// It cannot be read.
 pub fn script(name: &str) -> std::io::Result<String> {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("system").join(name))
 }
 
 impl Systems {
     /// Boots hosts that resolve each other's names. Only the journal runs on them.
-    ///
-    /// # Errors
-    /// A host does not boot.
     pub fn boot(name: &str, hosts: &[&str]) -> anyhow::Result<Self> {
         let prefix = format!("proffer-{name}-{}-", std::process::id());
         let directory = PathBuf::from(format!("/var/tmp/{prefix}systems"));
@@ -117,9 +111,6 @@ impl Systems {
     }
 
     /// Packs the program that was built with the tests. Returns the path of the Debian package on the hosts.
-    ///
-    /// # Errors
-    /// The package cannot be built.
     pub fn build_package(&self) -> anyhow::Result<String> {
         let program = self.directory.join("proffer");
         // Stripped and uncompressed, it packs and installs much faster.
@@ -138,9 +129,6 @@ impl Systems {
     }
 
     /// Lets root of each host log in to all of them.
-    ///
-    /// # Errors
-    /// A server does not start.
     pub fn start_ssh(&self) -> anyhow::Result<()> {
         let key = self.directory.join("id_ed25519");
         output(
@@ -156,9 +144,6 @@ impl Systems {
     }
 
     /// Runs a script on a host, as root in `/root`, and returns its standard output.
-    ///
-    /// # Errors
-    /// A command of the script fails, or the script times out.
     pub fn run(&self, host: &str, script: &str) -> anyhow::Result<String> {
         let init = self.init(host).context("the host has not booted")?;
         let mut command = Command::new("timeout");
@@ -177,9 +162,6 @@ impl Systems {
     }
 
     /// Repeats a script until it succeeds, and returns its standard output.
-    ///
-    /// # Errors
-    /// Its last failure, after [`DEADLINE`].
     pub fn until(&self, host: &str, script: &str) -> anyhow::Result<String> {
         let end = Instant::now() + DEADLINE;
         loop {
@@ -191,9 +173,6 @@ impl Systems {
     }
 
     /// Runs a test, and prints the end of each host's journal if it fails.
-    ///
-    /// # Errors
-    /// That of the test.
     pub fn with_journals(&self, test: impl FnOnce(&Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         test(self).inspect_err(|_| {
             for System { host, .. } in &self.systems {

@@ -41,9 +41,6 @@ pub struct Teams {
 
 impl Teams {
     /// Starts the cluster and adds the principals.
-    ///
-    /// # Errors
-    /// A process does not start, or a command fails.
     pub async fn start(builder: Builder) -> anyhow::Result<Self> {
         let mut cluster = builder.as_administrator().start().await?;
         let admin = cluster.administrator()?;
@@ -73,17 +70,11 @@ impl Teams {
     }
 
     /// Starts a services scheduler that serves every role and every user but root. Returns the address of its control port.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn start_services(&mut self) -> anyhow::Result<String> {
         self.start_shared("services", "service", &[]).await
     }
 
     /// Starts such a streaming scheduler, with its store in `data/store`. Returns the address of its control port.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn start_streaming(&mut self) -> anyhow::Result<String> {
         let store = self.data.join("store");
         fs::create_dir(&store)?;
@@ -103,9 +94,6 @@ impl Teams {
     /// Starts `proffer ARGS` as a scheduler with the token of a principal. Returns the address of its control port.
     ///
     /// Its log is in the cluster's directory, below `scheduler-PRINCIPAL`. It may not have subscribed yet.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn start_scheduler(&mut self, principal: &Caller, args: &[&str]) -> anyhow::Result<String> {
         let name = format!("scheduler-{}", principal.name);
         let masters = self.cluster.addresses();
@@ -128,9 +116,6 @@ impl Teams {
     }
 
     /// Writes a file that every Unix user can read into [`Teams::data`], and returns its path.
-    ///
-    /// # Errors
-    /// It cannot be written.
     pub fn file(&self, name: &str, text: &str) -> anyhow::Result<String> {
         let path = self.data.join(name);
         fs::write(&path, text)?;
@@ -139,9 +124,6 @@ impl Teams {
     }
 
     /// Kills the schedulers and stops the cluster.
-    ///
-    /// # Errors
-    /// As [`Cluster::stop`].
     pub async fn stop(self) -> anyhow::Result<()> {
         drop(self.schedulers);
         self.cluster.stop().await

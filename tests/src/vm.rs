@@ -48,9 +48,6 @@ pub fn missing() -> Option<String> {
 }
 
 /// The kernel: `$PROFFER_VM_KERNEL`, or Debian's, fetched once below `target`. Its modules lie beside it.
-///
-/// # Errors
-/// It cannot be fetched.
 pub fn kernel(target: &Path) -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("PROFFER_VM_KERNEL") {
         return Ok(path.into());
@@ -74,9 +71,6 @@ pub fn kernel(target: &Path) -> anyhow::Result<PathBuf> {
 
 impl Machine {
     /// Boots, runs the script and returns everything that was printed.
-    ///
-    /// # Errors
-    /// The machine could not be made, did not end in time, or the script failed.
     pub fn run(&self, kernel: &Path) -> anyhow::Result<String> {
         let root = self.directory.join("root");
         self.fill(&root)?;

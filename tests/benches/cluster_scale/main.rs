@@ -40,7 +40,7 @@ const DEADLINE: Duration = Duration::from_secs(300);
 /// What one task asks for.
 const CPUS: f64 = 0.1;
 const MEM_MIB: f64 = 32.0;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// So many readers ask at once when their memory is measured.
 const READERS_AT_ONCE: usize = 20;
 /// So often one reader asks alone: too seldom for the master to keep an answer for the next.
@@ -162,13 +162,13 @@ impl Shape {
         );
         // The agents are divided among all frameworks as they come.
         while churn.subscribed() < self.frameworks {
-            churn.pass(LOOK_EVERY).await?;
+            churn.pass(POLL_INTERVAL).await?;
         }
         let began = Instant::now();
         let fleet = Fleet::start(&options)?;
         while churn.counts().launched < capacity {
             ensure!(began.elapsed() < DEADLINE, "{:?} after {DEADLINE:?}", churn.counts());
-            churn.pass(LOOK_EVERY).await?;
+            churn.pass(POLL_INTERVAL).await?;
         }
         fleet.all_attached(DEADLINE).await?;
         let filled = began.elapsed().as_secs_f64();
@@ -212,9 +212,9 @@ impl Shape {
             asked: self.polled,
         };
         let before_mib = bench::resident_mib(master)?;
-        bench::forget_most_resident(master)?;
+        bench::reset_peak_resident(master)?;
         let answers = pollers::at_once(&polling, READERS_AT_ONCE).await?;
-        let extra_mib = bench::most_resident_mib(master)? - before_mib;
+        let extra_mib = bench::peak_resident_mib(master)? - before_mib;
         self.print_polled("at_once", &answers)?;
         self.print("at_once_extra_mib", extra_mib, "MiB", answers.len());
         churn.pass(FORGOTTEN).await?;
@@ -232,7 +232,7 @@ impl Shape {
             answers.extend(pollers.stop()?);
         }
         self.print_polled("polled", &answers)?;
-        let extra_mib = bench::most_resident_mib(master)? - before_mib;
+        let extra_mib = bench::peak_resident_mib(master)? - before_mib;
         self.print("polled_extra_mib", extra_mib, "MiB", answers.len());
         self.compare("polled", &mut alone, &mut polled);
         Ok(())

@@ -87,9 +87,6 @@ impl Pollers {
     }
 
     /// Ends them.
-    ///
-    /// # Errors
-    /// One of them was refused.
     pub(crate) fn stop(mut self) -> anyhow::Result<Vec<Polled>> {
         while let Some(ended) = self.running.try_join_next() {
             ended.context("a poller panicked")??;

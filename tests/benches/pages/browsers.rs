@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use proffer_pages::sample::troubled;
 use proffer_tests::bench;
-use proffer_tests::pages::{Browser, MadeUp};
+use proffer_tests::pages::{Browser, SyntheticSite};
 use serde_json::Value;
 
 /// So many things change a second while a page is open.
@@ -20,7 +20,7 @@ const DRAWN: &str = "
     document.readyState === 'complete' ? frame() : addEventListener('load', frame)";
 
 pub(super) async fn drawn() -> anyhow::Result<()> {
-    let served = MadeUp::serve(troubled(10_000, 100_000)).await?;
+    let served = SyntheticSite::serve(troubled(10_000, 100_000)).await?;
     let rounds = if bench::is_quick() { 3 } else { 15 };
     let (mut first, mut all) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
@@ -38,7 +38,7 @@ pub(super) async fn drawn() -> anyhow::Result<()> {
 }
 
 pub(super) async fn open() -> anyhow::Result<()> {
-    let served = MadeUp::serve(troubled(10_000, 20_000)).await?;
+    let served = SyntheticSite::serve(troubled(10_000, 20_000)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until("return document.querySelector('#fresh i')").await?;

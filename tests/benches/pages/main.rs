@@ -33,7 +33,7 @@ async fn main() -> anyhow::Result<()> {
         masters::idle().await?;
     }
     let in_browsers = ["drawn", "change", "open", "log"];
-    if !in_browsers.into_iter().any(bench::wants) || !browser::is_here() {
+    if !in_browsers.into_iter().any(bench::wants) || !browser::is_installed() {
         return Ok(());
     }
     if bench::wants("drawn") {

@@ -60,9 +60,6 @@ impl Flink {
     }
 
     /// Runs a job so often in one process, and says what each run cost.
-    ///
-    /// # Errors
-    /// Flink failed.
     pub(crate) fn run(&self, job: &str, events: u64, rounds: usize, lines: &Path) -> anyhow::Result<Vec<Cost>> {
         let mut java = Command::new("java");
         java.arg("-Xmx4g").arg("--add-opens=java.base/java.util=ALL-UNNAMED");

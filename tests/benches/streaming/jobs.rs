@@ -56,9 +56,6 @@ const ORDERS: &str = "orders (customer BIGINT, product BIGINT, amount BIGINT)";
 const CUSTOMERS: &str = "customers (id BIGINT, country VARCHAR)";
 
 /// The graph of a job over so many rows; `lines` is where [`write_lines`] has written.
-///
-/// # Errors
-/// There is no such job.
 pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph> {
     if name == "typed-window" {
         return Ok(typed_window(rows).graph()?);
@@ -145,9 +142,6 @@ fn generated(rows: u64, keys: u64) -> String {
 }
 
 /// Writes the input of a job as Parquet files: bids, or orders of 2,000 products with a tenth as many customers.
-///
-/// # Errors
-/// The disk refuses.
 pub(crate) fn write_parquet(job: &str, directory: &Path, rows: u64) -> anyhow::Result<()> {
     let copy = |table: &str, columns: &str| {
         format!(
@@ -213,9 +207,6 @@ fn typed_window(rows: u64) -> Job {
 }
 
 /// Writes the bids as JSON lines of about 115 bytes into four files.
-///
-/// # Errors
-/// The disk refuses.
 pub(crate) fn write_lines(directory: &Path, rows: u64) -> anyhow::Result<()> {
     const FILES: u64 = 4;
     std::fs::create_dir_all(directory)?;

@@ -96,7 +96,7 @@ pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
         rows,
         processor_seconds: bench::processor_seconds(std::process::id())?,
         seconds,
-        memory_mib: bench::most_resident_mib(std::process::id())?,
+        memory_mib: bench::peak_resident_mib(std::process::id())?,
     };
     serde_json::to_writer(std::io::stdout(), &ran)?;
     Ok(())

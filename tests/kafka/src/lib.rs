@@ -216,9 +216,6 @@ impl Drop for Kafka {
 }
 
 /// Polls until `poll` returns a value.
-///
-/// # Panics
-/// After four minutes.
 pub fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {

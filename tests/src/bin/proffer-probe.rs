@@ -1,9 +1,9 @@
-//! What a test runs inside a container to see what the kernel lets it do.
+//! A helper that tests run inside a container to check which limits the kernel enforces.
 //!
-//! `proffer-probe bind tcp4|udp4|tcp6|mapped PORT…` prints a line for each port: `bound`, or the error number.
-//! `proffer-probe fill PORT` takes more and more memory, and sends the time before each 256 KiB to a UDP port of the loopback.
-//! `proffer-probe talk PORT` sends ten datagrams of a hundred bytes from a UDP port to itself.
-//! `proffer-probe hog MIB` takes that much memory, uses it, and stays.
+//! - `bind tcp4|udp4|tcp6|mapped PORT…` prints `bound` or the error number for each port.
+//! - `fill PORT` allocates memory without end, and sends the time to a loopback UDP port before each 256 KiB.
+//! - `talk PORT` sends ten datagrams of 100 bytes from a UDP port to itself.
+//! - `hog MIB` allocates and touches that much memory, and keeps running.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 

@@ -1,4 +1,4 @@
-//! Records the work directory of a released master, for the tests that open it with later versions.
+//! Records the work directory of a released master as a fixture for upgrade tests.
 //!
 //! `cargo run -p proffer-tests --bin proffer-record -- --master PATH --into tests/fixtures/registry-level-2`
 
@@ -12,7 +12,7 @@ struct Args {
     /// The `proffer-master` of the release.
     #[arg(long)]
     master: PathBuf,
-    /// The directory to make.
+    /// The directory to create.
     #[arg(long)]
     into: PathBuf,
 }

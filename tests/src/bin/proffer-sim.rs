@@ -1,8 +1,8 @@
-//! Runs the simulator: one seed with its history, a campaign over many, or one without end.
+//! Command line of the simulator: runs one seed with a trace, a range of seeds, or seeds without end.
 //!
-//! `cargo run -p proffer-tests --bin proffer-sim -- --seed 17 --trace`
-//! `cargo run --release -p proffer-tests --bin proffer-sim -- --from 0 --seeds 100000`
-//! `cargo run --release -p proffer-tests --bin proffer-sim -- --forever`
+//! - `cargo run -p proffer-tests --bin proffer-sim -- --seed 17 --trace`
+//! - `cargo run --release -p proffer-tests --bin proffer-sim -- --from 0 --seeds 100000`
+//! - `cargo run --release -p proffer-tests --bin proffer-sim -- --forever`
 
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -16,43 +16,43 @@ struct Args {
     /// Run this seed only.
     #[arg(long)]
     seed: Option<u64>,
-    /// Print every line of the history to standard error; with --seed.
+    /// Print the trace to standard error. Needs --seed.
     #[arg(long)]
     trace: bool,
-    /// The first seed of a campaign; from the time of day for --forever.
+    /// The first seed of a campaign. With --forever, the default derives from the time of day.
     #[arg(long)]
     from: Option<u64>,
-    /// How many seeds a campaign has.
+    /// Number of seeds in a campaign.
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
-    /// Goes on until it is interrupted, and tells every so often how far it is.
+    /// Run until interrupted, and report progress periodically.
     #[arg(long)]
     forever: bool,
-    /// How many seeds run side by side.
+    /// Number of seeds that run in parallel.
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// How many masters a group begins with; 3 or 5 by the seed if unset.
+    /// Initial number of masters. By default the seed chooses 3 or 5.
     #[arg(long)]
     masters: Option<usize>,
-    /// Agents.
+    /// Number of agents.
     #[arg(long, default_value_t = Options::default().agents)]
     agents: usize,
-    /// Model frameworks.
+    /// Number of model frameworks.
     #[arg(long, default_value_t = Options::default().frameworks)]
     frameworks: usize,
-    /// Tasks that each framework wants finished.
+    /// Number of tasks that each framework must finish.
     #[arg(long, default_value_t = Options::default().tasks)]
     tasks: u64,
-    /// Clients of the frameworks' state.
+    /// Number of clients of the framework state store.
     #[arg(long, default_value_t = Options::default().state_clients)]
     state_clients: usize,
-    /// Answered calls that each of them wants.
+    /// Number of calls that each client must complete.
     #[arg(long, default_value_t = Options::default().state_calls)]
     state_calls: u64,
-    /// Virtual milliseconds of faults.
+    /// Duration of the fault phase, in virtual milliseconds.
     #[arg(long, default_value_t = Options::default().faults_ms)]
     faults_ms: u64,
-    /// A bug to plant, to see how it is found.
+    /// Inject a known bug, to see which checker detects it.
     #[arg(long, value_parser = planted)]
     planted: Option<Planted>,
 }

@@ -1,4 +1,4 @@
-//! A streaming job with a step that keeps one worker busy, whatever the machine.
+//! A streaming job with a slow operator that saturates one worker on any machine.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_stream_engine::typed::{Destination, Job, Origin, Record};
 
 const ROWS_A_SECOND: &str = "100";
-/// Enough that workers get about the same.
+/// Enough keys to balance the workers.
 const KEYS: i64 = 100;
 const EACH_ROW: Duration = Duration::from_millis(9);
 

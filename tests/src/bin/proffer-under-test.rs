@@ -1,16 +1,15 @@
-//! The `proffer` command, built with the tests so that they always run what they were built with.
+//! The `proffer` command with failpoints. It is built with the tests, so they never run a stale binary.
 //!
-//! It alone can be made to fail at the places that the master and the agent name, as `proffer_faults::armed` describes:
-//! `PROFFER_FAULTS` holds what happens from the start on, and the file `$PROFFER_FAULTS_FILE.<pid>` what happens from the
-//! moment on at which it is there. No other program reads them, and none that is released is built with what they switch on.
+//! `proffer_faults::armed` describes the syntax. `PROFFER_FAULTS` arms failpoints from the start, and the file
+//! `$PROFFER_FAULTS_FILE.<pid>` arms them once it exists. Released programs are built without failpoints.
 
-// A test that misspells a fault should see why nothing happens.
+// A test that misspells a failpoint needs to see the error.
 #![allow(clippy::print_stderr)]
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// As `proffer` has it.
+/// The same allocator as `proffer`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

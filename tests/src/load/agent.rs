@@ -1,7 +1,7 @@
-//! One simulated agent: its tasks, and the updates that nobody has acknowledged yet.
+//! A simulated agent for load tests: its tasks and its unacknowledged status updates.
 //!
-//! A task whose command is `sleep SECONDS` finishes after so long; any other runs until it is killed. Updates are sent in
-//! order, one of a task at a time, and again until they are acknowledged, as a real agent does.
+//! A task whose command is `sleep SECONDS` finishes after that time; any other runs until it is killed. As on a real
+//! agent, each task has one update in flight, which is retried until it is acknowledged.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
@@ -17,27 +17,24 @@ use super::fleet::Ledger;
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// What an agent makes of a message, beside what it sends.
+/// The effect of a master's message on the agent's connection.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum News {
-    /// Nothing that concerns its stream.
+pub(super) enum LinkChange {
     None,
-    /// The master has admitted it and pings so often.
+    /// Admitted, with this ping interval.
     Registered(Duration),
-    /// The master does not want it.
     Rejected,
 }
 
-/// An agent.
 #[derive(Debug)]
 pub(super) struct Agent {
     number: usize,
     info: v1::AgentInfo,
     frameworks: BTreeMap<String, v1::FrameworkInfo>,
     tasks: HashMap<(String, String), Task>,
-    /// When tasks end; of some that have ended otherwise, too.
+    /// Finish times of tasks. Entries of tasks that were killed earlier stay.
     ends: BinaryHeap<Reverse<(Instant, (String, String))>>,
-    /// No update is to be sent again before.
+    /// The earliest time at which an update may need a retry.
     retries_from: Option<Instant>,
     uuids: Uuids,
     ledger: Arc<Ledger>,
@@ -65,7 +62,7 @@ impl Agent {
         }
     }
 
-    /// The first message of every stream: the whole truth.
+    /// The first message of every stream, with the agent's complete state.
     pub(super) fn register(&self) -> AgentMessage {
         message(agent_message::Body::Register(link::Register {
             protocol: 1,
@@ -77,8 +74,8 @@ impl Agent {
         }))
     }
 
-    /// Takes a message of the master; what is to be sent is appended.
-    pub(super) fn handle(&mut self, now: Instant, message: MasterMessage, out: &mut Vec<AgentMessage>) -> News {
+    /// Handles a message from the master, and appends replies to `out`.
+    pub(super) fn handle(&mut self, now: Instant, message: MasterMessage, out: &mut Vec<AgentMessage>) -> LinkChange {
         use master_message::Body;
         match message.body {
             Some(Body::Registered(registered)) => {
@@ -89,9 +86,9 @@ impl Agent {
                 }
                 self.plan_retries();
                 let interval = Duration::try_from_secs_f64(registered.ping_interval_seconds);
-                return News::Registered(interval.unwrap_or(RETRY_MAX));
+                return LinkChange::Registered(interval.unwrap_or(RETRY_MAX));
             }
-            Some(Body::Rejected(_)) => return News::Rejected,
+            Some(Body::Rejected(_)) => return LinkChange::Rejected,
             Some(Body::Launch(launch)) => self.launch(now, launch, out),
             Some(Body::Kill(kill)) => {
                 let name = (kill.framework_id.value, kill.task_id.value);
@@ -105,10 +102,10 @@ impl Agent {
             }))),
             _ => {}
         }
-        News::None
+        LinkChange::None
     }
 
-    /// Ends the tasks whose time has come. Without a stream (`out` is `None`) the updates wait.
+    /// Finishes the tasks that are due, and retries updates.
     pub(super) fn tick(&mut self, now: Instant, out: &mut Vec<AgentMessage>) {
         while let Some(Reverse((at, _))) = self.ends.peek()
             && *at <= now
@@ -119,7 +116,7 @@ impl Agent {
                 continue;
             }
             self.ledger.freed.put(self.number, now);
-            out.push(message(agent_message::Body::Freed(link::Freed {
+            out.push(message(agent_message::Body::ReleaseTimes(link::ReleaseTimes {
                 framework_id: v1::FrameworkId { value: name.0.clone() },
                 task_id: v1::TaskId { value: name.1.clone() },
             })));
@@ -139,7 +136,7 @@ impl Agent {
         self.retries_from = self.tasks.values().filter_map(|task| task.retry_at).min();
     }
 
-    /// When [`Agent::tick`] is due.
+    /// The time of the next [`Agent::tick`].
     pub(super) fn due(&self) -> Option<Instant> {
         let ends = self.ends.peek().map(|Reverse((at, _))| *at);
         ends.into_iter().chain(self.retries_from).min()
@@ -176,7 +173,7 @@ impl Agent {
             uuid: Some(uuid.to_vec()),
             ..Default::default()
         });
-        // A terminal state rides on the head that is in flight, and frees the task's resources.
+        // A terminal state piggybacks on the update in flight, which frees the task's resources.
         if task.updates.len() == 1 || state.is_terminal() {
             task.attempts = 0;
             task.send_head(now, &name.0, out);
@@ -263,17 +260,17 @@ impl Task {
     }
 }
 
-/// How long the task runs by itself.
+/// The run time of a task that finishes by itself.
 fn life(info: &v1::TaskInfo) -> Option<Duration> {
     let line = info.command.as_ref().map_or("", |command| command.value());
     let seconds = line.strip_prefix("sleep ")?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok()
 }
 
-/// Ids of updates, without asking the kernel for each.
+/// Generates update ids without a system call for each.
 #[derive(Debug)]
 struct Uuids {
-    /// Of this agent.
+    /// Unique to this agent.
     seed: u64,
     made: u64,
 }
@@ -365,7 +362,7 @@ mod tests {
         let (mut out, mut now) = (Vec::new(), Instant::now());
         assert_eq!(
             agent.handle(now, registered(), &mut out),
-            News::Registered(Duration::from_secs(15))
+            LinkChange::Registered(Duration::from_secs(15))
         );
         agent.handle(now, launch("sleep 3"), &mut out);
         let running = states(&mut out);

@@ -1,8 +1,7 @@
-//! Frameworks that launch a task on every share of every offer, at once, and acknowledge every update: as many launches a second
-//! as tasks end.
+//! Launch throughput load: frameworks that fill every offer with tasks and acknowledge every update.
 //!
-//! Unlike a [`super::Flood`] it remembers nothing of single tasks, so that it takes little of the processors that it shares with
-//! the master, and it does not come back: a lost subscription is an error.
+//! Unlike [`super::Flood`], they keep no per-task state, so they take little CPU from the master. They do not
+//! resubscribe: a lost subscription is an error.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,52 +19,48 @@ use proffer_sdk::offers::launch;
 use proffer_sdk::{CallError, Calls, Masters, connect};
 use tokio::task::JoinSet;
 
-use super::freed::{Freed, number};
+use super::release_times::{ReleaseTimes, number};
 
-/// Nothing is declined as long as all shares are used; in the end everything is.
+/// The filter duration. It matters only after the launches stop, when offers are declined.
 const REFUSE_SECONDS: f64 = 3600.0;
 
-/// What the frameworks do.
+/// Parameters of the load.
 #[derive(Debug, Clone)]
 pub struct ChurnOptions {
-    /// Where they look for the leader.
     pub masters: Masters,
-    /// How many there are.
     pub frameworks: usize,
-    /// What a task asks for; an agent has room for a whole number of them.
+    /// CPUs per task. An agent fits a whole number of tasks.
     pub cpus: f64,
-    /// MiB.
     pub mem_mib: f64,
-    /// How long a task runs, on the average.
+    /// The mean run time of a task.
     pub life: Duration,
-    /// By how much of that it may be shorter or longer: tasks that began together do not end together.
+    /// Relative jitter of the run time, so that tasks launched together do not finish together.
     pub spread: f64,
-    /// The first so many tasks have any part of their life left, as if the frameworks had run for long.
+    /// This many initial tasks get a partial run time, as in a steady state.
     pub old: u64,
 }
 
-/// Running frameworks.
+/// The running frameworks.
 #[derive(Debug)]
 pub struct Churn {
-    books: Arc<Books>,
+    records: Arc<Records>,
     running: JoinSet<anyhow::Result<()>>,
 }
 
-/// What all of them did, up to some moment.
+/// Totals over all frameworks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {
-    /// Tasks that were launched.
     pub launched: u64,
     /// ACCEPT calls.
     pub accepts: u64,
-    /// Updates that were heard.
+    /// Status updates received.
     pub updates: u64,
-    /// Updates whose acknowledgement the master took.
+    /// Status updates that were acknowledged successfully.
     pub acknowledged: u64,
 }
 
 #[derive(Debug, Default)]
-struct Books {
+struct Records {
     launched: AtomicU64,
     accepts: AtomicU64,
     updates: AtomicU64,
@@ -73,52 +68,48 @@ struct Books {
     subscribed: AtomicUsize,
     /// No more tasks are launched.
     stopped: AtomicBool,
-    /// From when a share became free until it was offered, in milliseconds.
+    /// Offer latencies, from the release of resources to their next offer.
     offered_ms: Mutex<Vec<f64>>,
 }
 
 impl Churn {
-    /// Subscribes the frameworks, which begin at once.
-    pub fn start(options: &ChurnOptions, freed: &Arc<Freed>) -> Self {
-        let books = Arc::new(Books::default());
+    /// Subscribes the frameworks, which start launching at once.
+    pub fn start(options: &ChurnOptions, freed: &Arc<ReleaseTimes>) -> Self {
+        let records = Arc::new(Records::default());
         let mut running = JoinSet::new();
         for index in 0..options.frameworks {
             let name = format!("churn-{index}");
-            running.spawn(run(name, options.clone(), books.clone(), freed.clone()));
+            running.spawn(run(name, options.clone(), records.clone(), freed.clone()));
         }
-        Churn { books, running }
+        Churn { records, running }
     }
 
-    /// What was done so far.
     pub fn counts(&self) -> Counts {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counts {
-            launched: count(&self.books.launched),
-            accepts: count(&self.books.accepts),
-            updates: count(&self.books.updates),
-            acknowledged: count(&self.books.acknowledged),
+            launched: count(&self.records.launched),
+            accepts: count(&self.records.accepts),
+            updates: count(&self.records.updates),
+            acknowledged: count(&self.records.acknowledged),
         }
     }
 
-    /// How many frameworks have subscribed.
+    /// The number of subscribed frameworks.
     pub fn subscribed(&self) -> usize {
-        self.books.subscribed.load(Ordering::Relaxed)
+        self.records.subscribed.load(Ordering::Relaxed)
     }
 
-    /// How long each offer took since this was asked last, in milliseconds.
+    /// Returns the offer latencies since the last call, in milliseconds.
     pub fn take_offered_ms(&self) -> Vec<f64> {
-        std::mem::take(&mut *self.books.offered_ms.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.records.offered_ms.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Launches nothing more.
+    /// Stops launching tasks.
     pub fn stop(&self) {
-        self.books.stopped.store(true, Ordering::Relaxed);
+        self.records.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Lets so much time pass, and looks whether all frameworks are well.
-    ///
-    /// # Errors
-    /// One has ended.
+    /// Runs for this time. Fails if a framework exits.
     pub async fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
         match tokio::time::timeout(time, self.running.join_next()).await {
             Err(_) => Ok(()),
@@ -128,14 +119,14 @@ impl Churn {
     }
 }
 
-impl Books {
+impl Records {
     fn offered(&self, offered_ms: Vec<f64>) {
         let mut all = self.offered_ms.lock().unwrap_or_else(PoisonError::into_inner);
         all.extend(offered_ms);
     }
 }
 
-/// The part of an average life within which so many of the tasks end that run at one moment.
+/// The fraction of the mean run time within which the share `many` of the running tasks finishes.
 fn left_of_life(many: f64, spread: f64) -> f64 {
     match many <= 1.0 - spread {
         true => many,
@@ -145,23 +136,28 @@ fn left_of_life(many: f64, spread: f64) -> f64 {
 
 struct Session {
     calls: Calls,
-    /// Calls that have no answer yet.
+    /// Calls in flight.
     unanswered: FuturesUnordered<BoxFuture<'static, Result<(), CallError>>>,
-    books: Arc<Books>,
-    freed: Arc<Freed>,
+    records: Arc<Records>,
+    freed: Arc<ReleaseTimes>,
     options: ChurnOptions,
     name: String,
     launched: u64,
 }
 
-async fn run(name: String, options: ChurnOptions, books: Arc<Books>, freed: Arc<Freed>) -> anyhow::Result<()> {
+async fn run(
+    name: String,
+    options: ChurnOptions,
+    records: Arc<Records>,
+    freed: Arc<ReleaseTimes>,
+) -> anyhow::Result<()> {
     let info = proffer_sdk::Framework::new(&name).build();
     let (mut events, calls) = connect(&options.masters, info).await?;
-    books.subscribed.fetch_add(1, Ordering::Relaxed);
+    records.subscribed.fetch_add(1, Ordering::Relaxed);
     let mut session = Session {
         calls,
         unanswered: FuturesUnordered::new(),
-        books,
+        records,
         freed,
         options,
         name,
@@ -206,24 +202,24 @@ impl Session {
             ids.push(offer.id);
             *all += shares;
         }
-        self.books.offered(offered_ms);
+        self.records.offered(offered_ms);
         for (agent, (ids, shares)) in agents {
-            if self.books.stopped.load(Ordering::Relaxed) {
+            if self.records.stopped.load(Ordering::Relaxed) {
                 self.call(|calls| async move { calls.decline(ids, Some(filters())).await });
                 continue;
             }
             let infos: Vec<_> = (0..shares).map(|_| self.task(&agent)).collect();
-            self.books.accepts.fetch_add(1, Ordering::Relaxed);
-            self.books.launched.fetch_add(shares as u64, Ordering::Relaxed);
+            self.records.accepts.fetch_add(1, Ordering::Relaxed);
+            self.records.launched.fetch_add(shares as u64, Ordering::Relaxed);
             self.call(|calls| async move { calls.accept(ids, vec![launch(infos)], Some(filters())).await });
         }
     }
 
     fn task(&mut self, agent: &AgentId) -> TaskInfo {
         self.launched += 1;
-        // Spread evenly and without chance, so that runs are alike.
+        // A low-discrepancy sequence keeps runs comparable.
         let place = (self.launched as f64 * 0.618_033_988_75).fract() * 2.0 - 1.0;
-        let part = match self.books.launched.load(Ordering::Relaxed) < self.options.old {
+        let part = match self.records.launched.load(Ordering::Relaxed) < self.options.old {
             true => left_of_life((1.0 + place) / 2.0, self.options.spread),
             false => 1.0 + place * self.options.spread,
         };
@@ -253,17 +249,17 @@ impl Session {
     }
 
     fn update(&self, status: TaskStatus) -> anyhow::Result<()> {
-        self.books.updates.fetch_add(1, Ordering::Relaxed);
+        self.records.updates.fetch_add(1, Ordering::Relaxed);
         ensure!(
             matches!(status.state(), TaskState::TaskRunning | TaskState::TaskFinished),
             "a task did not run: {status:?}"
         );
         let (uuid, agent) = (status.uuid.context("a uuid")?, status.agent_id.context("an agent")?);
-        let books = self.books.clone();
+        let records = self.records.clone();
         self.call(|calls| async move {
             match calls.acknowledge(agent, status.task_id, uuid).await {
-                Ok(()) => books.acknowledged.fetch_add(1, Ordering::Relaxed),
-                // It came twice, and the first one was acknowledged.
+                Ok(()) => records.acknowledged.fetch_add(1, Ordering::Relaxed),
+                // A duplicate of an update that was already acknowledged.
                 Err(CallError::Rejected(_)) => 0,
                 Err(error) => return Err(error),
             };
@@ -272,7 +268,7 @@ impl Session {
         Ok(())
     }
 
-    /// Makes a call beside others: who reads events only when calls are through is soon too slow a reader.
+    /// Makes a call concurrently. Awaiting it would make this framework a slow consumer of events.
     fn call<F>(&self, call: impl FnOnce(Calls) -> F)
     where
         F: Future<Output = Result<(), CallError>> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Many agents, and the books over what they did.
+//! A fleet of simulated agents, and a ledger of their tasks and updates.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -14,36 +14,32 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::agent::Agent;
-use super::freed::{self, Freed};
 use super::link::{self, Lines};
+use super::release_times::{self, ReleaseTimes};
 
-/// What a fleet consists of.
+/// Parameters of a fleet.
 #[derive(Debug, Clone)]
 pub struct FleetOptions {
-    /// Where the agents look for the leader.
     pub masters: Masters,
-    /// How many there are.
     pub agents: usize,
-    /// So many of them share a connection.
     pub agents_per_connection: usize,
-    /// Gives each connection the certificate of an agent. Without it they show the administrator's token, without TLS.
+    /// Issues an agent certificate for each connection. Without it, agents use the administrator's token and no TLS.
     pub authority: Option<Arc<Authority>>,
-    /// What each of them has, as the agent's `--resources` takes it.
+    /// CPUs per agent.
     pub cpus: f64,
-    /// MiB.
     pub mem_mib: f64,
-    /// MiB; none where there is none to be offered.
+    /// Zero means that no disk is offered.
     pub disk_mib: f64,
-    /// Whether every task and update is remembered, so that it can be told what was lost.
+    /// Records every task and update, so that losses can be detected.
     pub remembers: bool,
-    /// Over how long they come, one after the other; all at once where it is nothing.
+    /// The time over which the agents start. Zero starts all at once.
     pub coming: Duration,
-    /// Where the agents note when what tasks held became free.
-    pub freed: Arc<Freed>,
+    /// Records when tasks release their resources.
+    pub freed: Arc<ReleaseTimes>,
 }
 
 impl FleetOptions {
-    /// So many agents with eight processors and 16 GiB each, a hundred on a connection.
+    /// Agents with 8 CPUs and 16 GiB each, 100 per connection.
     pub fn new(masters: Masters, agents: usize) -> Self {
         FleetOptions {
             masters,
@@ -55,12 +51,12 @@ impl FleetOptions {
             disk_mib: 100_000.0,
             remembers: true,
             coming: Duration::ZERO,
-            freed: Arc::new(Freed::of(agents)),
+            freed: Arc::new(ReleaseTimes::of(agents)),
         }
     }
 }
 
-/// Running agents; they are gone when it is dropped, as if their machines had lost power.
+/// The running agents. Dropping the fleet stops them abruptly, like a power failure.
 #[derive(Debug)]
 pub struct Fleet {
     agents: usize,
@@ -68,7 +64,7 @@ pub struct Fleet {
     _running: JoinSet<()>,
 }
 
-/// What the agents of a fleet did, all together.
+/// Records of all agents of a fleet.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     attached: AtomicUsize,
@@ -79,11 +75,11 @@ pub(super) struct Ledger {
     changed: Notify,
     made: AtomicU64,
     unacknowledged: AtomicI64,
-    pub(super) freed: Arc<Freed>,
+    pub(super) freed: Arc<ReleaseTimes>,
     forgets: bool,
-    /// The newest state of every task that ever was.
+    /// The latest state of every task.
     tasks: Mutex<BTreeMap<String, TaskState>>,
-    /// Every update that was made.
+    /// The id of every update.
     updates: Mutex<Vec<[u8; 16]>>,
 }
 
@@ -109,7 +105,7 @@ impl Ledger {
         self.unacknowledged.load(Ordering::Relaxed)
     }
 
-    /// An agent registered; it did so in round `last` before. Returns the present round.
+    /// Records a registration of an agent that last registered in round `last`. Returns the current round.
     pub(super) fn attached(&self, last: Option<u64>) -> Option<u64> {
         let round = self.round.load(Ordering::Acquire);
         self.attached.fetch_add(1, Ordering::AcqRel);
@@ -128,9 +124,6 @@ impl Ledger {
 
 impl Fleet {
     /// Starts the agents; they register by themselves.
-    ///
-    /// # Errors
-    /// The resources make no sense.
     pub fn start(options: &FleetOptions) -> anyhow::Result<Self> {
         let mut resources = format!("cpus:{};mem:{}", options.cpus, options.mem_mib);
         if options.disk_mib > 0.0 {
@@ -150,7 +143,7 @@ impl Fleet {
                 lines = Arc::new(Lines::new(options));
             }
             let info = AgentInfo {
-                hostname: freed::hostname(index),
+                hostname: release_times::hostname(index),
                 port: Some(5051),
                 resources: resources.to_wire(),
                 ..Default::default()
@@ -170,16 +163,13 @@ impl Fleet {
         })
     }
 
-    /// From now on [`Fleet::all_back`] waits for every agent anew.
+    /// Starts a new round, in which [`Fleet::all_back`] waits for every agent to register again.
     pub fn begin_round(&self) {
         self.ledger.back.store(0, Ordering::Release);
         self.ledger.round.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Waits until every agent has registered since the round began.
-    ///
-    /// # Errors
-    /// `deadline` passed.
     pub async fn all_back(&self, deadline: Duration) -> anyhow::Result<()> {
         let what = format!("{} agents to register", self.agents);
         let enough = |ledger: &Ledger| ledger.back.load(Ordering::Acquire) >= self.agents;
@@ -187,9 +177,6 @@ impl Fleet {
     }
 
     /// Waits until every agent has a stream.
-    ///
-    /// # Errors
-    /// `deadline` passed.
     pub async fn all_attached(&self, deadline: Duration) -> anyhow::Result<()> {
         let what = format!("{} agents to be attached", self.agents);
         let enough = |ledger: &Ledger| ledger.attached.load(Ordering::Acquire) == self.agents;
@@ -197,30 +184,27 @@ impl Fleet {
     }
 
     /// Waits until every update was acknowledged.
-    ///
-    /// # Errors
-    /// `deadline` passed: updates were lost.
     pub async fn all_acknowledged(&self, deadline: Duration) -> anyhow::Result<()> {
         let none = |ledger: &Ledger| ledger.unacknowledged.load(Ordering::Acquire) == 0;
         self.until("all updates to be acknowledged", deadline, none).await
     }
 
-    /// How many updates were not acknowledged yet.
+    /// The number of unacknowledged updates.
     pub fn unacknowledged(&self) -> i64 {
         self.ledger.unacknowledged.load(Ordering::Relaxed)
     }
 
-    /// How many agents have registered since the round began.
+    /// The number of agents that have registered in this round.
     pub fn back(&self) -> usize {
         self.ledger.back.load(Ordering::Acquire)
     }
 
-    /// The newest state of every task that was ever launched here.
+    /// The latest state of every task launched on the fleet.
     pub fn tasks(&self) -> BTreeMap<String, TaskState> {
         self.ledger.tasks.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The ids of all updates that were made.
+    /// The ids of all generated updates.
     pub fn updates(&self) -> Vec<[u8; 16]> {
         self.ledger
             .updates

@@ -1,7 +1,7 @@
-//! A framework that keeps so many tasks alive, acknowledges every update, and remembers what it heard.
+//! Failover load: a framework that keeps a number of tasks running, and acknowledges and records every update.
 //!
-//! It subscribes again by itself. An ACCEPT that was on its way when its master died may be lost; the tasks of it that
-//! nobody has heard of are asked after, and are no loss: they never ran.
+//! It resubscribes automatically. An ACCEPT in flight may be lost with its master. Tasks without an update are then
+//! reconciled, and do not count as lost, because they never ran.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::future::Future;
@@ -18,41 +18,37 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Calls on their way at a time.
 const CALLS_IN_FLIGHT_MAX: usize = 64;
-/// What is not used is not wanted again for so long; where a task ends there is more, and it is offered at once.
+/// The filter duration for unused resources. A finished task frees more, which bypasses the filter.
 const REFUSE_SECONDS: f64 = 10.0;
-/// How often it is looked whether what is waited for has come.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often it is looked what is missing, and how long a task is without news before it is asked after.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
-/// So many are asked after at a time.
-const ASKED_MAX: usize = 10_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval of reconciliation, and the time without an update after which a task is reconciled.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum number of tasks in one reconciliation.
+const RECONCILE_TASKS_MAX: usize = 10_000;
 
-/// What a flood does.
+/// Parameters of the framework.
 #[derive(Debug, Clone)]
 pub struct FloodOptions {
-    /// Where it looks for the leader.
     pub masters: Masters,
-    /// Its name.
     pub name: String,
-    /// How many tasks are alive at a time.
+    /// The number of tasks to keep alive.
     pub wanted: usize,
-    /// How many are launched on one offer.
+    /// The number of tasks to launch per offer.
     pub per_offer: usize,
-    /// What each of them runs; agents of a [`super::Fleet`] understand `sleep SECONDS`.
+    /// The command of each task. Agents of a [`super::Fleet`] understand `sleep SECONDS`.
     pub line: String,
 }
 
 /// A running framework.
 #[derive(Debug)]
 pub struct Flood {
-    books: Arc<Books>,
+    records: Arc<Records>,
     running: JoinHandle<anyhow::Result<()>>,
 }
 
 #[derive(Debug)]
-struct Books {
+struct Records {
     wanted: AtomicUsize,
     inner: Mutex<Inner>,
 }
@@ -64,22 +60,22 @@ struct Inner {
     launched: u64,
     /// Tasks that may be alive.
     alive: HashMap<String, Alive>,
-    /// How many of them run.
+    /// The number of running tasks.
     running: usize,
-    /// Tasks whose ACCEPT may have been lost, in the order in which they are asked after.
+    /// Tasks whose ACCEPT may have been lost, in reconciliation order.
     unsure: VecDeque<(Instant, String)>,
-    /// Tasks whose end was heard.
+    /// Tasks with a terminal update.
     ended: HashSet<String>,
-    /// The updates that were heard.
+    /// The ids of received updates.
     heard: HashSet<Vec<u8>>,
-    /// Offers came since it was looked last.
+    /// True if offers arrived since the last periodic check.
     had_offers: bool,
     offered_at: Option<Instant>,
-    /// Offers of this subscription, and of those before, do not count.
+    /// Offers of this subscription and of earlier ones are ignored for the first-offer time.
     offers_of: u64,
 }
 
-/// What was last heard of a task.
+/// The last known state of a live task.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Alive {
     Silent,
@@ -100,12 +96,12 @@ impl Inner {
         self.alive.remove(task);
     }
 
-    /// Tasks that are to be asked after now; those that stay silent are asked after again.
+    /// The tasks to reconcile now. They are queued again in case no update arrives.
     fn unsure(&mut self, now: Instant) -> Vec<(TaskId, Option<AgentId>)> {
         let mut asked = Vec::new();
-        while asked.len() < ASKED_MAX
+        while asked.len() < RECONCILE_TASKS_MAX
             && let Some((since, _)) = self.unsure.front()
-            && *since + ASK_AGAIN <= now
+            && *since + RECONCILE_INTERVAL <= now
             && let Some((_, task)) = self.unsure.pop_front()
         {
             if self.alive.get(&task) == Some(&Alive::Silent) {
@@ -116,7 +112,7 @@ impl Inner {
         asked
     }
 
-    /// What was launched in an earlier subscription and is silent may be lost.
+    /// A task of an earlier subscription that has no update may be lost.
     fn subscribed(&mut self, id: FrameworkId) {
         self.framework_id = Some(id);
         self.subscriptions += 1;
@@ -125,7 +121,7 @@ impl Inner {
         self.unsure = silent.map(|(task, _)| (now, task.clone())).collect();
     }
 
-    /// An ACCEPT failed. What the master refused was not launched; of the rest nobody knows.
+    /// Handles a failed ACCEPT. After a rejection the tasks were not launched; otherwise the outcome is unknown.
     fn failed(&mut self, tasks: Vec<String>, error: &CallError) {
         let now = Instant::now();
         for task in tasks {
@@ -138,60 +134,53 @@ impl Inner {
 }
 
 impl Flood {
-    /// Subscribes and goes on.
+    /// Subscribes and runs in the background.
     pub fn start(options: FloodOptions) -> Self {
-        let books = Arc::new(Books {
+        let records = Arc::new(Records {
             wanted: AtomicUsize::new(options.wanted),
             inner: Mutex::default(),
         });
         let info = proffer_sdk::Framework::new(&options.name).build();
-        let running = tokio::spawn(run(options, info, books.clone()));
-        Flood { books, running }
+        let running = tokio::spawn(run(options, info, records.clone()));
+        Flood { records, running }
     }
 
     /// Its id, once it has one.
     pub fn framework_id(&self) -> Option<FrameworkId> {
-        self.books.inner().framework_id.clone()
+        self.records.inner().framework_id.clone()
     }
 
-    /// How often it has subscribed.
+    /// The number of subscriptions so far.
     pub fn subscriptions(&self) -> u64 {
-        self.books.inner().subscriptions
+        self.records.inner().subscriptions
     }
 
-    /// How many tasks it has launched.
+    /// The number of tasks launched so far.
     pub fn launched(&self) -> u64 {
-        self.books.inner().launched
+        self.records.inner().launched
     }
 
-    /// How many of its tasks run.
     pub fn count_running(&self) -> usize {
-        self.books.inner().running
+        self.records.inner().running
     }
 
-    /// Changes how many tasks are kept alive.
+    /// Sets the number of tasks to keep alive.
     pub fn want(&self, tasks: usize) {
-        self.books.wanted.store(tasks, Ordering::Release);
+        self.records.wanted.store(tasks, Ordering::Release);
     }
 
-    /// Forgets when offers came; [`Flood::first_offer`] waits for those of the next subscription.
+    /// Makes [`Flood::first_offer`] wait for an offer of the next subscription.
     pub fn forget_offers(&self) {
-        let mut inner = self.books.inner();
+        let mut inner = self.records.inner();
         (inner.offered_at, inner.offers_of) = (None, inner.subscriptions);
     }
 
-    /// When offers came first in a subscription after [`Flood::forget_offers`].
-    ///
-    /// # Errors
-    /// `deadline` passed.
+    /// The time of the first offer in a subscription after [`Flood::forget_offers`].
     pub async fn first_offer(&self, deadline: Duration) -> anyhow::Result<Instant> {
         self.until("offers", deadline, |inner| inner.offered_at).await
     }
 
-    /// Waits until so many tasks run.
-    ///
-    /// # Errors
-    /// `deadline` passed.
+    /// Waits until this many tasks run.
     pub async fn running(&self, tasks: usize, deadline: Duration) -> anyhow::Result<()> {
         self.until(&format!("{tasks} running tasks"), deadline, |inner| {
             (inner.running >= tasks).then_some(())
@@ -199,10 +188,7 @@ impl Flood {
         .await
     }
 
-    /// Waits until no task is alive; none must be wanted any more.
-    ///
-    /// # Errors
-    /// `deadline` passed.
+    /// Waits until no task is alive. The desired number must be zero.
     pub async fn all_ended(&self, deadline: Duration) -> anyhow::Result<()> {
         self.until("all tasks to end", deadline, |inner| {
             inner.alive.is_empty().then_some(())
@@ -210,18 +196,18 @@ impl Flood {
         .await
     }
 
-    /// Which of these updates were never heard.
+    /// Returns the updates that were never received.
     pub fn unheard<'a>(&self, updates: impl IntoIterator<Item = &'a [u8; 16]>) -> Vec<[u8; 16]> {
-        let inner = self.books.inner();
+        let inner = self.records.inner();
         let lost = updates
             .into_iter()
             .filter(|uuid| !inner.heard.contains(uuid.as_slice()));
         lost.copied().collect()
     }
 
-    /// Which of these tasks are neither thought to be alive nor known to have ended.
+    /// Returns the tasks that are recorded neither as alive nor as terminated.
     pub fn unknown(&self, tasks: impl IntoIterator<Item = String>) -> Vec<String> {
-        let inner = self.books.inner();
+        let inner = self.records.inner();
         let known = |task: &String| inner.alive.contains_key(task) || inner.ended.contains(task);
         tasks.into_iter().filter(|task| !known(task)).collect()
     }
@@ -229,16 +215,16 @@ impl Flood {
     async fn until<T>(&self, what: &str, deadline: Duration, find: impl Fn(&Inner) -> Option<T>) -> anyhow::Result<T> {
         let looking = async {
             loop {
-                if let Some(found) = find(&self.books.inner()) {
+                if let Some(found) = find(&self.records.inner()) {
                     return found;
                 }
-                // Not at every change: there are tens of thousands a second.
-                tokio::time::sleep(LOOK_EVERY).await;
+                // Polls, because the state changes tens of thousands of times a second.
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let waited = tokio::time::timeout(deadline, looking).await;
         waited.with_context(|| {
-            let inner = self.books.inner();
+            let inner = self.records.inner();
             format!(
                 "waited {deadline:?} for {what}; {} tasks are alive, {} run, {} have ended, {} subscriptions",
                 inner.alive.len(),
@@ -256,25 +242,25 @@ impl Drop for Flood {
     }
 }
 
-impl Books {
+impl Records {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn run(options: FloodOptions, mut info: FrameworkInfo, books: Arc<Books>) -> anyhow::Result<()> {
+async fn run(options: FloodOptions, mut info: FrameworkInfo, records: Arc<Records>) -> anyhow::Result<()> {
     let calls_in_flight = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
     loop {
         let (mut events, calls) = connect(&options.masters, info.clone()).await?;
         info.id = Some(calls.framework_id().clone());
-        books.inner().subscribed(calls.framework_id().clone());
+        records.inner().subscribed(calls.framework_id().clone());
         let session = Session {
             options: &options,
-            books: &books,
+            records: &records,
             calls,
             calls_in_flight: calls_in_flight.clone(),
         };
-        let mut ask = tokio::time::interval(ASK_AGAIN);
+        let mut ask = tokio::time::interval(RECONCILE_INTERVAL);
         let Disconnected(reason) = loop {
             tokio::select! {
                 event = events.next() => match event {
@@ -290,7 +276,7 @@ async fn run(options: FloodOptions, mut info: FrameworkInfo, books: Arc<Books>) 
 
 struct Session<'a> {
     options: &'a FloodOptions,
-    books: &'a Arc<Books>,
+    records: &'a Arc<Records>,
     calls: Calls,
     calls_in_flight: Arc<Semaphore>,
 }
@@ -313,7 +299,7 @@ impl Session<'_> {
 
     async fn offers(&self, offers: Vec<Offer>) {
         {
-            let mut inner = self.books.inner();
+            let mut inner = self.records.inner();
             inner.had_offers = true;
             if inner.subscriptions > inner.offers_of {
                 inner.offered_at.get_or_insert_with(Instant::now);
@@ -326,12 +312,12 @@ impl Session<'_> {
                 unused.push(offer.id);
                 continue;
             }
-            let books = self.books.clone();
+            let records = self.records.clone();
             self.begin(|calls| async move {
                 let tasks = infos.iter().map(|info| info.task_id.value.clone()).collect();
                 let accepted = calls.accept(vec![offer.id], vec![launch(infos)], Some(filters()));
                 if let Err(error) = accepted.await {
-                    books.inner().failed(tasks, &error);
+                    records.inner().failed(tasks, &error);
                 }
             })
             .await;
@@ -341,10 +327,10 @@ impl Session<'_> {
         }
     }
 
-    /// As many tasks as are wanted on one offer; they are in the books from now on.
+    /// Creates the tasks to launch on one offer, and records them.
     fn choose(&self, offer: &Offer) -> Vec<proffer_proto::v1::TaskInfo> {
-        let mut inner = self.books.inner();
-        let wanted = self.books.wanted.load(Ordering::Acquire);
+        let mut inner = self.records.inner();
+        let wanted = self.records.wanted.load(Ordering::Acquire);
         let count = wanted.saturating_sub(inner.alive.len()).min(self.options.per_offer);
         if count == 0 {
             return Vec::new();
@@ -370,7 +356,7 @@ impl Session<'_> {
         // Unknown to the master: its ACCEPT or its launch was lost.
         let over = proffer_sdk::is_terminal(state) || state == TaskState::TaskUnknown;
         {
-            let mut inner = self.books.inner();
+            let mut inner = self.records.inner();
             if over {
                 inner.end(&status.task_id.value);
                 if status.uuid.is_some() {
@@ -390,14 +376,14 @@ impl Session<'_> {
         let (Some(uuid), Some(agent_id)) = (status.uuid, status.agent_id) else {
             return;
         };
-        // One that is lost is made up for: the update comes again.
+        // If the acknowledgement is lost, the agent retries the update.
         self.begin(|calls| async move {
             let _ = calls.acknowledge(agent_id, status.task_id, uuid).await;
         })
         .await;
     }
 
-    /// Makes a call beside others, when there is a place for it.
+    /// Makes a call concurrently, once a permit is free.
     async fn begin<F>(&self, call: impl FnOnce(Calls) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -412,11 +398,11 @@ impl Session<'_> {
         });
     }
 
-    /// Asks after tasks that may be lost, and for offers where tasks are wanted and nothing is offered.
+    /// Reconciles tasks that may be lost, and revives offers if tasks are missing and none arrive.
     async fn look(&self) {
         let (unsure, is_short) = {
-            let mut inner = self.books.inner();
-            let wanted = self.books.wanted.load(Ordering::Acquire);
+            let mut inner = self.records.inner();
+            let wanted = self.records.wanted.load(Ordering::Acquire);
             let is_short = !std::mem::take(&mut inner.had_offers) && inner.alive.len() < wanted;
             (inner.unsure(Instant::now()), is_short)
         };

@@ -1,7 +1,7 @@
-//! Keeps the stream of one simulated agent, looking for the leader as a real agent does.
+//! The master connection of a simulated agent. It searches for the leader as a real agent does.
 //!
-//! Only the connection may differ: agents of one group share it, because ten thousand of them run in one process. An agent that is alone
-//! may have a certificate, and speaks TLS then.
+//! Unlike real agents, a group shares one connection, because 10,000 of them run in one process. An agent with its own
+//! connection may have a certificate and use TLS.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ use super::agent::{Agent, News};
 use super::fleet::{FleetOptions, Ledger};
 use crate::credential::{Authenticated, as_administrator, without_token};
 
-/// Of a connection that agents share.
+/// For shared connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,28 +35,28 @@ const OUTBOUND_MAX: usize = 64;
 
 /// The connections of one group of agents, one to each master.
 #[derive(Debug)]
-pub(super) struct Lines {
-    /// They are of one agent, which keeps only the last one.
+pub(super) struct Connections {
+    /// True if the connections belong to a single agent, which keeps only the latest.
     is_alone: bool,
-    /// With the certificate of that agent.
+    /// TLS settings with that agent's certificate.
     tls: Option<Arc<ClientConfig>>,
     channels: Mutex<BTreeMap<String, Authenticated>>,
 }
 
-impl Lines {
+impl Connections {
     pub(super) fn new(options: &FleetOptions) -> Self {
         let tls = options.authority.as_ref().map(|authority| {
             let credential = authority.equip(&Machine::new_agent(authority.pin()));
             client::settings(authority.pin(), Some(&credential))
         });
-        Lines {
+        Connections {
             is_alone: options.agents_per_connection == 1,
             tls,
             channels: Mutex::default(),
         }
     }
 
-    /// An agent that is alone keeps its connection only to ask the same master again.
+    /// A single agent keeps its connection only to retry the same master.
     fn ended(&self, end: &End) {
         if self.is_alone && !matches!(end, End::NotLeading(_)) {
             self.channels.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -97,8 +97,7 @@ impl Lines {
     }
 }
 
-/// Many agents speak on each connection, which no real agent does; what that costs is not to be the simulation's share of the
-/// processors.
+/// Batches writes, so that sharing a connection among many agents costs the simulation little CPU.
 async fn connect(master: Uri) -> io::Result<TokioIo<Gathered<TcpStream>>> {
     let authority = master.authority().ok_or(io::ErrorKind::InvalidInput)?;
     let stream = TcpStream::connect(authority.as_str()).await?;
@@ -106,8 +105,8 @@ async fn connect(master: Uri) -> io::Result<TokioIo<Gathered<TcpStream>>> {
     Ok(TokioIo::new(Gathered::new(stream)))
 }
 
-/// Connects again and again.
-pub(super) async fn run(mut agent: Agent, lines: Arc<Lines>, masters: Vec<String>, ledger: Arc<Ledger>) {
+/// The reconnect loop.
+pub(super) async fn run(mut agent: Agent, lines: Arc<Connections>, masters: Vec<String>, ledger: Arc<Ledger>) {
     let mut search = Search::new(masters);
     let mut round = None;
     loop {
@@ -117,7 +116,13 @@ pub(super) async fn run(mut agent: Agent, lines: Arc<Lines>, masters: Vec<String
     }
 }
 
-async fn attach(agent: &mut Agent, lines: &Lines, search: &Search, ledger: &Ledger, round: &mut Option<u64>) -> End {
+async fn attach(
+    agent: &mut Agent,
+    lines: &Connections,
+    search: &Search,
+    ledger: &Ledger,
+    round: &mut Option<u64>,
+) -> End {
     let Ok(channel) = lines.channel(search) else {
         return End::Unreached;
     };
@@ -162,7 +167,7 @@ async fn attach(agent: &mut Agent, lines: &Lines, search: &Search, ledger: &Ledg
             Err(_) => agent.tick(now, &mut out),
         }
         for message in out.drain(..) {
-            // A stream that takes nothing any more ends by itself.
+            // A closed stream ends the session anyway.
             if outbound.send(message).await.is_err() {
                 break;
             }

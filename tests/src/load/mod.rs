@@ -1,21 +1,21 @@
-//! Load on masters: many simulated agents over the real protocol, and a framework that keeps them busy.
+//! Load generators for masters: simulated agents that speak the real protocol, and frameworks that keep them busy.
 //!
 //! | part | job |
 //! |---|---|
-//! | [`Fleet`] | plays the agents in one process. Each has a stream of its own, keeps its tasks and unacknowledged updates, and looks for the leader as a real agent does |
-//! | [`Flood`] | is the framework: launches tasks, acknowledges updates, and counts what it heard. Together they tell what was lost |
-//! | [`Churn`] | is many small frameworks, and tells how fast they get served |
-//! | [`puts`] | writes into a store as fast as it accepts |
+//! | [`Fleet`] | runs many agents in one process, each with its own stream, tasks and unacknowledged updates |
+//! | [`Flood`] | a framework that records every update, so that losses can be detected |
+//! | [`Churn`] | many small frameworks that measure launch throughput and offer latency |
+//! | [`puts`] | writes to a key-value store as fast as it accepts |
 
 mod agent;
 mod churn;
 mod fleet;
 mod flood;
-mod freed;
 mod link;
 pub mod puts;
+mod release_times;
 
 pub use churn::{Churn, ChurnOptions, Counts};
 pub use fleet::{Fleet, FleetOptions};
 pub use flood::{Flood, FloodOptions};
-pub use freed::Freed;
+pub use release_times::ReleaseTimes;

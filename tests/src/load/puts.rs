@@ -1,4 +1,4 @@
-//! Puts into a key-value store: so many callers at a time, each of which puts again as soon as it has its answer.
+//! Closed-loop write load on a key-value store: each client sends its next put when the last one returns.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use tonic::transport::Endpoint;
 
 use crate::credential::{Authenticated, authenticated};
 
-/// Callers share so many connections.
+/// The number of connections that the clients share.
 const CONNECTIONS: usize = 8;
-/// The namespace of the masters' state that is written.
+/// The namespace in the framework state store.
 pub const NAMESPACE: &str = "load";
 
 /// One connection to a store.
@@ -25,36 +25,30 @@ pub trait Store: Clone + Send + 'static {
     fn put(&mut self, key: String, value: Vec<u8>) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// What is put.
+/// Parameters of the write load.
 #[derive(Debug, Clone, Copy)]
 pub struct Puts {
-    /// How many callers there are.
+    /// The number of concurrent clients.
     pub in_flight: usize,
-    /// Each caller writes its own keys, one after the other, again and again.
+    /// Each client cycles through its own keys.
     pub keys_per_caller: usize,
-    /// The length of a value.
     pub value_bytes: usize,
-    /// No put begins after this.
+    /// No put starts after this time.
     pub window: Duration,
-    /// There are no more puts than this.
+    /// The maximum number of puts.
     pub count: u64,
 }
 
-/// What was measured.
+/// Results of the write load.
 #[derive(Debug)]
-pub struct Measured {
-    /// How many puts were answered.
+pub struct PutResults {
+    /// The number of completed puts.
     pub count: u64,
-    /// Puts a second.
     pub per_second: f64,
-    /// How long each of them took.
     pub latencies_ms: Vec<f64>,
 }
 
-/// Connections to a server that callers share.
-///
-/// # Errors
-/// It cannot be reached.
+/// Opens the connections that the clients share.
 pub async fn connect(address: &str) -> anyhow::Result<Vec<Authenticated>> {
     let mut channels = Vec::new();
     for _ in 0..CONNECTIONS {
@@ -67,11 +61,8 @@ pub async fn connect(address: &str) -> anyhow::Result<Vec<Authenticated>> {
 }
 
 impl Puts {
-    /// Puts, and returns when every caller has its last answer.
-    ///
-    /// # Errors
-    /// A put failed.
-    pub async fn run<S: Store>(self, connections: &[S]) -> anyhow::Result<Measured> {
+    /// Runs the load until every client has its last response.
+    pub async fn run<S: Store>(self, connections: &[S]) -> anyhow::Result<PutResults> {
         let began = Instant::now();
         let begun = Arc::new(AtomicU64::new(0));
         let mut callers = JoinSet::new();
@@ -95,7 +86,7 @@ impl Puts {
             latencies_ms.extend(caller??);
         }
         let count = latencies_ms.len() as u64;
-        Ok(Measured {
+        Ok(PutResults {
             count,
             per_second: count as f64 / began.elapsed().as_secs_f64(),
             latencies_ms,
@@ -103,7 +94,7 @@ impl Puts {
     }
 }
 
-/// The masters' own store, as frameworks use it.
+/// The framework state store through the SDK, which batches calls.
 impl Store for State {
     async fn put(&mut self, key: String, value: Vec<u8>) -> anyhow::Result<()> {
         State::put(self, key, value).await?;
@@ -111,7 +102,7 @@ impl Store for State {
     }
 }
 
-/// The masters' own store, by calls that are made alone.
+/// The framework state store through single gRPC calls.
 impl Store for StateClient<Authenticated> {
     async fn put(&mut self, key: String, value: Vec<u8>) -> anyhow::Result<()> {
         let put = Put {

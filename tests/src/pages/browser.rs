@@ -1,7 +1,7 @@
-//! A headless Chromium, driven as people use one.
+//! A WebDriver client for headless Chromium.
 //!
-//! It is the WebDriver protocol, JSON over HTTP, as far as these tests need it. The crate for it, `thirtyfour`, switches a feature of
-//! `serde_json` on by which all programs of the workspace would write JSON in another order than those that are shipped.
+//! It implements only the commands that these tests need. The `thirtyfour` crate enables a `serde_json` feature that
+//! would change the order of JSON fields in test builds compared with released ones.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use crate::{Cluster, DEADLINE};
 
-/// The name under which WebDriver tells elements.
+/// The JSON key of a WebDriver element reference.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
-/// How the driver says that it did nothing, since the page is not or no longer as it was expected.
-const NOT_NOW: [&str; 6] = [
+/// WebDriver errors that mean the page was not ready or has changed. The command had no effect and can be retried.
+const RETRYABLE_ERRORS: [&str; 6] = [
     "no such element",
     "stale element",
     "not interactable",
@@ -27,16 +27,12 @@ const NOT_NOW: [&str; 6] = [
     "does not belong to the document",
     "No node with given id",
 ];
-/// Goes on with what is typed.
 pub const ENTER: &str = "\u{e007}";
-/// Leaves what is open.
 pub const ESCAPE: &str = "\u{e00c}";
-/// Arrows.
 pub const LEFT: &str = "\u{e012}";
-/// Arrows.
 pub const RIGHT: &str = "\u{e014}";
 
-/// Remembers what goes wrong on any page of a window.
+/// A script that records JavaScript errors on every page of a window.
 const COLLECT: &str = "
     const tell = (text) => sessionStorage.setItem('problems', (sessionStorage.getItem('problems') ?? '') + location.pathname + ': ' + text + '\\n');
     addEventListener('error', (event) => tell(event.message || event.target?.src || event.target?.href), true);
@@ -45,28 +41,28 @@ const COLLECT: &str = "
     const error = console.error;
     console.error = (...texts) => (tell(texts.join(' ')), error(...texts));";
 
-/// Ends a test early where there is no browser.
+/// Skips the test if no browser is installed.
 #[macro_export]
 macro_rules! require_browser {
     () => {
-        if !$crate::pages::browser::is_here() {
+        if !$crate::pages::browser::is_installed() {
             return Ok(());
         }
     };
 }
 pub use require_browser;
 
-/// Whether there is a browser. Says what is missing where there is none.
-pub fn is_here() -> bool {
+/// Returns true if the browser is installed. Otherwise prints `skipped: <reason>`.
+pub fn is_installed() -> bool {
     let tried = Command::new("chromedriver").arg("--version").output();
-    let is_here = tried.is_ok_and(|tried| tried.status.success());
-    if !is_here {
+    let is_installed = tried.is_ok_and(|tried| tried.status.success());
+    if !is_installed {
         proffer_skip::skip!("no Chromium here (apt-get install chromium chromium-driver)");
     }
-    is_here
+    is_installed
 }
 
-/// A browser with a profile of its own; it ends with this.
+/// A browser with its own profile. Dropping it kills the browser.
 #[derive(Debug)]
 pub struct Browser {
     driver: Child,
@@ -77,7 +73,7 @@ pub struct Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver, the browser and all its helpers are of one group.
+        // The driver, the browser and its helpers share a process group.
         if let Some(group) = Pid::from_raw(self.driver.id().cast_signed()) {
             let _ = kill_process_group(group, Signal::KILL);
         }
@@ -87,16 +83,13 @@ impl Drop for Browser {
 
 impl Browser {
     /// Starts a browser.
-    ///
-    /// # Errors
-    /// There is none, or it does not start.
     pub async fn start() -> anyhow::Result<Self> {
         let profile = tempfile::Builder::new()
             .prefix("proffer-browser-")
             .tempdir_in("/var/tmp")?;
         let log = profile.path().join("driver.log");
         // No other test can take this port before the driver listens.
-        let address = crate::cluster::kept_address()?;
+        let address = crate::cluster::reserved_address()?;
         let (_, port) = address.rsplit_once(':').context("an address has a port")?;
         let output = std::fs::File::create(&log)?;
         let driver = Command::new("chromedriver")
@@ -169,10 +162,7 @@ impl Browser {
         Ok(value["value"].clone())
     }
 
-    /// A command of the browser's own protocol.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Sends a Chrome DevTools Protocol command.
     pub async fn devtools(&self, command: &str, parameters: Value) -> anyhow::Result<Value> {
         self.ask(
             "POST",
@@ -183,9 +173,6 @@ impl Browser {
     }
 
     /// Turns scripts on or off for the next page.
-    ///
-    /// # Errors
-    /// The browser does not answer.
     pub async fn scripts(&self, are_on: bool) -> anyhow::Result<()> {
         let off = json!({ "value": !are_on });
         self.devtools("Emulation.setScriptExecutionDisabled", off)
@@ -193,10 +180,7 @@ impl Browser {
             .map(drop)
     }
 
-    /// Sets the width of the window, and the colours that the system has.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Sets the window width and the preferred colour scheme.
     pub async fn window(&self, width: u32, is_dark: bool) -> anyhow::Result<()> {
         let size = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", size).await?;
@@ -205,76 +189,55 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", media).await.map(drop)
     }
 
-    /// Opens an address.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Opens a URL.
     pub async fn open(&self, address: &str) -> anyhow::Result<()> {
         self.ask("POST", "/url", json!({ "url": address })).await.map(drop)
     }
 
-    /// Opens a page of a master, logged in by the address that `proffer dev` would print.
-    ///
-    /// # Errors
-    /// The browser cannot.
+    /// Opens a page of a master, with the login link that `proffer dev` would print.
     pub async fn enter(&self, cluster: &mut Cluster, master: usize, page: &str) -> anyhow::Result<()> {
         self.open(&cluster.local().pages(master)).await?;
         let master = cluster.local().master_addresses()[master].clone();
         self.open(&format!("http://{master}{page}")).await
     }
 
-    /// The address of the page.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// The URL of the current page.
     pub async fn address(&self) -> anyhow::Result<String> {
         let address = self.ask("GET", "/url", Value::Null).await?;
         Ok(address.as_str().unwrap_or_default().to_owned())
     }
 
-    /// The value of a script with a `return`.
-    ///
-    /// # Errors
-    /// The script fails.
+    /// Runs a script, and returns its result.
     pub async fn run(&self, script: &str) -> anyhow::Result<Value> {
         self.ask("POST", "/execute/sync", json!({ "script": script, "args": [] }))
             .await
     }
 
-    /// The value that a script gives to its last argument.
-    ///
-    /// # Errors
-    /// The script fails.
+    /// Runs an asynchronous script, and returns the value that it passes to its callback.
     pub async fn run_later(&self, script: &str) -> anyhow::Result<Value> {
         self.ask("POST", "/execute/async", json!({ "script": script, "args": [] }))
             .await
     }
 
-    /// Waits until a script returns something true.
-    ///
-    /// # Errors
-    /// It does not in time.
+    /// Waits until a script returns a truthy value.
     pub async fn until(&self, script: &str) -> anyhow::Result<()> {
         crate::until(script, async || {
             let value = self.run(script).await;
-            // While a page is loaded there is nothing to ask.
+            // Scripts fail while a page is loading.
             Ok(value.is_ok_and(|value| !matches!(value, Value::Null | Value::Bool(false))))
         })
         .await
     }
 
     /// Waits until a text is on the page.
-    ///
-    /// # Errors
-    /// It does not come in time.
     pub async fn until_text(&self, text: &str) -> anyhow::Result<()> {
         self.until(&format!("return document.body.innerText.includes({})", json!(text)))
             .await
     }
 
-    /// Does something with an element, once it is there. `find` is a script that returns it.
+    /// Acts on an element once it exists. `find` is a script that returns it.
     ///
-    /// Pages are loaded and brought up to date at any moment, so what finds nothing is tried again.
+    /// Pages load and update at any time, so a missing or stale element causes a retry.
     async fn with(&self, what: &str, find: &str, act: impl Fn(&str) -> (String, Value)) -> anyhow::Result<()> {
         let script = format!("if (document.readyState !== 'complete') return null; {find}");
         let mut obstacle = String::new();
@@ -286,7 +249,7 @@ impl Browser {
             };
             let (path, body) = act(element);
             match self.ask("POST", &path, body).await {
-                Err(error) if NOT_NOW.iter().any(|words| error.to_string().contains(words)) => {
+                Err(error) if RETRYABLE_ERRORS.iter().any(|words| error.to_string().contains(words)) => {
                     obstacle = error.to_string();
                     Ok(false)
                 }
@@ -296,18 +259,12 @@ impl Browser {
         done.await.with_context(|| format!("the last obstacle: {obstacle}"))
     }
 
-    /// Clicks as a person does: on what can be seen and is not covered.
-    ///
-    /// # Errors
-    /// Nothing comes to click.
+    /// Clicks an element, which must be visible and not covered.
     pub async fn click(&self, selector: &str) -> anyhow::Result<()> {
         self.with(selector, &selected(selector), click).await
     }
 
     /// Clicks on a link or a button with this text.
-    ///
-    /// # Errors
-    /// Nothing comes that says this.
     pub async fn click_text(&self, text: &str) -> anyhow::Result<()> {
         let find = format!(
             "const all = [...document.querySelectorAll('main a, main button, dialog[open] a, dialog[open] button')];
@@ -317,10 +274,7 @@ impl Browser {
         self.with(text, &find, click).await
     }
 
-    /// Clicks twice at one place, whatever comes there after the first click.
-    ///
-    /// # Errors
-    /// Nothing comes to click.
+    /// Double-clicks at the position of an element, even if the first click replaces it.
     pub async fn click_twice(&self, selector: &str) -> anyhow::Result<()> {
         self.point(selector).await?;
         let [down, up] = ["pointerDown", "pointerUp"].map(|kind| json!({ "type": kind, "button": 0 }));
@@ -330,10 +284,7 @@ impl Browser {
             .map(drop)
     }
 
-    /// Moves the pointer onto something.
-    ///
-    /// # Errors
-    /// It does not come.
+    /// Hovers over an element.
     pub async fn point(&self, selector: &str) -> anyhow::Result<()> {
         let point = |element: &str| {
             let to = json!({ "type": "pointerMove", "duration": 0, "x": 0, "y": 0, "origin": { ELEMENT: element } });
@@ -342,29 +293,20 @@ impl Browser {
         self.with(selector, &selected(selector), point).await
     }
 
-    /// Opens an address in another tab, which is seen then.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Opens a URL in a new tab and switches to it.
     pub async fn open_tab(&self, address: &str) -> anyhow::Result<()> {
         let tab = self.ask("POST", "/window/new", json!({ "type": "tab" })).await?;
         self.ask("POST", "/window", json!({ "handle": tab["handle"] })).await?;
         self.open(address).await
     }
 
-    /// Writes into a field.
-    ///
-    /// # Errors
-    /// No such field comes.
+    /// Types into a field.
     pub async fn write(&self, selector: &str, text: &str) -> anyhow::Result<()> {
         let write = |element: &str| (format!("/element/{element}/value"), json!({ "text": text }));
         self.with(selector, &selected(selector), write).await
     }
 
-    /// Presses keys where the focus is.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Sends keys to the focused element.
     pub async fn press(&self, keys: &str) -> anyhow::Result<()> {
         let presses = keys
             .chars()
@@ -375,10 +317,7 @@ impl Browser {
             .map(drop)
     }
 
-    /// The text of an element, as it is seen.
-    ///
-    /// # Errors
-    /// No such element comes.
+    /// The visible text of an element.
     pub async fn text(&self, selector: &str) -> anyhow::Result<String> {
         let script = format!("{}?.innerText", selected(selector));
         let mut text = None;
@@ -391,10 +330,7 @@ impl Browser {
         Ok(text.unwrap_or_default())
     }
 
-    /// Keeps a picture of the whole page in `target/pages`.
-    ///
-    /// # Errors
-    /// The browser does not answer.
+    /// Saves a full-page screenshot in `target/pages`.
     pub async fn keep(&self, name: &str) -> anyhow::Result<()> {
         let size = self
             .run("return [innerWidth, Math.min(document.documentElement.scrollHeight, 6000)]")
@@ -408,10 +344,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Ends it.
-    ///
-    /// # Errors
-    /// Something went wrong on a page.
+    /// Quits the browser. Fails if a page reported a JavaScript error.
     pub async fn stop(self) -> anyhow::Result<()> {
         let problems = self.run("return sessionStorage.getItem('problems')").await?;
         self.ask("DELETE", "", Value::Null).await?;
@@ -424,12 +357,12 @@ impl Browser {
     }
 }
 
-/// A script that returns the first element of a selector.
+/// A script that returns the first element matching a selector.
 fn selected(selector: &str) -> String {
     format!("return document.querySelector({})", json!(selector))
 }
 
-/// The request that does these things with the mouse.
+/// The request body for these mouse actions.
 fn mouse(actions: &[Value]) -> Value {
     let mouse =
         json!({ "type": "pointer", "id": "mouse", "parameters": { "pointerType": "mouse" }, "actions": actions });
@@ -441,10 +374,7 @@ fn click(element: &str) -> (String, Value) {
     (format!("/element/{element}/click"), json!({}))
 }
 
-/// Where pictures are kept.
-///
-/// # Errors
-/// The folder cannot be made.
+/// The directory for screenshots.
 pub fn folder() -> anyhow::Result<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/pages");
     std::fs::create_dir_all(&folder)?;

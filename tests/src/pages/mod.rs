@@ -1,9 +1,9 @@
-//! The web pages in a real browser, with a made-up cluster behind them where no real one is needed.
+//! Browser tests of the web pages, backed by a synthetic cluster unless a real one is needed.
 
 pub mod browser;
-mod made_up;
 mod readers;
+mod synthetic_site;
 
 pub use browser::Browser;
-pub use made_up::MadeUp;
 pub use readers::Readers;
+pub use synthetic_site::SyntheticSite;

@@ -1,4 +1,4 @@
-//! Open pages without browsers: streams of changes that are read and not drawn.
+//! Load on the web pages without browsers: clients that read and discard page update streams.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,10 +11,9 @@ use tokio::task::JoinSet;
 
 use crate::credential;
 
-/// What is read at once.
 const READ_BYTES: usize = 64 << 10;
 
-/// Pages that are kept up to date until this is dropped.
+/// Open update streams. Dropping this closes them.
 #[derive(Debug)]
 pub struct Readers {
     bytes: Arc<AtomicU64>,
@@ -22,10 +21,7 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Has a page of a master open so many times.
-    ///
-    /// # Errors
-    /// The master does not serve it.
+    /// Opens the update stream of a page `readers` times.
     pub async fn open(master: &str, page: &str, readers: usize) -> anyhow::Result<Self> {
         let bytes: Arc<AtomicU64> = Arc::default();
         let mut reading = JoinSet::new();
@@ -49,7 +45,7 @@ impl Readers {
         })
     }
 
-    /// The request for the changes of a page.
+    /// The HTTP request for a page's update stream.
     pub fn request(master: &str, page: &str) -> String {
         format!(
             "GET /ui/live?page={} HTTP/1.1\r\nhost: {master}\r\nauthorization: Bearer {}\r\n\r\n",
@@ -58,7 +54,7 @@ impl Readers {
         )
     }
 
-    /// How much they were sent so far.
+    /// The bytes received so far.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }

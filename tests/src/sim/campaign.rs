@@ -1,4 +1,4 @@
-//! Many seeds, side by side.
+//! Runs many simulator seeds in parallel.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Options, Report, SimFailure, run};
 
-/// What many runs did.
+/// Totals of many runs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Campaign {
-    /// The runs in which everything held, added up.
+    /// The summed reports of the successful runs.
     pub report: Report,
-    /// The runs in which something did not.
+    /// The number of runs that violated an invariant.
     pub violations: u64,
 }
 
 impl Campaign {
-    /// Runs the seeds on so many threads. Each failure is told as it comes.
+    /// Runs the seeds on several threads, and reports each failure immediately.
     pub fn run(
         seeds: Range<u64>,
         options: &Options,
@@ -49,7 +49,7 @@ impl Campaign {
         sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).0
     }
 
-    /// Adds another campaign.
+    /// Adds the totals of another campaign.
     pub fn add(&mut self, other: &Campaign) {
         self.report.add(&other.report);
         self.violations += other.violations;

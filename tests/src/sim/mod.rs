@@ -18,7 +18,6 @@
 //! its machine lost its power, and a crashed framework with what it wrote down.
 
 mod agent;
-mod brief;
 mod campaign;
 pub mod checkers;
 mod features;
@@ -32,6 +31,7 @@ mod report;
 mod rng;
 mod state_client;
 mod trace;
+mod trace_text;
 mod volumes;
 mod watcher;
 mod wire;

@@ -98,9 +98,6 @@ const BLOWS: [(&str, u64); 9] = [
 ];
 
 /// Carries a campaign out.
-///
-/// # Errors
-/// A job does not come to its end within a long time, or a process does not start again.
 pub async fn run(cluster: Builder, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
     // Agents see what was mounted before they started.
     let disk = Disk::new()?;

@@ -38,9 +38,6 @@ pub struct Streams {
 
 impl Streams {
     /// Starts so many schedulers, whose jobs keep their snapshots below a directory.
-    ///
-    /// # Errors
-    /// One does not start.
     pub async fn start(cluster: Cluster, agents: usize, schedulers: usize, store: &Path) -> anyhow::Result<Streams> {
         let mut streams = Streams {
             cluster,
@@ -79,9 +76,6 @@ impl Streams {
     }
 
     /// Kills a scheduler as `kill -9` does and starts it again.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn restart_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
         let process = &mut self.schedulers[number];
         process.kill();
@@ -91,18 +85,12 @@ impl Streams {
     }
 
     /// Ends a scheduler, and starts this version in its place.
-    ///
-    /// # Errors
-    /// It does not start.
     pub async fn upgrade_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
         self.controls[number] = cluster::upgrade(&mut self.schedulers[number]).await?;
         Ok(())
     }
 
     /// Asks whichever scheduler is the active one, until one answers.
-    ///
-    /// # Errors
-    /// The request is refused, or nobody answers for long.
     pub async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
         let (began, masters) = (Instant::now(), self.cluster.addresses());
         loop {
@@ -123,18 +111,12 @@ impl Streams {
     }
 
     /// A job as its scheduler sees it.
-    ///
-    /// # Errors
-    /// There is none of that name, or no scheduler.
     pub async fn job(&self, name: &str) -> anyhow::Result<JobStatus> {
         let answer = self.ask("GET", &format!("/v1/jobs/{name}"), "").await?;
         Ok(serde_json::from_value(answer)?)
     }
 
     /// Looks at a job every few milliseconds until it is as wanted.
-    ///
-    /// # Errors
-    /// It is not for long, or it has failed.
     pub async fn until(
         &self,
         name: &str,
@@ -154,9 +136,6 @@ impl Streams {
     }
 
     /// Waits until an attempt behind `attempt` computes; returns the job.
-    ///
-    /// # Errors
-    /// It does not for long.
     pub async fn running_behind(&self, name: &str, attempt: u64) -> anyhow::Result<JobStatus> {
         let runs = |job: &JobStatus| {
             let number = job.attempt.as_ref().map_or(0, |attempt| attempt.number);
@@ -166,9 +145,6 @@ impl Streams {
     }
 
     /// The processes of a job's workers, by the ids of their tasks.
-    ///
-    /// # Errors
-    /// An agent does not answer.
     pub async fn workers(&mut self, name: &str) -> anyhow::Result<BTreeMap<String, u32>> {
         let mut found = BTreeMap::new();
         for agent in 0..self.agents {
@@ -237,9 +213,6 @@ pub fn expected(rows: u64) -> Vec<String> {
 }
 
 /// The lines of the files that can be seen in a directory, sorted.
-///
-/// # Errors
-/// It cannot be read.
 pub fn seen(out: &Path) -> anyhow::Result<Vec<String>> {
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(out).with_context(|| format!("read {}", out.display()))? {

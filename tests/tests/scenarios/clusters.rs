@@ -12,7 +12,9 @@ use crate::shell;
 async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("strangers").as_administrator().start().await?;
-    let (mut stranger, address) = cluster.newcomer("stranger", &["--cluster=other".to_owned()]).await?;
+    let (mut stranger, address) = cluster
+        .start_extra_master("stranger", &["--cluster=other".to_owned()])
+        .await?;
     let mut framework = cluster.framework("strangers").await?;
     let offer = framework.next_offer().await?;
     let task = framework
@@ -56,7 +58,9 @@ async fn an_agent_keeps_its_tasks_from_masters_of_another_cluster() -> anyhow::R
 async fn a_client_that_knows_its_cluster_takes_no_answers_of_another() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("answers").as_administrator().start().await?;
-    let (mut stranger, address) = cluster.newcomer("stranger", &["--cluster=other".to_owned()]).await?;
+    let (mut stranger, address) = cluster
+        .start_extra_master("stranger", &["--cluster=other".to_owned()])
+        .await?;
     let own = cluster.masters();
     let mut client = OperatorClient::new(own.clone());
     assert_eq!(client.get_agents().await?.agents.len(), 1);

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use proffer::local::copy_for_all;
 use proffer_services::ServiceSpec;
 use proffer_tests::cluster::built;
-use proffer_tests::front::Front;
+use proffer_tests::front::ProxiedCluster;
 use proffer_tests::{Cluster, require_isolation};
 
 /// Where the examples expect the program.
@@ -36,7 +36,7 @@ async fn every_example_becomes_ready() -> anyhow::Result<()> {
     // Some of them run as nobody, who may not see where it was built.
     let program = cluster.local().directory().join("bin/proffer");
     copy_for_all(&built("proffer-under-test")?, &program)?;
-    let front = Front::start(cluster, &[]).await?;
+    let front = ProxiedCluster::start(cluster, &[]).await?;
     let mut ids = Vec::new();
     for (number, text) in examples()?.into_iter().enumerate() {
         let mut spec = ServiceSpec::from_yaml(&text.replace(PROGRAM, &program.display().to_string()))?;

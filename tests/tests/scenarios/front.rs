@@ -6,7 +6,7 @@ use anyhow::ensure;
 use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::cluster::free_port;
 use proffer_tests::credential::environment;
-use proffer_tests::front::{Front, Outcome, Proxy, web};
+use proffer_tests::front::{Outcome, ProxiedCluster, Proxy, web};
 use proffer_tests::http::request;
 use proffer_tests::{Cluster, require_isolation};
 use tokio::sync::watch;
@@ -21,13 +21,13 @@ async fn no_request_is_lost_by_an_update_or_a_killed_scheduler_behind_a_proxy() 
     require_isolation!();
     let proxies: Vec<Proxy> = [Proxy::Nginx, Proxy::Haproxy]
         .into_iter()
-        .filter(|proxy| proxy.is_here())
+        .filter(|proxy| proxy.is_installed())
         .collect();
     let (names, more_names) = (
         format!("127.0.0.1:{}", free_port()?),
         format!("127.0.0.1:{}", free_port()?),
     );
-    let mut front = Front::start(Cluster::builder("front").start().await?, &["--dns", &names]).await?;
+    let mut front = ProxiedCluster::start(Cluster::builder("front").start().await?, &["--dns", &names]).await?;
     let mut spec = web("web", 3)?;
     spec.labels = [("proxy.http.host".to_owned(), "127.0.0.1".to_owned())].into();
     let mut plain = web("plain", 1)?;
@@ -115,7 +115,7 @@ async fn found_by_name(server: &str, service: &str, instances: usize) -> anyhow:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reload_that_fails_is_repeated_although_nothing_changes() -> anyhow::Result<()> {
-    let mut front = Front::start(Cluster::builder("reload").agents(0).start().await?, &[]).await?;
+    let mut front = ProxiedCluster::start(Cluster::builder("reload").agents(0).start().await?, &[]).await?;
     let directory = front.cluster().local().directory().to_owned();
     let reload = "echo >>tries; [ $(wc -l <tries) -gt 1 ] && touch reloaded";
     let render = tokio::process::Command::new(front.cluster().program())

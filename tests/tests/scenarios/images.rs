@@ -4,7 +4,7 @@ use std::process::Output;
 
 use anyhow::ensure;
 use proffer_proto::v1::{ContainerInfo, TaskState, container_info};
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{proffer, until};
@@ -44,7 +44,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
     if !has(&["podman", "runc"]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     let mut cluster = Cluster::builder("images").start().await?;
     let master = cluster.masters().to_string();
     let look = ["--", "sh", "-c", LOOK];
@@ -156,7 +156,7 @@ async fn images_need_no_registry() -> anyhow::Result<()> {
     if !has(&[]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     workshop.image("small", &["--config.cmd", "/bin/id"])?;
     let directory = workshop.path("images");
     std::fs::create_dir_all(directory.join("team"))?;
@@ -182,7 +182,7 @@ async fn a_service_of_an_image_outlives_its_agent() -> anyhow::Result<()> {
     if !has(&[]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     let image = workshop.image("served", &["--config.user", "app"])?;
     let mut cluster = Cluster::builder("image_task").start().await?;
     let master = cluster.masters().to_string();

@@ -64,7 +64,11 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
     let first = cluster.local().master_addresses().to_vec();
     let mut newcomers = Vec::new();
     for name in ["newcomer", "another"] {
-        newcomers.push(cluster.newcomer(name, &[format!("--join={}", first.join(","))]).await?);
+        newcomers.push(
+            cluster
+                .start_extra_master(name, &[format!("--join={}", first.join(","))])
+                .await?,
+        );
     }
     let all: Vec<_> = first
         .iter()
@@ -244,7 +248,7 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
     std::fs::rename(&own, &aside)?;
 
     // Made by a master of its own, and then started as if it were a member.
-    let (mut alone, _) = cluster.newcomer("alone", &[]).await?;
+    let (mut alone, _) = cluster.start_extra_master("alone", &[]).await?;
     let foreign = alone.spec().directory.join("work");
     alone.signal(Signal::TERM);
     alone.wait(DEADLINE).await;

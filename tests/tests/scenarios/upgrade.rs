@@ -30,7 +30,7 @@ fn directory(name: &str) -> PathBuf {
 async fn master(name: &str, directory: &Path, args: &[&str]) -> anyhow::Result<(LocalProcess, String)> {
     let mut all = vec![
         "master".to_owned(),
-        format!("--listen={}", proffer_tests::cluster::kept_address()?),
+        format!("--listen={}", proffer_tests::cluster::reserved_address()?),
         format!("--work-dir={}", directory.join("work").display()),
         // A removal is not put off for longer than the test takes.
         "--framework-resubscribe-timeout=500ms".to_owned(),

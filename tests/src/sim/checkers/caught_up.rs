@@ -1,4 +1,5 @@
-//! When the faults are over, one master leads, every member of the group runs, and all have told everything that is committed.
+//! Liveness checker: after the faults stop, one master leads, and every member runs and has applied all committed
+//! entries.
 
 use super::{CommittedNeverLost, Configuration, Violation};
 use crate::sim::masters::Machine;
@@ -25,10 +26,10 @@ pub(crate) fn check(
         if !running.into_iter().any(|process| process.id == *id) {
             return Err(Violation::new(NAME, format!("member {id} does not run")));
         }
-        if committed.told_by(*id) < committed.last() {
+        if committed.applied_by(*id) < committed.last() {
             let what = format!(
                 "member {id} has told entries up to {}, the last one is {}",
-                committed.told_by(*id),
+                committed.applied_by(*id),
                 committed.last()
             );
             return Err(Violation::new(NAME, what));

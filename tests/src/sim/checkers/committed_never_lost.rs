@@ -1,9 +1,8 @@
-//! What one member tells as committed, every member tells, in the same place; so nothing that was acknowledged is ever lost.
+//! Raft safety checker: all members apply the same entry at each index, so no acknowledged change is lost.
 //!
-//! Whoever hears that a change is committed hears it after its member told it. So every acknowledged change is in
-//! this checker's books, and it is enough to see that no member ever tells anything else in its place, that none is skipped,
-//! that every new leader has told everything of earlier terms, and (at the end, [`super::caught_up`]) that all have
-//! told all of it.
+//! A change is acknowledged only after a member has applied it, so this checker has seen every acknowledged change. It
+//! checks that no member applies a different entry at an index or skips one, and that a new leader has applied all
+//! entries of earlier terms. At the end, [`super::caught_up`] checks that all members have applied all entries.
 
 use std::collections::BTreeMap;
 
@@ -16,27 +15,27 @@ const NAME: &str = "committed_never_lost";
 #[derive(Debug)]
 struct Entry {
     data: Bytes,
-    /// The highest term that had a leader when it was first told; its own term is not higher.
+    /// The highest term with a leader when the entry was first applied. It bounds the entry's own term.
     term: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct CommittedNeverLost {
     entries: BTreeMap<u64, Entry>,
-    /// How far each member has told.
-    told: BTreeMap<u64, u64>,
+    /// The applied index of each member.
+    applied: BTreeMap<u64, u64>,
     term: u64,
 }
 
 impl CommittedNeverLost {
-    /// The member starts again from its snapshot, or a snapshot replaced its state.
+    /// Resets a member's applied index after a restart from its snapshot, or after it installs one.
     pub(crate) fn continues(&mut self, member: u64, index: u64) {
-        self.told.insert(member, index);
+        self.applied.insert(member, index);
     }
 
-    /// A member tells an entry. True if it is the first who does.
-    pub(crate) fn told(&mut self, member: u64, index: u64, data: &Bytes) -> Result<bool, Violation> {
-        let before = self.told.insert(member, index).unwrap_or_default();
+    /// Records that a member applied an entry. Returns true if it is the first to do so.
+    pub(crate) fn applied(&mut self, member: u64, index: u64, data: &Bytes) -> Result<bool, Violation> {
+        let before = self.applied.insert(member, index).unwrap_or_default();
         if index <= before {
             let what = format!("member {member} tells entry {index} after entry {before}");
             return Err(Violation::new(NAME, what));
@@ -66,11 +65,11 @@ impl CommittedNeverLost {
         }
     }
 
-    /// A member leads, and so has told everything of earlier terms.
+    /// Checks that a new leader has applied all entries of earlier terms.
     pub(crate) fn led(&mut self, member: u64, term: u64) -> Result<(), Violation> {
         self.term = self.term.max(term);
-        let told = self.told.get(&member).copied().unwrap_or_default();
-        let lacks = self.entries.range(told + 1..).find(|(_, entry)| entry.term < term);
+        let applied = self.applied.get(&member).copied().unwrap_or_default();
+        let lacks = self.entries.range(applied + 1..).find(|(_, entry)| entry.term < term);
         match lacks {
             None => Ok(()),
             Some((index, entry)) => {
@@ -88,8 +87,8 @@ impl CommittedNeverLost {
         self.entries.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    pub(crate) fn told_by(&self, member: u64) -> u64 {
-        self.told.get(&member).copied().unwrap_or_default()
+    pub(crate) fn applied_by(&self, member: u64) -> u64 {
+        self.applied.get(&member).copied().unwrap_or_default()
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -101,38 +100,38 @@ impl CommittedNeverLost {
 mod tests {
     use super::*;
 
-    fn told(checker: &mut CommittedNeverLost, member: u64, index: u64, data: &'static str) -> Result<bool, String> {
-        let told = checker.told(member, index, &Bytes::from_static(data.as_bytes()));
-        told.map_err(|violation| violation.what)
+    fn applied(checker: &mut CommittedNeverLost, member: u64, index: u64, data: &'static str) -> Result<bool, String> {
+        let applied = checker.applied(member, index, &Bytes::from_static(data.as_bytes()));
+        applied.map_err(|violation| violation.what)
     }
 
     #[test]
     fn another_entry_in_the_same_place_is_seen() {
         let mut checker = CommittedNeverLost::default();
-        assert_eq!(told(&mut checker, 1, 2, "a"), Ok(true));
-        assert_eq!(told(&mut checker, 2, 2, "a"), Ok(false));
-        let seen = told(&mut checker, 3, 2, "b").unwrap_err();
+        assert_eq!(applied(&mut checker, 1, 2, "a"), Ok(true));
+        assert_eq!(applied(&mut checker, 2, 2, "a"), Ok(false));
+        let seen = applied(&mut checker, 3, 2, "b").unwrap_err();
         assert_eq!(seen, "member 3 tells another entry 2 than the others");
     }
 
     #[test]
     fn a_skipped_entry_is_seen() {
         let mut checker = CommittedNeverLost::default();
-        told(&mut checker, 1, 2, "a").unwrap();
-        told(&mut checker, 1, 3, "b").unwrap();
-        let seen = told(&mut checker, 2, 3, "b").unwrap_err();
+        applied(&mut checker, 1, 2, "a").unwrap();
+        applied(&mut checker, 1, 3, "b").unwrap();
+        let seen = applied(&mut checker, 2, 3, "b").unwrap_err();
         assert_eq!(seen, "member 2 tells entry 3 after entry 0 and skips entry 2");
         checker.continues(4, 2);
-        assert_eq!(told(&mut checker, 4, 3, "b"), Ok(false));
+        assert_eq!(applied(&mut checker, 4, 3, "b"), Ok(false));
     }
 
     #[test]
     fn a_leader_without_what_was_committed_is_seen() {
         let mut checker = CommittedNeverLost::default();
         checker.led(1, 2).unwrap();
-        told(&mut checker, 1, 2, "a").unwrap();
+        applied(&mut checker, 1, 2, "a").unwrap();
         assert!(checker.led(2, 3).is_err());
-        told(&mut checker, 2, 2, "a").unwrap();
+        applied(&mut checker, 2, 2, "a").unwrap();
         checker.led(2, 3).unwrap();
         checker.led(3, 2).unwrap();
     }

@@ -1,4 +1,4 @@
-//! After one and the same entry every member has the same configuration of the group.
+//! Raft membership checker: after the same log entry, all members have the same configuration.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use proffer_replication::Status;
 
 use super::Violation;
 
-/// Who is in the group.
+/// The members of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Configuration {
     pub(crate) voters: Vec<u64>,
@@ -42,7 +42,7 @@ pub(crate) struct ConfigurationsEqual {
 }
 
 impl ConfigurationsEqual {
-    /// The group begins with it.
+    /// Sets the initial configuration.
     pub(crate) fn begin(&mut self, index: u64, configuration: Configuration) {
         self.after.insert(index, configuration);
     }
@@ -56,7 +56,6 @@ impl ConfigurationsEqual {
         Err(Violation::new("configurations_equal", what))
     }
 
-    /// The newest one.
     pub(crate) fn latest(&self) -> &Configuration {
         self.after.values().next_back().expect("a group begins with one")
     }
@@ -65,12 +64,12 @@ impl ConfigurationsEqual {
         self.after.keys().next_back().copied().unwrap_or_default()
     }
 
-    /// Whether the member was in the group at any time.
+    /// Returns true if the member was ever in the group.
     pub(crate) fn ever_had(&self, member: u64) -> bool {
         self.after.values().any(|configuration| configuration.contains(member))
     }
 
-    /// How often it changed.
+    /// The number of configuration changes.
     pub(crate) fn count(&self) -> u64 {
         self.after.len() as u64 - 1
     }

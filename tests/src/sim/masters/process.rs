@@ -105,9 +105,6 @@ enum Own {
 
 impl Process {
     /// Starts with what is on the disk.
-    ///
-    /// # Errors
-    /// The master refuses to start.
     pub(crate) fn start(
         found: Found,
         config: Config,
@@ -224,9 +221,6 @@ impl Process {
     }
 
     /// Works until nothing is left to do but wait, as the driver does after every input.
-    ///
-    /// # Errors
-    /// The master must stop.
     pub(crate) fn settle(&mut self, clock: u64, outputs: &mut Vec<Output>) -> Result<(), String> {
         loop {
             while let Some(input) = self.inputs.pop_front() {

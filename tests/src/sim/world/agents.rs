@@ -7,7 +7,7 @@ use proffer_proto::v1::TaskInfo;
 use super::links::{LinkEnd, Phase};
 use super::*;
 use crate::sim::agent::{AgentAction, AgentInput};
-use crate::sim::brief::brief;
+use crate::sim::trace_text::brief;
 
 impl World {
     pub(super) fn agent_connect(&mut self, agent: usize) -> Step {

@@ -7,9 +7,9 @@ use proffer_proto::v1::task_status::Reason;
 
 use super::links::{LinkEnd, Phase};
 use super::*;
-use crate::sim::brief::brief_event;
 use crate::sim::framework::FrameworkAction;
 use crate::sim::nonsense;
+use crate::sim::trace_text::brief_event;
 
 impl World {
     pub(super) fn framework_connect(&mut self, framework: usize) {
@@ -131,7 +131,7 @@ impl World {
         }
         let key = (id, status.task_id.clone());
         let runs = self.agents.iter().any(|agent| agent.runs(&key));
-        self.no_task_lost.told(&key, status, runs)?;
+        self.no_task_lost.applied(&key, status, runs)?;
         self.updates.saw(&key, status)
     }
 

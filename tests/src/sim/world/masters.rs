@@ -4,11 +4,11 @@ use proffer_master_core::{Input, Timestamp};
 use proffer_replication::Settings;
 
 use super::*;
-use crate::sim::brief::brief_input;
 use crate::sim::checkers::{self, Configuration};
 use crate::sim::masters::disk::{Change as DiskChange, DiskFull};
 use crate::sim::masters::{Process, decode};
 use crate::sim::options::Planted;
+use crate::sim::trace_text::brief_input;
 
 /// How a master's process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,7 +187,7 @@ impl World {
             Output::Compact(snapshot) => self.machines[machine].disk.hand_over(DiskChange::Compact(snapshot)),
             Output::Committed { index, data } => {
                 self.trace.mix(&data);
-                if self.committed.told(member, index, &data)? {
+                if self.committed.applied(member, index, &data)? {
                     self.first_told(member, index, &data)?;
                 }
             }
@@ -220,7 +220,7 @@ impl World {
         let change = decode(index, data).map_err(|why| Violation::new("committed_never_lost", why))?;
         self.note(format_args!(
             "member {member} tells entry {index} {}",
-            crate::sim::brief::brief_change(&change)
+            crate::sim::trace_text::brief_change(&change)
         ));
         self.durable.committed(&change);
         self.grants.committed(index, &change);

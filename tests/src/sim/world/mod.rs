@@ -50,14 +50,11 @@ use readers::Reader;
 /// Virtual time begins here, so that timestamps look like those of a real clock.
 const START: u64 = 1_700_000_000_000;
 /// Whether everything is done is looked at after so many events.
-const LOOK_EVERY: u64 = 64;
+const POLL_INTERVAL: u64 = 64;
 
 type Step = Result<(), Violation>;
 
 /// Runs one seed to its end.
-///
-/// # Errors
-/// A checker saw something that must not be.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<SimFailure>> {
     let mut world = World::new(seed, options.clone());
     // A panic of what is simulated ends a master in reality, and the run here.
@@ -157,7 +154,7 @@ impl World {
             self.now = at;
             self.report.events += 1;
             self.handle(event)?;
-            if self.healed && self.report.events.is_multiple_of(LOOK_EVERY) && self.settled().is_ok() {
+            if self.healed && self.report.events.is_multiple_of(POLL_INTERVAL) && self.settled().is_ok() {
                 return self.finish();
             }
         }

@@ -21,7 +21,7 @@ fn newcomer(cluster: &mut Cluster, name: &str, token: &str) -> anyhow::Result<Lo
         program: built("proffer-under-test")?,
         args: vec![
             "master".to_owned(),
-            format!("--listen={}", proffer_tests::cluster::kept_address()?),
+            format!("--listen={}", proffer_tests::cluster::reserved_address()?),
             format!("--work-dir={}", directory.join("work").display()),
             format!("--join={masters}"),
         ],

@@ -9,7 +9,7 @@ use proffer_identity::Authority;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::Framework;
 use proffer_tests::cluster::built;
-use proffer_tests::front::Front;
+use proffer_tests::front::ProxiedCluster;
 use proffer_tests::{Cluster, DEADLINE, TestFramework, credential, require_isolation};
 use tokio::io::AsyncWriteExt as _;
 
@@ -136,7 +136,7 @@ async fn pages(master: &str) -> anyhow::Result<Vec<(String, String)>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Result<()> {
     require_isolation!();
-    let mut front = Front::start(
+    let mut front = ProxiedCluster::start(
         Cluster::builder("service-secret").as_administrator().start().await?,
         &["--role=web"],
     )

@@ -10,7 +10,7 @@ use proffer_master_core::LEVEL;
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_tests::cluster::{AS_RELEASED, upgrade};
-use proffer_tests::front::{Front, web};
+use proffer_tests::front::{ProxiedCluster, web};
 use proffer_tests::http::request;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use tokio::task::JoinHandle;
@@ -71,7 +71,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
         .as_administrator()
         .masters(3)
         .released();
-    let mut front = Front::start(builder.start().await?, &[]).await?;
+    let mut front = ProxiedCluster::start(builder.start().await?, &[]).await?;
     let mut spec = web("web", 2)?;
     // The older scheduler does not know the field.
     spec.update.min_ready_seconds = None;

@@ -20,7 +20,7 @@ pub(super) const PLACES: &[Place] = &[MEMBER_NAMED, BEGIN_BEFORE_LOG, BEGIN_BEFO
 async fn a_group_forms_though_every_master_ends_at_every_step() -> anyhow::Result<()> {
     let directory = format!("/var/tmp/proffer-test-{}-faults-formation", std::process::id());
     let directory = Path::new(&directory);
-    let addresses = (0..3).map(|_| proffer_tests::cluster::kept_address());
+    let addresses = (0..3).map(|_| proffer_tests::cluster::reserved_address());
     let addresses = addresses.collect::<anyhow::Result<Vec<_>>>()?;
     let spec = |index: usize| ProcessSpec {
         name: format!("master-{index}"),

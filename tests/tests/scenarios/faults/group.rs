@@ -42,7 +42,7 @@ async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Re
     let mut newcomers = Vec::new();
     for (place, name) in [(JOIN_RECORDED, "newcomer"), (JOIN_BEFORE_ANSWER, "another")] {
         let leader = group.armed_leader(&mut cluster, place, &[]).await?;
-        newcomers.push(cluster.newcomer(name, &join).await?);
+        newcomers.push(cluster.start_extra_master(name, &join).await?);
         ended(&mut cluster, leader, place).await?;
         let address = newcomers.last().expect("it is there").1.clone();
         group

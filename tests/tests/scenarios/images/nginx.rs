@@ -5,7 +5,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use proffer_tests::credential::environment;
 use proffer_tests::hosts::{Hosts, can_have_hosts};
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, cluster};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
@@ -37,7 +37,7 @@ fn the_documented_examples_work() -> anyhow::Result<()> {
     if !can_have_hosts() || !has(&["nginx"]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     workshop.tool("sh", &["-ec", LAYER])?;
     workshop.image_with("nginx", &["nginx.tar"], &CONFIGURATION)?;
     std::fs::create_dir(workshop.path("images"))?;
@@ -56,7 +56,7 @@ fn the_documented_examples_work() -> anyhow::Result<()> {
     ended.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))
 }
 
-async fn run_examples(workshop: &Workshop) -> anyhow::Result<()> {
+async fn run_examples(workshop: &ImageRegistry) -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("image_nginx")
         .agent_arg(format!("--image-dir={}", workshop.path("images").display()))
         .agent_arg(format!("--cni-config-dir={}", workshop.path("no-networks").display()))

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use proffer_proto::v1::TaskState;
 use proffer_sdk::Task;
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{grace, proffer, until};
@@ -18,7 +18,7 @@ async fn only_the_main_process_gets_the_stop_signal() -> anyhow::Result<()> {
     if !has(&["podman", "runc", "tini-static"]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     workshop.tool(
         "sh",
         &[

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::ensure;
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, require_isolation};
 use serde_json::json;
 
@@ -28,7 +28,7 @@ async fn files_and_volumes_are_usable_after_su_and_closed_to_the_host() -> anyho
     if !has(&["podman", "runc"]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     workshop.tool(
         "sh",
         &[

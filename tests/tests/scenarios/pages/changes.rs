@@ -5,7 +5,7 @@ use proffer_pages::links;
 use proffer_pages::model::AgentState;
 use proffer_pages::sample::{healthy, troubled};
 use proffer_proto::v1::TaskState;
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use serde_json::json;
 
 use super::browser::{Browser, require_browser};
@@ -16,7 +16,7 @@ const LIVE: &str = "return document.querySelector('#fresh').textContent === 'Liv
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(20, 20)).await?;
+    let served = SyntheticSite::serve(healthy(20, 20)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/tasks?sort=task", served.address)).await?;
     browser.until(LIVE).await?;
@@ -57,7 +57,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(700, 700)).await?;
+    let served = SyntheticSite::serve(healthy(700, 700)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until(LIVE).await?;
@@ -89,7 +89,7 @@ async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Result<()> {
     require_browser!();
-    let mut served = MadeUp::serve(troubled(400, 4000)).await?;
+    let mut served = SyntheticSite::serve(troubled(400, 4000)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until(LIVE).await?;
@@ -111,7 +111,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(6, 10);
     let address = links::agent(&model.agents[0].id);
-    let mut served = MadeUp::serve(model).await?;
+    let mut served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}{address}", served.address)).await?;
     browser.until(LIVE).await?;
@@ -153,7 +153,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seven_tabs_are_open_and_hidden_ones_hold_no_connection() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(6, 10)).await?;
+    let served = SyntheticSite::serve(healthy(6, 10)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until(LIVE).await?;

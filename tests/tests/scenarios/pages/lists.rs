@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use proffer_pages::links;
 use proffer_pages::sample::{healthy, troubled};
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use serde_json::json;
 
 use super::browser::{Browser, ENTER, require_browser};
@@ -28,7 +28,7 @@ async fn follow(browser: &Browser, selector: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_column_sorts_both_ways_and_the_order_survives_a_reload() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(troubled(40, 90)).await?;
+    let served = SyntheticSite::serve(troubled(40, 90)).await?;
     let browser = Browser::start().await?;
     for list in ["agents", "tasks"] {
         browser.open(&format!("{}/ui/{list}", served.address)).await?;
@@ -62,7 +62,7 @@ async fn filters_go_together_and_the_empty_list_leads_back() -> anyhow::Result<(
     require_browser!();
     let model = healthy(60, 60);
     let agent = model.agents[7].clone();
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     let zone = format!("{}/ui/agents?zone={}", served.address, agent.zone());
     browser.open(&zone).await?;
@@ -98,7 +98,7 @@ async fn no_task_of_100_000_is_shown_twice_or_missed_while_others_come_and_go() 
     for (number, task) in model.tasks.iter_mut().enumerate() {
         task.id = format!("t{number:06}");
     }
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/tasks?sort=task", served.address)).await?;
     let shows = async |first: usize| {
@@ -137,7 +137,7 @@ async fn parts_of_names_and_ids_lead_to_what_they_fit() -> anyhow::Result<()> {
     model.agents[7].id += "-and-more";
     let (agent, task) = (model.agents[7].clone(), model.tasks[77].clone());
     let beginning = agent.id.strip_suffix("more").context("it was just added")?;
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     let leads_to = async |page: &str| {
         browser

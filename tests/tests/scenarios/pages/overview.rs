@@ -4,7 +4,7 @@ use anyhow::ensure;
 use proffer_pages::findings::findings;
 use proffer_pages::model::AgentState;
 use proffer_pages::sample::{NOW, full, healthy, troubled, with_every_finding};
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use serde_json::json;
 
 use super::browser::{Browser, require_browser};
@@ -12,7 +12,7 @@ use super::browser::{Browser, require_browser};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(40, 400)).await?;
+    let served = SyntheticSite::serve(healthy(40, 400)).await?;
     let overview = format!("{}/ui/", served.address);
     let browser = Browser::start().await?;
     let says = |text: &str| {
@@ -58,7 +58,7 @@ async fn the_map_has_the_numbers_of_the_table_and_its_tiles_open_their_agents() 
     require_browser!();
     let model = troubled(10_000, 20_000);
     let silent = model.agents_that(AgentState::NoAnswer);
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.click_text(&format!("{silent} do not answer")).await?;

@@ -14,7 +14,7 @@ use crate::{shell, until};
 async fn pages_change_and_take_actions_behind_nginx() -> anyhow::Result<()> {
     require_browser!();
     require_isolation!();
-    if !Proxy::Nginx.is_here() {
+    if !Proxy::Nginx.is_installed() {
         return Ok(());
     }
     let mut cluster = Cluster::builder("pages-proxy").start().await?;

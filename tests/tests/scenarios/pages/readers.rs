@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use proffer_pages::links;
 use proffer_pages::sample::{healthy, troubled};
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use serde_json::json;
 
 use super::browser::{Browser, ENTER, LEFT, RIGHT, require_browser};
@@ -23,7 +23,7 @@ async fn pages_have_the_same_content_without_scripts() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(40, 400);
     let addresses = addresses(&model);
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     for (name, address) in addresses {
         let address = format!("{}{address}", served.address);
@@ -43,7 +43,7 @@ async fn arrows_lead_over_the_map_and_keys_can_be_turned_off() -> anyhow::Result
     require_browser!();
     let model = healthy(60, 60);
     let ids: Vec<String> = model.agents.iter().map(|agent| links::agent(&agent.id)).collect();
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until("return document.querySelector('#fresh i')").await?;
@@ -86,7 +86,7 @@ async fn pages_can_be_magnified_and_have_other_colours() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(40, 400);
     let addresses = addresses(&model);
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     // A window of 1,280 pixels at 400 %.
     browser.window(320, false).await?;

@@ -5,7 +5,7 @@ use proffer_pages::deeds::{Act, Deed};
 use proffer_pages::links;
 use proffer_pages::sample::{healthy, troubled};
 use proffer_pages::{Model, text};
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use serde_json::json;
 
 use super::axe;
@@ -50,7 +50,7 @@ async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
     require_browser!();
     let model = troubled(400, 4000);
     let addresses = addresses(&model);
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     let mut problems = Vec::new();
     for (width, is_dark) in [(1440, false), (1440, true), (390, false), (390, true)] {
@@ -82,7 +82,7 @@ async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_agents_are_drawn_at_once() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(troubled(10_000, 20_000)).await?;
+    let served = SyntheticSite::serve(troubled(10_000, 20_000)).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     let paint = "return Math.round(performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0)";
@@ -104,7 +104,7 @@ async fn ten_thousand_agents_are_drawn_at_once() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_are_sorted_filtered_and_read_on_without_scripts() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(400, 4000)).await?;
+    let served = SyntheticSite::serve(healthy(400, 4000)).await?;
     let browser = Browser::start().await?;
     browser.scripts(false).await?;
     browser.open(&format!("{}/ui/agents", served.address)).await?;
@@ -129,7 +129,7 @@ async fn keys_and_the_search_lead_everywhere() -> anyhow::Result<()> {
     require_browser!();
     let model = healthy(400, 4000);
     let agent = model.agents[7].clone();
-    let served = MadeUp::serve(model).await?;
+    let served = SyntheticSite::serve(model).await?;
     let browser = Browser::start().await?;
     browser.open(&format!("{}/ui/", served.address)).await?;
     browser.until("return document.querySelector('#fresh i')").await?;

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use proffer_pages::links;
 use proffer_pages::sample::{healthy, named};
 use proffer_proto::v1::TaskState;
-use proffer_tests::pages::MadeUp;
+use proffer_tests::pages::SyntheticSite;
 use proffer_tests::{Cluster, require_isolation};
 
 use super::browser::{Browser, require_browser};
@@ -19,7 +19,7 @@ const IS_SHOWN: &str = "return document.querySelector('main').textContent.includ
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_stay_text_in_pages_and_in_their_streams() -> anyhow::Result<()> {
     require_browser!();
-    let served = MadeUp::serve(healthy(6, 40)).await?;
+    let served = SyntheticSite::serve(healthy(6, 40)).await?;
     let browser = Browser::start().await?;
     browser.window(1440, false).await?;
     let mut too_wide = Vec::new();

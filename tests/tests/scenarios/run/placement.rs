@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use proffer::local::AgentOptions;
-use proffer_tests::images::{Workshop, has};
+use proffer_tests::images::{ImageRegistry, has};
 use proffer_tests::{Cluster, require_isolation};
 
 use super::Running;
@@ -70,7 +70,7 @@ async fn arguments_go_to_the_entry_point_of_an_image() -> anyhow::Result<()> {
     if !has(&[]) {
         return Ok(());
     }
-    let workshop = Workshop::open()?;
+    let workshop = ImageRegistry::open()?;
     let entry = [
         "--config.entrypoint=echo",
         "--config.entrypoint=entry",

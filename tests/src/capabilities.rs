@@ -1,6 +1,6 @@
-//! What this host can do, so that tests say why they are skipped.
+//! Host capability checks, so that a skipped test reports its reason.
 
-/// True where containers can be isolated; prints `skipped: <reason>` where not.
+/// Returns true if containers can be isolated. Otherwise prints `skipped: <reason>`.
 pub fn can_isolate() -> bool {
     let missing = proffer::preflight::check();
     if missing.is_empty() {
@@ -10,11 +10,11 @@ pub fn can_isolate() -> bool {
     false
 }
 
-/// Prints a reason and skips the rest of the test where containers cannot be isolated.
+/// Skips the rest of the test, with a reason, if containers cannot be isolated.
 #[macro_export]
 macro_rules! require_isolation {
     () => {
-        if !$crate::host::can_isolate() {
+        if !$crate::capabilities::can_isolate() {
             return Ok(());
         }
     };

@@ -1,8 +1,8 @@
-//! Work directories of released masters, recorded so that every later version is shown to open them.
+//! Registry fixtures: recorded work directories of released masters, which every later version must open.
 //!
-//! `tests/fixtures/registry-level-N` holds one of the last release whose registry had the level N: what the master left
-//! when it was killed, in `work/`, and what it knew, in `expected.json`. Files are kept without the zeros at their end
-//! (the log is preallocated); `sizes.json` has their true sizes. `proffer-record` makes one.
+//! `tests/fixtures/registry-level-N` comes from the last release with registry level N. `work/` has the files of the
+//! killed master, and `expected.json` its state. The log is preallocated, so files are stored without trailing zeros,
+//! and `sizes.json` has their real sizes. `proffer-record` creates a fixture.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -31,18 +31,18 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::until;
 
-/// Long enough that no test ever meets the deadline.
+/// A failover timeout that never expires in a test.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-/// So short that every later test comes after it, and long enough to kill the master before.
+/// A failover timeout that has expired in every later test, but not before the recorded master is killed.
 const SHORT: Duration = Duration::from_secs(30);
 
-/// The namespace of the frameworks' state that is recorded.
+/// The recorded namespace of the framework state store.
 pub const NAMESPACE: &str = "recorded";
 
 /// The name of the secret that is recorded.
 pub const SECRET: &str = "recorded/password";
 
-/// What the recorded principal may do.
+/// The permissions of the recorded principal.
 pub fn grants() -> Grants {
     Grants {
         rights: vec![Grant {
@@ -54,27 +54,25 @@ pub fn grants() -> Grants {
     }
 }
 
-/// What the recorded master knew.
+/// The state that a fixture must contain.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Expected {
     /// The version of the master.
     pub version: String,
-    /// The cluster's name.
     pub cluster: String,
-    /// The frameworks.
     pub frameworks: Vec<RecordedFramework>,
-    /// The agents.
     pub agents: Vec<RecordedAgent>,
-    /// From level 2 on: what is in the namespace `recorded` of the frameworks' state.
+    /// Since level 2: the entries in the namespace `recorded` of the framework state store.
     #[serde(default)]
     pub state: BTreeMap<String, String>,
-    /// From level 2 on: the machines whose maintenance is planned, by host name.
+    /// Since level 2: the host names with scheduled maintenance.
     #[serde(default)]
     pub scheduled: Vec<String>,
-    /// From level 3 on: the roles of which operators have set something.
+    /// Since level 3: the roles that an operator has configured.
     #[serde(default)]
     pub roles: Vec<RecordedRole>,
-    /// From level 4 on: the token of the principal `recorded`. The cluster is closed then, and has the secret [`SECRET`].
+    /// Since level 4: the token of the principal `recorded`. The cluster then requires authentication, and has the
+    /// secret [`SECRET`].
     #[serde(default)]
     pub token: Option<String>,
 }
@@ -82,66 +80,55 @@ pub struct Expected {
 /// A role of the recorded registry.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedRole {
-    /// Its name.
     pub name: String,
-    /// Its weight.
     pub weight: f64,
-    /// How many CPUs its quota limits it to.
+    /// Its CPU quota limit.
     pub cpus_max: f64,
-    /// How many CPUs are reserved for it, at the agent `steady`.
+    /// The CPUs reserved for it on the agent `steady`.
     pub cpus_reserved: f64,
 }
 
 /// A framework of the recorded registry.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedFramework {
-    /// Its name, which says what it is there for.
+    /// The name describes its purpose in the fixture.
     pub name: String,
-    /// Its id.
     pub id: String,
-    /// Where it stood.
     pub state: FrameworkState,
 }
 
-/// Where a recorded framework stood.
+/// The state of a recorded framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FrameworkState {
     /// Subscribed until the master was killed.
     Connected,
-    /// Its stream had ended; its failover deadline, in milliseconds since 1970, is between these.
-    Away {
-        /// Not before.
-        from_ms: i64,
-        /// Not after.
-        until_ms: i64,
-    },
-    /// Removed: its id is never given again, and it cannot come back.
+    /// Disconnected. Its failover deadline lies between these Unix times.
+    Away { from_ms: i64, until_ms: i64 },
+    /// Removed. Its id is never reused, and it cannot resubscribe.
     Completed,
 }
 
 /// An agent of the recorded registry.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecordedAgent {
-    /// Its host name, which says what it is there for.
+    /// The host name describes its purpose in the fixture.
     pub hostname: String,
-    /// Its id.
     pub id: String,
-    /// Where it stood.
     pub state: AgentState,
 }
 
-/// Where a recorded agent stood.
+/// The state of a recorded agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentState {
-    /// Attached until the master was killed.
+    /// Connected until the master was killed.
     Admitted,
-    /// Marked unreachable; it may come back.
+    /// Marked unreachable; it may re-register.
     Unreachable,
-    /// Marked gone; it may not.
+    /// Marked gone; it may not re-register.
     Gone,
-    /// From level 2 on: attached until the master was killed, and not to be offered.
+    /// Since level 2: connected, but excluded from offers.
     Deactivated,
 }
 
@@ -149,25 +136,18 @@ pub enum AgentState {
 #[derive(Debug)]
 pub struct Fixture {
     directory: PathBuf,
-    /// What the master knew.
     pub expected: Expected,
 }
 
 impl Fixture {
-    /// The one of that level.
-    ///
-    /// # Errors
-    /// It is not there or cannot be read.
+    /// Loads the fixture of a registry level.
     pub fn of_level(level: u32) -> anyhow::Result<Self> {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/registry-level-{level}"));
         let expected = read_json(&directory.join("expected.json"))?;
         Ok(Fixture { directory, expected })
     }
 
-    /// Makes the work directory as it was.
-    ///
-    /// # Errors
-    /// The file system failed.
+    /// Restores the work directory.
     pub fn restore(&self, into: &Path) -> anyhow::Result<()> {
         let sizes: BTreeMap<PathBuf, u64> = read_json(&self.directory.join("sizes.json"))?;
         for (name, size) in sizes {
@@ -180,10 +160,7 @@ impl Fixture {
     }
 }
 
-/// Runs a master of a release, lets agents and frameworks come and go, kills it, and keeps what it leaves.
-///
-/// # Errors
-/// The master does not do what is asked of it, or `into` exists.
+/// Records a fixture: runs a released master, populates its registry, kills it, and copies its files.
 pub async fn record(program: &Path, into: &Path) -> anyhow::Result<()> {
     ensure!(!into.exists(), "{} exists", into.display());
     let directory = tempfile::Builder::new()
@@ -195,7 +172,7 @@ pub async fn record(program: &Path, into: &Path) -> anyhow::Result<()> {
         [
             "--listen=127.0.0.1:0",
             "--cluster=recorded",
-            // The registry is in a snapshot and in the log after it.
+            // Part of the registry is then in a snapshot, and the rest in the log.
             "--snapshot-entries=3",
             "--agent-ping-interval=100ms",
             "--agent-ping-misses=2",
@@ -220,7 +197,7 @@ pub async fn record(program: &Path, into: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Agents and frameworks in every state that the registry has for them; what is returned keeps streams open.
+/// Creates agents and frameworks in every registry state. The returned guard keeps their streams open.
 async fn populate(address: &str) -> anyhow::Result<(Expected, impl Sized)> {
     let masters: Masters = address.parse()?;
     let mut operator = OperatorClient::new(masters.clone());
@@ -372,26 +349,25 @@ fn schedule(machines: &[String]) -> Schedule {
     }
 }
 
-/// An agent that registered and answers pings until it is dropped.
+/// A registered mock agent that answers pings until it is dropped.
 #[derive(Debug)]
-pub struct Attached {
-    /// Its id.
+pub struct MockAgent {
     pub id: AgentId,
     answering: JoinHandle<()>,
 }
 
-impl Drop for Attached {
+impl Drop for MockAgent {
     fn drop(&mut self) {
         self.answering.abort();
     }
 }
 
-/// Why an agent could not register.
+/// The master's rejection of an agent's registration.
 #[derive(Debug, thiserror::Error)]
 #[error("the master rejects the agent: {}", .0.message)]
 pub struct AgentRejected(pub Rejected);
 
-/// An agent of that name, which was there before if it has an id.
+/// Describes an agent. With an id, it re-registers.
 pub fn agent_info(hostname: &str, id: Option<&str>) -> AgentInfo {
     let resources = Resources::parse("cpus:2;mem:1024").map(|resources| resources.to_wire());
     AgentInfo {
@@ -405,17 +381,14 @@ pub fn agent_info(hostname: &str, id: Option<&str>) -> AgentInfo {
 }
 
 /// Registers an agent.
-///
-/// # Errors
-/// [`AgentRejected`], or the master does not answer.
-pub async fn attach(address: &str, info: AgentInfo) -> anyhow::Result<Attached> {
+pub async fn attach(address: &str, info: AgentInfo) -> anyhow::Result<MockAgent> {
     let line = crate::credential::connect_as_administrator(address).await?;
     let (outbound, sending) = mpsc::channel(16);
     let register = Register {
         protocol: 1,
         agent: info,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        // Without it nothing is reserved there.
+        // The master reserves nothing on an agent without this capability.
         capabilities: vec![agent_info::Capability {
             r#type: Some(agent_info::capability::Type::AgentOperationFeedback.into()),
         }],
@@ -444,7 +417,7 @@ pub async fn attach(address: &str, info: AgentInfo) -> anyhow::Result<Attached> 
             }
         }
     });
-    Ok(Attached { id, answering })
+    Ok(MockAgent { id, answering })
 }
 
 async fn subscribe(
@@ -462,7 +435,7 @@ fn message(body: agent_message::Body) -> AgentMessage {
     AgentMessage { body: Some(body) }
 }
 
-/// Copies what is in `work`, without the zeros at the ends of files.
+/// Copies the files of `work` without their trailing zeros.
 fn keep(work: &Path, below: &Path, into: &Path, sizes: &mut BTreeMap<PathBuf, u64>) -> anyhow::Result<()> {
     fs::create_dir_all(into.join(below))?;
     for entry in fs::read_dir(work.join(below))? {

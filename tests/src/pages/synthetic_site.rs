@@ -1,4 +1,4 @@
-//! Serves the pages of a made-up cluster, without masters. It may change while pages are open.
+//! Serves the web pages of a synthetic cluster, without masters. Tests can change the cluster while pages are open.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,23 +13,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A server; it ends with this.
+/// The server. Dropping it stops it.
 #[derive(Debug)]
-pub struct MadeUp {
-    /// Where it is, with `http://`.
+pub struct SyntheticSite {
+    /// The base URL.
     pub address: String,
     told: watch::Sender<Arc<Model>>,
     streams: Arc<AtomicUsize>,
     serving: Option<tokio::task::JoinHandle<()>>,
 }
 
-impl Drop for MadeUp {
+impl Drop for SyntheticSite {
     fn drop(&mut self) {
         self.stop();
     }
 }
 
-/// An open stream.
+/// Counts an open event stream.
 struct Open(Arc<AtomicUsize>);
 
 impl Open {
@@ -45,11 +45,8 @@ impl Drop for Open {
     }
 }
 
-impl MadeUp {
+impl SyntheticSite {
     /// Serves the pages of this cluster.
-    ///
-    /// # Errors
-    /// It cannot listen.
     pub async fn serve(model: Model) -> anyhow::Result<Self> {
         let (told, _) = watch::channel(Arc::new(model));
         let mut served = Self {
@@ -62,10 +59,7 @@ impl MadeUp {
         Ok(served)
     }
 
-    /// Listens, after [`stop`](Self::stop) at the same address again.
-    ///
-    /// # Errors
-    /// It cannot listen.
+    /// Starts listening. After [`stop`](Self::stop), it reuses the address.
     pub async fn start(&mut self) -> anyhow::Result<()> {
         let address = self.address.trim_start_matches("http://");
         let listener = TcpListener::bind(address).await?;
@@ -82,19 +76,19 @@ impl MadeUp {
         Ok(())
     }
 
-    /// Ends with all its connections.
+    /// Stops the server and closes its connections.
     pub fn stop(&mut self) {
         if let Some(serving) = self.serving.take() {
             serving.abort();
         }
     }
 
-    /// Changes the cluster. Open pages hear of it.
+    /// Changes the cluster, and updates open pages.
     pub fn change(&self, change: impl FnOnce(&mut Model)) {
         self.told.send_modify(|told| change(Arc::make_mut(told)));
     }
 
-    /// How many pages are kept up to date.
+    /// The number of open event streams.
     pub fn streams(&self) -> usize {
         self.streams.load(Ordering::Relaxed)
     }
@@ -156,7 +150,7 @@ async fn answer(
     stream.shutdown().await
 }
 
-/// Sends the parts of a page that have changed, until its reader leaves.
+/// Streams the changed fragments of a page until the client disconnects.
 async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Arc<Model>>, address: &str) -> std::io::Result<()> {
     stream
         .write_all(b"HTTP/1.1 200 x\r\nContent-Type: text/event-stream\r\nConnection: close\r\n\r\n")
@@ -164,7 +158,7 @@ async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Arc<Model>>,
     let mut sent = Sent::default();
     loop {
         let mut events = String::new();
-        // The page of a file hears of the file alone.
+        // A file page gets updates of the file only.
         if let Reply::Page(_, html) = page(&told.borrow_and_update(), address)
             && !address.contains("/files/")
         {
@@ -175,7 +169,7 @@ async fn keep_up(stream: &mut TcpStream, told: &mut watch::Receiver<Arc<Model>>,
         let mut byte = [0];
         tokio::select! {
             changed = told.changed() => if changed.is_err() { return Ok(()) },
-            // Browsers say nothing more, but leave.
+            // A browser sends nothing more, so a read means that it has disconnected.
             _ = stream.read(&mut byte) => return Ok(()),
             () = tokio::time::sleep(std::time::Duration::from_secs(1)) => {}
         }

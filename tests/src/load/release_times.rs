@@ -1,33 +1,31 @@
-//! When what tasks held became free, until it is offered again: how long an offer takes.
+//! Release times of task resources, for measuring offer latency.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-/// Of every agent, in order: when each task that has ended set its share free. All tasks are of one size.
+/// For each agent, the times at which tasks released their resources, in order. All tasks have the same size.
 #[derive(Debug, Default)]
-pub struct Freed {
+pub struct ReleaseTimes {
     agents: Vec<Mutex<VecDeque<Instant>>>,
 }
 
-impl Freed {
-    /// Of so many agents.
+impl ReleaseTimes {
     pub fn of(agents: usize) -> Self {
-        Freed {
+        ReleaseTimes {
             agents: (0..agents).map(|_| Mutex::default()).collect(),
         }
     }
 
-    /// The agent is about to say that a task has ended.
+    /// Records a release, just before the agent reports the terminal update.
     pub(super) fn put(&self, agent: usize, at: Instant) {
         if let Some(shares) = self.agents.get(agent) {
             shares.lock().unwrap_or_else(PoisonError::into_inner).push_back(at);
         }
     }
 
-    /// So many shares of an agent came in an offer: since when they were free, oldest first. What was free from the
-    /// beginning is not listed.
+    /// Takes the release times of `count` offered task slots, oldest first. Slots that were never used have none.
     pub(super) fn take(&self, agent: usize, count: usize) -> Vec<Instant> {
         let Some(shares) = self.agents.get(agent) else {
             return Vec::new();
@@ -38,12 +36,12 @@ impl Freed {
     }
 }
 
-/// What the agent with a number calls itself.
+/// The host name of the agent with this number.
 pub(super) fn hostname(agent: usize) -> String {
     format!("simulated-{agent}")
 }
 
-/// The number of the agent that calls itself so.
+/// The inverse of [`hostname`].
 pub(super) fn number(hostname: &str) -> Option<usize> {
     hostname.strip_prefix("simulated-")?.parse().ok()
 }
@@ -54,7 +52,7 @@ mod tests {
 
     #[tokio::test]
     async fn shares_are_offered_in_the_order_in_which_they_became_free() {
-        let freed = Freed::of(2);
+        let freed = ReleaseTimes::of(2);
         let (early, late) = (Instant::now(), Instant::now() + std::time::Duration::from_secs(1));
         freed.put(1, early);
         freed.put(1, late);

@@ -1,4 +1,4 @@
-//! A cluster with the services' scheduler, and real proxies before the services, which `proffer service render` keeps up to date.
+//! A test cluster with the services scheduler and real reverse proxies, configured by `proffer service render`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,26 +17,24 @@ use crate::http::ask;
 use crate::{Cluster, DEADLINE};
 
 /// How often it is looked whether a condition holds.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A cluster with the services' scheduler, and proxies.
+/// A cluster with the services scheduler and reverse proxies.
 #[derive(Debug)]
-pub struct Front {
+pub struct ProxiedCluster {
     /// Present until it is stopped.
     cluster: Option<Cluster>,
     services: LocalProcess,
     control: String,
     directory: PathBuf,
-    /// The proxies, each before what keeps its configuration.
+    /// Each proxy, followed by the process that renders its configuration.
     processes: Vec<LocalProcess>,
 }
 
-/// Which proxy.
+/// A supported reverse proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proxy {
-    /// nginx.
     Nginx,
-    /// HAProxy.
     Haproxy,
 }
 
@@ -48,8 +46,8 @@ impl Proxy {
         }
     }
 
-    /// Whether it is there; prints `skipped: <reason>` where not.
-    pub fn is_here(self) -> bool {
+    /// Returns true if the proxy is installed. Otherwise prints `skipped: <reason>`.
+    pub fn is_installed(self) -> bool {
         let here = Command::new(self.name()).arg("-v").output().is_ok();
         if !here {
             proffer_skip::skip!("no {} here", self.name());
@@ -57,7 +55,7 @@ impl Proxy {
         here
     }
 
-    /// The line of the shell that runs it, and those that check its configuration and tell it of another.
+    /// The shell commands that run the proxy, check its configuration, and reload it.
     fn lines(self, directory: &Path) -> (String, String, String) {
         let at = directory.display();
         let signal = |signal: &str| format!("test ! -s {at}/pid || kill -{signal} $(cat {at}/pid)");
@@ -76,10 +74,7 @@ impl Proxy {
     }
 }
 
-/// A web service whose instances say when they are ready, and drain before they end.
-///
-/// # Errors
-/// The program was not built.
+/// A web service whose instances report readiness and drain before they exit.
 pub fn web(id: &str, instances: u32) -> anyhow::Result<ServiceSpec> {
     let mut spec = ServiceSpec::command(id, String::new());
     let program = built("proffer-under-test")?.display().to_string();
@@ -97,11 +92,8 @@ pub fn web(id: &str, instances: u32) -> anyhow::Result<ServiceSpec> {
     Ok(spec)
 }
 
-impl Front {
+impl ProxiedCluster {
     /// Starts a cluster with the scheduler.
-    ///
-    /// # Errors
-    /// Something did not come up.
     pub async fn start(mut cluster: Cluster, more: &[&str]) -> anyhow::Result<Self> {
         let directory = cluster.local().directory().to_owned();
         let master = cluster.local().master_address().to_owned();
@@ -123,18 +115,11 @@ impl Front {
         })
     }
 
-    /// The cluster.
-    ///
-    /// # Panics
-    /// After [`Front::stop`].
     pub fn cluster(&mut self) -> &mut Cluster {
         self.cluster.as_mut().expect("the cluster runs")
     }
 
-    /// Kills the scheduler as `kill -9` does, and starts it again.
-    ///
-    /// # Errors
-    /// It does not come up.
+    /// Kills the scheduler with SIGKILL and restarts it.
     pub async fn restart_scheduler(&mut self) -> anyhow::Result<()> {
         self.services.kill();
         self.services.restart()?;
@@ -142,10 +127,7 @@ impl Front {
         Ok(())
     }
 
-    /// Ends the scheduler, and starts this version in its place, with a token.
-    ///
-    /// # Errors
-    /// It does not come up.
+    /// Stops the scheduler and starts this build instead, with a token.
     pub async fn upgrade_scheduler(&mut self, token: &str) -> anyhow::Result<()> {
         let variable = (proffer_sdk::CREDENTIAL_VARIABLE.to_owned(), token.to_owned());
         self.services.spec_mut().environment.push(variable);
@@ -153,10 +135,7 @@ impl Front {
         Ok(())
     }
 
-    /// Starts one more scheduler, which stands by.
-    ///
-    /// # Errors
-    /// It does not come up.
+    /// Starts a standby scheduler.
     pub async fn standby(&mut self, more: &[&str]) -> anyhow::Result<()> {
         let mut spec = self.services.spec().clone();
         spec.name = "standby".to_owned();
@@ -169,7 +148,7 @@ impl Front {
         Ok(())
     }
 
-    /// Asks the active scheduler.
+    /// Sends a request to the active scheduler.
     async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, Value)> {
         let masters = self.cluster.as_ref().context("the cluster runs")?.addresses();
         let (status, answer) = ask(&masters, &self.control, method, path, body).await?;
@@ -179,10 +158,7 @@ impl Front {
         }
     }
 
-    /// Makes or changes a service.
-    ///
-    /// # Errors
-    /// It is not accepted.
+    /// Creates or updates a service.
     pub async fn put(&self, spec: &ServiceSpec) -> anyhow::Result<()> {
         let path = format!("/v1/services/{}", spec.id);
         let (status, answer) = self.ask("PUT", &path, &serde_json::to_string(spec)?).await?;
@@ -191,9 +167,6 @@ impl Front {
     }
 
     /// Waits until all instances of a service have its version and are ready.
-    ///
-    /// # Errors
-    /// They do not become so in time, or the update failed.
     pub async fn updated(&self, id: &str) -> anyhow::Result<Value> {
         let began = Instant::now();
         loop {
@@ -208,14 +181,11 @@ impl Front {
                 "the update is paused: {service}"
             );
             ensure!(began.elapsed() < DEADLINE, "not updated in time: {service}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Starts a proxy with what keeps its configuration; returns the address at which all services share a listener.
-    ///
-    /// # Errors
-    /// It does not come up.
+    /// Starts a proxy and its configuration renderer. Returns the address of the listener that all services share.
     pub async fn proxy(&mut self, proxy: Proxy) -> anyhow::Result<String> {
         let directory = self.directory.join(proxy.name());
         std::fs::create_dir_all(&directory)?;
@@ -255,7 +225,7 @@ impl Front {
         let process = LocalProcess::start(ProcessSpec {
             name: name.to_owned(),
             program: "/bin/sh".into(),
-            // What follows are parameters of the shell, which no line looks at.
+            // Further arguments become positional parameters, which the command ignores.
             args: vec!["-c".to_owned(), line.to_owned()],
             environment: crate::credential::environment(&self.cluster().addresses()),
             directory: self.directory.join(format!("{name}-process")),
@@ -265,9 +235,6 @@ impl Front {
     }
 
     /// The ids of the requests that the web services logged.
-    ///
-    /// # Errors
-    /// A log cannot be read.
     pub fn logged_ids(&mut self) -> anyhow::Result<Vec<String>> {
         let mut ids = Vec::new();
         let agents = self.cluster().local().agent_addresses().len();
@@ -283,10 +250,7 @@ impl Front {
         Ok(ids)
     }
 
-    /// Ends everything.
-    ///
-    /// # Errors
-    /// Something did not end as it should.
+    /// Stops all processes.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         for mut process in std::mem::take(&mut self.processes) {
             process.signal(Signal::TERM);
@@ -306,32 +270,33 @@ impl Front {
     }
 }
 
-impl Drop for Front {
-    /// Workers of a proxy outlive one that is killed, so it is asked to end.
+impl Drop for ProxiedCluster {
+    /// A proxy's workers outlive a SIGKILL of their parent, so stop it gracefully.
     fn drop(&mut self) {
         for process in &mut self.processes {
             process.signal(Signal::TERM);
         }
         let began = Instant::now();
         while self.processes.iter_mut().any(LocalProcess::is_running) && began.elapsed() < Duration::from_secs(10) {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-/// How the requests of a load went.
+/// Request counts of a load test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Those that were answered by a status from 200 to 299.
+    /// Requests with a 2xx response.
     pub good: u64,
-    /// Those that were answered otherwise, or reached an instance and got no whole answer.
+    /// Requests with another status, or that reached an instance and got no complete response.
     pub failed: u64,
-    /// Those whose kept connection was closed before they reached an instance: a client sends them again (RFC 9110, 9.2.2).
+    /// Requests whose keep-alive connection closed before they reached an instance. A client retries them (RFC 9110,
+    /// 9.2.2).
     pub resent: u64,
 }
 
 impl Outcome {
-    /// That of a load of requests that may be repeated, by what the instances logged.
+    /// Classifies idempotent requests, using the ids that the instances logged.
     pub fn of(report: &Report, logged: &[String]) -> Self {
         let comparison = report.compare(logged.iter().map(String::as_str));
         let good = |status: &u16| (200..300).contains(status);
@@ -353,7 +318,7 @@ async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> anyhow::Result
     let began = Instant::now();
     while !holds() {
         ensure!(began.elapsed() < DEADLINE, "waited too long for {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Messages in a few words, for the history.
+//! Short descriptions of messages for the simulator's trace.
 
 use proffer_master_core::Input;
 use proffer_proto::link::{agent_message, master_message};
@@ -69,7 +69,7 @@ pub(crate) fn brief_input(input: &Input) -> String {
                     update.status.state()
                 )
             }
-            Some(agent_message::Body::Freed(freed)) => format!("{connection} freed {}", freed.task_id),
+            Some(agent_message::Body::ReleaseTimes(freed)) => format!("{connection} freed {}", freed.task_id),
             _ => format!("{connection} message"),
         },
         Input::AgentDisconnected { connection } => format!("{connection} disconnected"),
