@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Run workloads", "run service stream"),
     (
         "Inspect a cluster",
-        "status open top events agents frameworks tasks offers roles why lent",
+        "status open top events agents frameworks tasks offers roles why revocable",
     ),
     ("Debug tasks", "logs exec attach stats kill"),
     (

@@ -151,7 +151,8 @@ enum Command {
     #[command(subcommand)]
     Weights(commands::weights::WeightsCommand),
     /// List revocable resources in use, and which of them are being reclaimed.
-    Lent {
+    #[command(alias = "lent")]
+    Revocable {
         #[command(flatten)]
         cluster: ClusterArgs,
         #[command(flatten)]
@@ -373,7 +374,7 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             Command::Roles { cluster, output } => commands::roles::run(&cluster, &output).await,
             Command::Quota(command) => commands::quota::run(command).await,
             Command::Weights(command) => commands::weights::run(command).await,
-            Command::Lent { cluster, output } => commands::lent::run(&cluster, &output).await,
+            Command::Revocable { cluster, output } => commands::revocable::run(&cluster, &output).await,
             Command::Why { cluster, output, args } => commands::why::run(&cluster, &output, &args).await,
             Command::Reserve { cluster, args } => commands::reservations::reserve(&cluster, &args).await,
             Command::Unreserve { cluster, args } => commands::reservations::unreserve(&cluster, &args).await,
@@ -420,7 +421,7 @@ mod tests {
         "agents drain, agents deactivate, agents reactivate, agents gone, maintenance schedule, maintenance unschedule, \
          maintenance start, maintenance stop, frameworks rm, weights set, reserve, unreserve, volumes create, volumes destroy, \
          volumes grow, volumes shrink, kill, login, logout, context use, context rm, context rename, \
-         access rm, access grant, access revoke, access close, access open, \
+         access rm, access grant, access revoke, access require-auth, access allow-anonymous, \
          access rotate-key, secret put, secret rm, state put, state rm, service run, service update, service scale, \
          service restart, service rollback, service stop, stream run, stream rescale, stream restart, stream update, \
          stream drain, stream stop, stream cancel, config check",

@@ -103,8 +103,14 @@ pub struct Args {
     /// Who may call without TLS; by default callers on this host, and everybody while the cluster is open
     ///
     /// Others are led to TLS. `/health` answers everybody.
-    #[arg(long, env = "PROFFER_MASTER_PLAIN", value_name = "WHO", ignore_case = true)]
-    pub plain: Option<PlainHttp>,
+    #[arg(
+        long,
+        alias = "plain",
+        env = "PROFFER_MASTER_ALLOW_PLAINTEXT",
+        value_name = "WHO",
+        ignore_case = true
+    )]
+    pub allow_plaintext: Option<PlainHttp>,
     /// File for a line about each change, each pass for an agent and each refused call; they are in the log by default
     ///
     /// At 64 MiB it is put aside as `FILE.1`.
@@ -135,12 +141,13 @@ pub struct Args {
     /// Time after which an unanswered offer is rescinded if another framework waits for its resources; `none` for the offer timeout
     #[arg(
         long,
-        env = "PROFFER_MASTER_OFFER_PATIENCE",
+        alias = "offer-patience",
+        env = "PROFFER_MASTER_CONTENDED_OFFER_TIMEOUT",
         value_name = "DURATION",
         default_value = "1s",
         value_parser = proffer_settings::duration_or_none
     )]
-    pub offer_patience: OrNever,
+    pub contended_offer_timeout: OrNever,
     /// Longest time that a gang may hold resources while it waits for more
     #[arg(
         long,
@@ -269,8 +276,8 @@ pub struct Args {
     ///
     /// The port refuses HTTP requests for other names that have a dot, and requests of web pages from elsewhere. Name the hosts of
     /// reverse proxies here. Clients of gRPC may use any name.
-    #[arg(long, env = "PROFFER_MASTER_PAGE_HOSTS", value_name = "HOST,...", value_parser = hosts)]
-    pub page_hosts: Option<Addresses>,
+    #[arg(long, alias = "page-hosts", env = "PROFFER_MASTER_ALLOWED_HOSTS", value_name = "HOST,...", value_parser = hosts)]
+    pub allowed_hosts: Option<Addresses>,
     /// Links to other programs on the pages of agents, tasks, services and jobs, with spaces between them
     ///
     /// Such as `Grafana=https://g.example/d/x?var-task={task}&from={from}`. A link is on the pages that know all that it names: {agent},
@@ -491,13 +498,13 @@ impl Config {
             new_key: args.new_key,
             tls_files: args.tls_cert.zip(args.tls_key),
             ca_cert: args.ca_cert,
-            plain: args.plain,
+            plain: args.allow_plaintext,
             audit_file: args.audit_file,
             level: args.compatibility.unwrap_or(LEVEL),
             cluster: args.cluster,
             domain: args.domain,
             offer_timeout: args.offer_timeout,
-            offer_patience: args.offer_patience,
+            offer_patience: args.contended_offer_timeout,
             gang_wait_max: args.gang_wait_max,
             idle_after: args.idle_after,
             revocable_grace: args.revocable_grace,
@@ -512,7 +519,7 @@ impl Config {
             log_level: args.log_level,
             log_format: args.log_format,
             address_file: args.address_file,
-            page_hosts: args.page_hosts.unwrap_or_default(),
+            page_hosts: args.allowed_hosts.unwrap_or_default(),
             page_links: args.page_link.unwrap_or_default(),
             pages: args.pages,
             page_code: args.page_code,
@@ -724,9 +731,9 @@ mod tests {
             ("compatibility", "5", "a level of the registry from 1 to 4"),
             ("domain", "eu-west", "a region and a zone, such as eu-west/a"),
             ("state-bytes-max", "12KiB", "at least 1MiB"),
-            ("page-hosts", "http://proffer.example.org", "a list of host names"),
-            ("page-hosts", "a.example.org,,b.example.org", "a list of host names"),
-            ("page-hosts", "a.example.org:http", "a list of host names"),
+            ("allowed-hosts", "http://proffer.example.org", "a list of host names"),
+            ("allowed-hosts", "a.example.org,,b.example.org", "a list of host names"),
+            ("allowed-hosts", "a.example.org:http", "a list of host names"),
         ] {
             let refused = refusal(flag, value);
             assert!(

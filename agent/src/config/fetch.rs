@@ -35,12 +35,13 @@ pub struct FetchArgs {
     /// Time for which a server may send nothing before the connection counts as broken
     #[arg(
         long,
-        env = "PROFFER_AGENT_FETCH_STALL",
+        alias = "fetch-stall",
+        env = "PROFFER_AGENT_FETCH_STALL_TIMEOUT",
         default_value = "1min",
         value_name = "DURATION",
         value_parser = proffer_settings::duration
     )]
-    pub fetch_stall: Duration,
+    pub fetch_stall_timeout: Duration,
     /// Certificates (PEM) to trust for https instead of the host's
     #[arg(long, env = "PROFFER_AGENT_FETCH_CA_FILE", value_name = "FILE")]
     pub fetch_ca_file: Option<PathBuf>,
@@ -62,7 +63,7 @@ pub struct Fetch {
     pub cache_bytes: u64,
     /// See [`FetchArgs::fetch_bytes_max`].
     pub bytes_max: u64,
-    /// See [`FetchArgs::fetch_stall`].
+    /// See [`FetchArgs::fetch_stall_timeout`].
     pub stall: Duration,
     /// See [`FetchArgs::fetch_ca_file`].
     pub ca_file: Option<PathBuf>,
@@ -87,7 +88,7 @@ impl Fetch {
         Ok(Fetch {
             cache_bytes: args.fetch_cache_bytes,
             bytes_max: at_least("fetch-bytes-max", args.fetch_bytes_max, 1)?,
-            stall: args.fetch_stall.max(Duration::from_millis(1)),
+            stall: args.fetch_stall_timeout.max(Duration::from_millis(1)),
             ca_file: args.fetch_ca_file,
             parallel: args.fetch_parallel.min(1024),
             proxies: proxies()?,
@@ -99,7 +100,7 @@ impl Fetch {
         vec![
             ("fetch-cache-bytes", self.cache_bytes.to_string()),
             ("fetch-bytes-max", self.bytes_max.to_string()),
-            ("fetch-stall", self.stall.as_secs_f64().to_string()),
+            ("fetch-stall-timeout", self.stall.as_secs_f64().to_string()),
             ("fetch-ca-file", ca_file.unwrap_or_default()),
             ("fetch-parallel", self.parallel.to_string()),
         ]

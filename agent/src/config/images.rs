@@ -33,12 +33,13 @@ pub struct ImageArgs {
     /// Time for which a registry that is busy is waited for
     #[arg(
         long,
-        env = "PROFFER_AGENT_IMAGE_PATIENCE",
+        alias = "image-patience",
+        env = "PROFFER_AGENT_IMAGE_RETRY_TIMEOUT",
         default_value = "10min",
         value_name = "DURATION",
         value_parser = proffer_settings::duration
     )]
-    pub image_patience: Duration,
+    pub image_retry_timeout: Duration,
     /// Range of host ids for the users and groups of images, so that their root is unprivileged; `none` for no mapping
     ///
     /// `auto` is 700000000:65536, or 500000:65536 if the work directory has an image store for that range. With `none`, images that
@@ -180,7 +181,10 @@ impl Images {
             ("registries", path(&args.registries)),
             ("docker-config", path(&args.docker_config)),
             ("image-bytes-max", args.image_bytes_max.to_string()),
-            ("image-patience", args.image_patience.as_secs_f64().to_string()),
+            (
+                "image-retry-timeout",
+                args.image_retry_timeout.as_secs_f64().to_string(),
+            ),
             ("image-uids", uids),
         ]
     }
@@ -197,7 +201,7 @@ impl Images {
             directory: store(directory, ids),
             ids,
             bytes_max: args.image_bytes_max,
-            patience: args.image_patience,
+            patience: args.image_retry_timeout,
             local: args.image_dir.clone(),
             registries: args.registries.clone(),
             docker_config: args.docker_config.clone(),

@@ -305,12 +305,13 @@ pub struct Args {
     /// reverse proxies here. Clients of gRPC may use any name.
     #[arg(
         long,
-        env = "PROFFER_AGENT_PAGE_HOSTS",
+        alias = "page-hosts",
+        env = "PROFFER_AGENT_ALLOWED_HOSTS",
         value_delimiter = ',',
         value_name = "HOST,...",
         value_parser = page_host
     )]
-    pub page_hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     /// File to write this agent's address to, once it listens
     #[arg(long, env = "PROFFER_AGENT_ADDRESS_FILE", value_name = "FILE")]
     pub address_file: Option<PathBuf>,
@@ -364,7 +365,7 @@ pub struct Config {
     pub hostname: String,
     /// The IP address of the host, which tasks share.
     pub address: IpAddr,
-    /// See [`Args::page_hosts`].
+    /// See [`Args::allowed_hosts`].
     pub page_hosts: Vec<String>,
     /// The port in offers, where it is not the one that is listened on.
     pub advertise_port: Option<u16>,
@@ -507,7 +508,7 @@ impl Config {
         let names = [advertise.as_ref().map(|(host, _)| host.as_str()), Some(&hostname)];
         Ok(Self {
             address: address::of_host(names, listen_ip, &args.master),
-            page_hosts: args.page_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
+            page_hosts: args.allowed_hosts.into_iter().filter(|name| !name.is_empty()).collect(),
             masters: args.master,
             join_token: args.join_token,
             listen: args.listen,
@@ -555,7 +556,7 @@ impl Config {
             ("master", self.masters.join(",")),
             ("listen", self.listen.to_string()),
             ("hostname", self.hostname.clone()),
-            ("page-hosts", self.page_hosts.join(",")),
+            ("allowed-hosts", self.page_hosts.join(",")),
             ("work-dir", self.work_dir.display().to_string()),
             ("runtime-dir", self.runtime_dir.display().to_string()),
             ("cgroup-root", self.cgroup_root.clone()),
@@ -874,8 +875,8 @@ mod tests {
             (["--host-volumes", "/no/such"], "--host-volumes"),
             (["--log-files", "0"], "--log-files"),
             (["--gc-headroom", "1.1"], "--gc-headroom"),
-            (["--page-hosts", "http://agents.example.org"], "--page-hosts"),
-            (["--page-hosts", "agents.example.org:http"], "--page-hosts"),
+            (["--allowed-hosts", "http://agents.example.org"], "--allowed-hosts"),
+            (["--allowed-hosts", "agents.example.org:http"], "--allowed-hosts"),
             (["--fetch-ca-file", "/no/such/file"], "--fetch-ca-file"),
         ] {
             let error = resolve(&arguments).unwrap_err();

@@ -45,7 +45,7 @@ async fn requests_of_foreign_pages_go_no_further() -> anyhow::Result<()> {
         return Ok(());
     }
     let master = FakeMaster::start().await?;
-    let agent = AgentProcess::start_as(&master.address, &["--page-hosts", "agents.example.org"])?;
+    let agent = AgentProcess::start_as(&master.address, &["--allowed-hosts", "agents.example.org"])?;
     master.registered(1).await?;
     let call = r#"{"type":"GET_HEALTH"}"#;
     let json = "Content-Type: application/json\r\n";

@@ -101,7 +101,8 @@ pub fn check_origin<B>(request: &Request<B>, hosts: &Hosts) -> Result<(), Refusa
         && !hosts.know(host)
         && !is_probe(request)
     {
-        let text = format!("this server is not known as {host:?}; use its address, or name the host with --page-hosts");
+        let text =
+            format!("this server is not known as {host:?}; use its address, or name the host with --allowed-hosts");
         return Err(Refusal::new(StatusCode::FORBIDDEN, text));
     }
     Ok(())

@@ -4,6 +4,7 @@
 //! setting may be an array, or a table where the value name has two parts.
 
 use std::error::Error as _;
+use std::ffi::OsStr;
 
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue};
@@ -30,10 +31,8 @@ pub(crate) fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
 /// The setting whose name is most like this one, if one is.
 pub(crate) fn nearest(command: &Command, name: &str) -> Option<String> {
     let wanted = letters(name);
-    let names = settings(command)
-        .flat_map(names)
-        .filter(|name| !name.starts_with("PROFFER_"));
-    let rated = names.map(|name| (strsim::jaro_winkler(&letters(&name), &wanted), name));
+    let names = settings(command).flat_map(|flag| flag.get_long_and_visible_aliases().unwrap_or_default());
+    let rated = names.map(|name| (strsim::jaro_winkler(&letters(name), &wanted), name.to_owned()));
     let best = rated.max_by(|(one, _), (other, _)| one.total_cmp(other));
     best.filter(|(likeness, _)| *likeness > 0.8).map(|(_, name)| name)
 }
@@ -43,7 +42,31 @@ fn names(flag: &Arg) -> impl Iterator<Item = String> {
     let aliases = flag.get_all_aliases().unwrap_or_default();
     let variable = flag.get_env().and_then(|name| name.to_str()).map(str::to_owned);
     let aliases = aliases.into_iter().map(str::to_owned);
-    long.into_iter().chain(aliases).chain(variable)
+    long.into_iter()
+        .chain(aliases)
+        .chain(variable)
+        .chain(former_variables(flag))
+}
+
+/// Returns the environment variables of a renamed flag's former names, which are its hidden aliases.
+fn former_variables(flag: &Arg) -> Vec<String> {
+    let suffix = |name: &str| name.replace('-', "_").to_uppercase();
+    let variable = flag.get_env().and_then(|name| name.to_str());
+    let prefix = variable.and_then(|variable| variable.strip_suffix(&suffix(flag.get_long()?)));
+    let aliases = flag.get_aliases().unwrap_or_default().into_iter();
+    aliases
+        .filter_map(|alias| Some(format!("{}{}", prefix?, suffix(alias))))
+        .collect()
+}
+
+/// Makes a renamed flag read the variable of a former name, if that is set and the current variable is not.
+pub(crate) fn accept_former_variable(flag: Arg) -> Arg {
+    let is_set = |name: &OsStr| std::env::var_os(name).is_some();
+    match former_variables(&flag).into_iter().find(|name| is_set(name.as_ref())) {
+        // Clap needs `'static` names.
+        Some(former) if !flag.get_env().is_some_and(is_set) => flag.env(&*former.leak()),
+        _ => flag,
+    }
 }
 
 fn letters(name: &str) -> String {

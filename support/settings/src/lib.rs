@@ -4,6 +4,9 @@
 //! parser of its flag, and gives the values to clap as defaults. So a flag comes before its environment variable, the variable
 //! before the file, and the file before the built-in default.
 //!
+//! To rename a flag, keep the old name as a hidden `alias`. The old flag, its key in settings files and its environment variable then
+//! keep working.
+//!
 //! | module | what it holds |
 //! |---|---|
 //! | `log_level` | what is logged |

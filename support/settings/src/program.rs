@@ -111,7 +111,7 @@ impl Origins {
     }
 }
 
-/// Adds the flag `--config` to the command of a program.
+/// Adds the flag `--config` to the command of a program, and makes renamed flags accept their former environment variables.
 pub fn with_config(command: Command) -> Command {
     let program = command.get_name().trim_start_matches("proffer-").to_uppercase();
     // Clap keeps names for as long as the process lives.
@@ -123,7 +123,7 @@ pub fn with_config(command: Command) -> Command {
         .value_parser(clap::value_parser!(PathBuf))
         .display_order(0)
         .help("File of settings, in TOML: `name = value`, with the names of these flags");
-    command.arg(config)
+    command.mut_args(flags::accept_former_variable).arg(config)
 }
 
 /// Parses the command line of a program that has a binary of its own. Ends the process if something is wrong.
@@ -283,7 +283,7 @@ mod tests {
         resources: String,
         #[arg(long, visible_alias = "patience", default_value = "5s", value_parser = crate::duration)]
         kill_grace: Duration,
-        #[arg(long, value_parser = crate::bytes)]
+        #[arg(long, alias = "capacity", env = "PROFFER_TEST_SIZE", value_parser = crate::bytes)]
         size: Option<u64>,
         #[arg(long, value_parser = BoolishValueParser::new())]
         root: bool,
@@ -329,6 +329,20 @@ mod tests {
         assert!(origins.place("kill-grace").unwrap().ends_with("test.toml, line 2"));
         assert_eq!((origins.place("size"), origins.place("root")), (None, None));
         assert!(with("", &[]).unwrap_err().contains("--master"));
+    }
+
+    #[test]
+    fn a_renamed_flag_keeps_its_former_names() {
+        assert_eq!(with("master = a:1", &["--capacity=7"]).unwrap().0.size, Some(7));
+        for key in ["capacity", "PROFFER_TEST_CAPACITY"] {
+            assert_eq!(read(&format!("master = a:1\n{key} = 7")).size, Some(7), "{key}");
+        }
+        // Cargo sets `CARGO_MANIFEST_DIR` for tests.
+        let flag = Arg::new("root").long("root").alias("dir").env("CARGO_MANIFEST_ROOT");
+        let mut command = with_config(Command::new("test").arg(flag));
+        assert!(!command.render_long_help().to_string().contains("--dir"));
+        let value = command.get_matches_from(["test"]).get_one::<String>("root").cloned();
+        assert_eq!(value, Some(std::env::var("CARGO_MANIFEST_DIR").unwrap()));
     }
 
     #[test]

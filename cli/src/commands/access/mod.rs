@@ -85,16 +85,18 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         args: file::ApplyArgs,
     },
-    /// Close the cluster: from now on every caller needs a credential.
-    Close {
+    /// Require authentication: reject callers without a credential.
+    #[command(alias = "close")]
+    RequireAuth {
         #[command(flatten)]
         access: AccessArgs,
         /// Close it although callers without a credential came within a day; they are refused from now on.
         #[arg(long)]
         force: bool,
     },
-    /// Open the cluster: from now on callers without a credential may do everything.
-    Open {
+    /// Stop requiring authentication: callers without a credential get all permissions.
+    #[command(alias = "open")]
+    AllowAnonymous {
         #[command(flatten)]
         access: AccessArgs,
     },
@@ -166,11 +168,11 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
         AccessCommand::Status { access, output } => status::run(&access, &output).await,
         AccessCommand::Export { access, format } => file::export(&access, format.output).await,
         AccessCommand::Apply { access, args } => file::apply(&access, &args).await,
-        AccessCommand::Close { access, force } => {
+        AccessCommand::RequireAuth { access, force } => {
             let closed = access.client().close(force).await;
             closed.map_err(|error| access.cluster.failure(error))
         }
-        AccessCommand::Open { access } => {
+        AccessCommand::AllowAnonymous { access } => {
             let opened = access.client().open().await;
             opened.map_err(|error| access.cluster.failure(error))?;
             eprintln!("callers without a credential may do everything now");

@@ -95,6 +95,6 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
 fn mode(closed: bool) -> &'static str {
     match closed {
         true => "closed: every caller needs a credential\n",
-        false => "open: callers without a credential may do everything; `proffer access close` ends that\n",
+        false => "open: callers without a credential may do everything; `proffer access require-auth` ends that\n",
     }
 }

@@ -1,4 +1,4 @@
-//! `proffer lent`.
+//! `proffer revocable`.
 
 use proffer_proto::v1::master::response::get_loans::{Agent, Loan, Wanted};
 use serde::Serialize;
