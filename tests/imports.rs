@@ -7,16 +7,16 @@ use std::path::Path;
 /// What each module directly below the root imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-fn read(directory: &Path, module: Option<&str>, imports: &mut Imports) {
+fn read(directory: &Path, prefix: &str, module: Option<&str>, imports: &mut Imports) {
     for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let path = entry.path();
         let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        if name == "tests" || module.is_none() && ["lib", "main", "imports"].contains(&name.as_str()) {
+        if name == "tests" || module.is_none() && ["lib", "main", "mod", "imports"].contains(&name.as_str()) {
             continue;
         }
         let module = module.unwrap_or(&name);
         if path.is_dir() {
-            read(&path, Some(module), imports);
+            read(&path, prefix, Some(module), imports);
             continue;
         }
         if path.extension().is_none_or(|extension| extension != "rs") {
@@ -24,17 +24,17 @@ fn read(directory: &Path, module: Option<&str>, imports: &mut Imports) {
         }
         let text = std::fs::read_to_string(&path).unwrap();
         let found = imports.entry(module.to_owned()).or_default();
-        found.extend(imported(&text).into_iter().filter(|name| name != module));
+        found.extend(imported(&text, prefix).into_iter().filter(|name| name != module));
     }
 }
 
-/// The modules that a file names as `crate::name` or `crate::{name, …}`, but for its tests.
-fn imported(text: &str) -> BTreeSet<String> {
+/// The modules that a file imports as `<prefix>name` or `<prefix>{name, …}`, excluding its tests.
+fn imported(text: &str, prefix: &str) -> BTreeSet<String> {
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let lines = code.lines().map(|line| line.split("//").next().unwrap_or_default());
     let code = lines.collect::<Vec<_>>().join("\n");
     let mut names = BTreeSet::new();
-    for rest in code.split("crate::").skip(1) {
+    for rest in code.split(prefix).skip(1) {
         let Some(group) = rest.strip_prefix('{') else {
             names.insert(identifier(rest));
             continue;
@@ -94,7 +94,12 @@ fn find(imports: &Imports) -> Option<String> {
 #[test]
 fn no_modules_import_each_other() {
     let mut imports = Imports::new();
-    read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), None, &mut imports);
+    read(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
+        "crate::",
+        None,
+        &mut imports,
+    );
     assert!(
         imports.values().filter(|used| !used.is_empty()).count() > 5,
         "{imports:?}"
@@ -102,9 +107,24 @@ fn no_modules_import_each_other() {
     assert_eq!(find(&imports), None, "these modules import each other");
 }
 
+/// A group is a top-level directory whose `mod.rs` only declares modules. They import each other as `crate::group::name`.
+#[test]
+fn no_modules_of_a_group_import_each_other() {
+    let is_declaration = |line: &str| line.is_empty() || line.starts_with("//") || line.contains("mod ");
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap() {
+        let group = entry.unwrap().path();
+        if std::fs::read_to_string(group.join("mod.rs")).is_ok_and(|text| text.lines().all(is_declaration)) {
+            let prefix = format!("crate::{}::", group.file_name().unwrap().to_str().unwrap());
+            let mut imports = Imports::new();
+            read(&group, &prefix, None, &mut imports);
+            assert_eq!(find(&imports), None, "import cycle in {prefix}");
+        }
+    }
+}
+
 #[test]
 fn a_circle_is_found() {
-    let of = |text: &str| imported(text);
+    let of = |text: &str| imported(text, "crate::");
     let imports = Imports::from([
         ("a".to_owned(), of("use crate::{x, b::{self, c}};")),
         ("b".to_owned(), of("// crate::a\nuse crate::d::E;")),

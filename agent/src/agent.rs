@@ -1,7 +1,5 @@
 //! Puts the parts together: starts, recovers, serves, and stops in one of two ways.
 
-mod network_monitor;
-
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,26 +18,34 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::access::Access;
-use crate::caller::Caller;
-use crate::checkpoint::layout::Layout;
-use crate::checkpoint::state::SavedState;
-use crate::checkpoint::{self, Checkpoint, journal};
+use crate::api::executor_api;
+use crate::api::mesos_paths;
+use crate::api::server;
+use crate::api::sessions::secret::Secret;
+use crate::auth::access::Access;
+use crate::auth::caller::Caller;
+use crate::auth::identity;
+use crate::auth::identity::Identity;
+use crate::auth::listener::Port;
 use crate::config::{self, Args, Config};
-use crate::container::{ContainerId, Recovered};
-use crate::containerizer::{self, Containerizer};
+use crate::container::containerizer::{self, Containerizer};
+use crate::container::images::Images;
+use crate::container::networks;
 use crate::core::{Core, Effect, Input, Settings, capacity};
-use crate::disk::Disk;
 use crate::driver::{Clock, Driver, RandomIds};
 use crate::event::Event;
-use crate::fetcher::Fetcher;
-use crate::identity::Identity;
-use crate::images::Images;
-use crate::launcher::{Endpoint, Launcher, Launches};
-use crate::persistent_volumes::Persistent;
-use crate::port::Port;
-use crate::sessions::secret::Secret;
-use crate::{executor_api, file_modes, identity, link, logging, mesos_paths, networks, server, upkeep};
+use crate::launch::launcher::{Endpoint, Launcher, Launches};
+use crate::launch::persistent_volumes::Persistent;
+use crate::link;
+use crate::logging;
+use crate::monitor::{housekeeping, network};
+use crate::spec::{ContainerId, Recovered};
+use crate::storage::checkpoint::layout::Layout;
+use crate::storage::checkpoint::state::SavedState;
+use crate::storage::checkpoint::{self, Checkpoint, journal};
+use crate::storage::disk::Disk;
+use crate::storage::fetcher::Fetcher;
+use crate::storage::file_modes;
 
 /// Events waiting for the loop; whoever has more waits.
 const EVENTS_MAX: usize = 4096;
@@ -256,9 +262,9 @@ pub async fn run(config: Config, mut stop: mpsc::Receiver<Stop>) -> Result<(), E
     }
     tracing::info!(%address, "listening");
     let mut link = tokio::spawn(link::run(config.masters.clone(), identity, cluster, events.clone()));
-    let watch = tokio::spawn(upkeep::watch_disks(Arc::clone(&launcher), events.clone()));
-    let look_after = tokio::spawn(network_monitor::run(Arc::clone(&launcher), events.clone()));
-    let upkeep = tokio::spawn(upkeep::collect_garbage(launcher, events.clone()));
+    let watch = tokio::spawn(housekeeping::watch_disks(Arc::clone(&launcher), events.clone()));
+    let look_after = tokio::spawn(network::run(Arc::clone(&launcher), events.clone()));
+    let upkeep = tokio::spawn(housekeeping::collect_garbage(launcher, events.clone()));
     let stopper = tokio::spawn(async move {
         while let Some(how) = stop.recv().await {
             let event = match how {

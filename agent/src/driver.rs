@@ -16,17 +16,17 @@ use proffer_proto::v1;
 use proffer_units::unix_time;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::checkpoint::{Checkpoint, Need, journal};
-use crate::checks;
-use crate::container::{ContainerId, Exit};
 use crate::core::{
     Core, Effect, ExecutorCall, FailureKind, Ids, Input, LaunchFailure, LaunchOrder, Refusal, Timestamp,
 };
 use crate::event::{Event, Stream};
 use crate::faults;
-use crate::launcher::queues::{Ended, Layouts, Releases, Resizes};
-use crate::launcher::{self, Launcher};
-use crate::usage::{Meter, Sandbox};
+use crate::launch::launcher::queues::{Ended, Layouts, Releases, Resizes};
+use crate::launch::launcher::{self, Launcher};
+use crate::monitor::checks;
+use crate::monitor::usage::{Meter, Sandbox};
+use crate::spec::{ContainerId, Exit};
+use crate::storage::checkpoint::{Checkpoint, Need, journal};
 use full_disk::FullDisk;
 
 const SIGTERM: i32 = 15;

@@ -4,8 +4,8 @@ use proffer_proto::link::AgentMessage;
 use proffer_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::container::ContainerId;
 use crate::core::{Core, Input, Refusal};
+use crate::spec::ContainerId;
 
 /// What the loop is told.
 #[allow(clippy::large_enum_variant, reason = "events are moved once, and most are messages")]

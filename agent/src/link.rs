@@ -17,9 +17,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::auth::identity::{Identity, JoinError};
 use crate::core::Input;
 use crate::event::{Event, Stream};
-use crate::identity::{Identity, JoinError};
 use search::{End, Search};
 
 /// A stream on which nothing came for so long is asked for a sign of life.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use proffer_proto::v1;
 
 use super::{Error, text};
-use crate::checkpoint::layout::Layout;
-use crate::disk::du;
+use crate::storage::checkpoint::layout::Layout;
+use crate::storage::disk::du;
 
 /// Ports that no host uses for itself by default: below the ephemeral range of Linux.
 const PORTS: (u64, u64) = (31_000, 31_999);

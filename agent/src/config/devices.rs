@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use proffer_proto::v1;
 
 use super::{Error, text};
-use crate::container::{DeviceUnit, IoMax};
+use crate::spec::{DeviceUnit, IoMax};
 
 const GPUS: &str = "gpus";
 /// What every NVIDIA GPU needs besides its own node.

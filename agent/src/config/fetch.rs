@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_images::transport::Proxies;
 
 use super::{Error, at_least};
-use crate::fetcher;
+use crate::storage::fetcher;
 
 /// How long the fetcher waits before it asks a server again for the first time.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);

@@ -23,11 +23,11 @@ use proffer_proto::v1;
 use proffer_proto::v1::capability_info::Capability;
 use proffer_settings::Origins;
 
-use crate::checkpoint::layout::Layout;
-use crate::container::{CAPABILITY_ENUM_BASE, DeviceUnit, LogLimits, Policy};
+use crate::container::isolators::ISOLATORS;
 use crate::core::Timeouts;
-use crate::disk::{BACK_ENDS, Choice};
-use crate::isolators::ISOLATORS;
+use crate::spec::{CAPABILITY_ENUM_BASE, DeviceUnit, LogLimits, Policy};
+use crate::storage::checkpoint::layout::Layout;
+use crate::storage::disk::{BACK_ENDS, Choice};
 
 pub use fetch::{Fetch, FetchArgs};
 pub use images::{ImageArgs, Images, Uids};
@@ -518,7 +518,7 @@ impl Config {
                 .map_err(|error| Error::new("runtime-dir", error.to_string()))?,
             cgroup_root: args
                 .cgroup_root
-                .unwrap_or_else(|| crate::cgroups::default_root(&instance)),
+                .unwrap_or_else(|| crate::container::cgroups::default_root(&instance)),
             resources,
             disk_is_detected,
             attributes: text::attributes(&args.attributes)?,

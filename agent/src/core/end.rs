@@ -10,7 +10,7 @@ use super::executors::{self, Member};
 use super::task::Ending;
 use super::updates::{self, News};
 use super::{Core, Effect, Phase, Session, TaskName, Timestamp, cause_status, send};
-use crate::checkpoint::record::{self, Cause, Fact};
+use crate::storage::checkpoint::record::{self, Cause, Fact};
 
 /// The framework kills a task, or an operator, or the agent is drained.
 pub(super) fn kill(core: &mut Core, now: Timestamp, kill: Kill, effects: &mut Vec<Effect>) {

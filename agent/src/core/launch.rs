@@ -6,12 +6,12 @@ use proffer_proto::{secrets, v1};
 use super::task::Task;
 use super::updates::{self, News};
 use super::{Core, Effect, LaunchOrder, Owner, Phase, TaskName, Timestamp, checks, executors, volumes};
-use crate::checkpoint::layout as paths;
-use crate::checkpoint::record::{Fact, Launch};
-use crate::container::ContainerId;
-use crate::fetcher::Artifact;
-use crate::images;
-use crate::networks;
+use crate::container::images;
+use crate::container::networks;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::layout as paths;
+use crate::storage::checkpoint::record::{Fact, Launch};
+use crate::storage::fetcher::Artifact;
 
 /// The master launches tasks of one framework.
 pub(super) fn launch(core: &mut Core, now: Timestamp, launch: link::Launch, effects: &mut Vec<Effect>) {

@@ -40,12 +40,12 @@ use std::fmt;
 use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::{link, v1};
 
-use crate::checkpoint::record::{self, Cause, Fact, Record};
-use crate::checkpoint::state::has_any;
-use crate::container::{ContainerId, Exit, Recovered};
-use crate::networks;
+use crate::container::networks;
+use crate::spec::{ContainerId, Exit, Recovered};
+use crate::storage::checkpoint::record::{self, Cause, Fact, Record};
+use crate::storage::checkpoint::state::has_any;
 
-pub use crate::checkpoint::record::{ExecutorName, TaskName};
+pub use crate::storage::checkpoint::record::{ExecutorName, TaskName};
 pub use executors::{Executor, ExecutorCall, Refusal, Timeouts};
 pub(crate) use register::CAPABILITIES;
 pub use task::{Phase, Task};

@@ -14,9 +14,9 @@ use super::executors::{self, Executor};
 use super::task::{Ending, Given, Kill, Task, is_terminal};
 use super::updates::{self, News};
 use super::{Core, Effect, ExecutorName, Ids, Owner, Phase, Session, Settings, TaskName, Timestamp, checks, run};
-use crate::checkpoint::record::{Boot, Fact};
-use crate::checkpoint::state::{SavedState, SavedTask};
-use crate::container::{ContainerId, Recovered};
+use crate::spec::{ContainerId, Recovered};
+use crate::storage::checkpoint::record::{Boot, Fact};
+use crate::storage::checkpoint::state::{SavedState, SavedTask};
 
 impl Core {
     /// The state that the previous process left, with the containers about which the driver must say `Found`.

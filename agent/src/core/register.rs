@@ -7,7 +7,7 @@ use proffer_proto::v1;
 use proffer_proto::v1::agent_info::{Capability, capability};
 
 use super::{Core, Effect, Session, Timestamp, end, send, updates};
-use crate::checkpoint::record::Fact;
+use crate::storage::checkpoint::record::Fact;
 
 /// The version of the protocol of the stream.
 const PROTOCOL: u32 = 1;

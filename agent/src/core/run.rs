@@ -7,8 +7,8 @@ use super::executors::{self, Member};
 use super::task::Ending;
 use super::updates::{self, News};
 use super::{Core, Effect, FailureKind, LaunchFailure, Phase, TaskName, Timestamp, cause_status, checks, end};
-use crate::checkpoint::record::Cause;
-use crate::container::{ContainerId, Exit, Oom, output_labels};
+use crate::spec::{ContainerId, Exit, Oom, output_labels};
+use crate::storage::checkpoint::record::Cause;
 
 /// The program of a container runs, or could not be started.
 pub(super) fn launched(

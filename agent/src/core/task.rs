@@ -6,8 +6,8 @@ use std::time::Duration;
 use proffer_proto::{secrets, v1};
 
 use super::{TaskName, Timestamp};
-use crate::checkpoint::record::{Cause, Launch};
-use crate::container::ContainerId;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::record::{Cause, Launch};
 
 /// A task that the agent has not forgotten.
 #[derive(Debug, Clone)]

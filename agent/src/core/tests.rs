@@ -11,8 +11,8 @@ use proffer_proto::link::{self, MasterMessage, agent_message, master_message};
 use proffer_proto::v1;
 
 use super::*;
-use crate::checkpoint::state::SavedState;
-use crate::container::Oom;
+use crate::spec::Oom;
+use crate::storage::checkpoint::state::SavedState;
 
 const KILLING: v1::framework_info::capability::Type = v1::framework_info::capability::Type::TaskKillingState;
 const AWARE: v1::framework_info::capability::Type = v1::framework_info::capability::Type::PartitionAware;

@@ -8,8 +8,8 @@ use proffer_proto::{redact, v1};
 
 use super::task::{Delivery, is_terminal};
 use super::{Core, Effect, Session, TaskName, Timestamp, send};
-use crate::checkpoint::record::{Fact, Update};
-use crate::checkpoint::state::remember;
+use crate::storage::checkpoint::record::{Fact, Update};
+use crate::storage::checkpoint::state::remember;
 
 /// The label of a status that names the digest of the task's image.
 const IMAGE_LABEL: &str = "image_digest";

@@ -8,7 +8,7 @@ use proffer_proto::link::{self, LayoutApplied, agent_message};
 use proffer_proto::v1;
 
 use super::{Core, Effect, Session, send};
-use crate::checkpoint::record::{Fact, Volume, VolumeFailure, Volumes};
+use crate::storage::checkpoint::record::{Fact, Volume, VolumeFailure, Volumes};
 
 /// How many failures are remembered.
 const FAILURES_MAX: usize = 64;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use proffer_proto::link::{AgentMessage, Conditions, agent_message};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::container::ContainerId;
 use crate::core::LaunchOrder;
+use crate::spec::ContainerId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk with less free space, or fewer free inodes, is full. It stays so until it has twice as much.

@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
-use proffer_agent::containerizer::{Config, Containerizer, Error, ISOLATORS, Policy, ResourceLimit};
-use proffer_agent::isolators;
+use proffer_agent::container::containerizer::{Config, Containerizer, Error, ISOLATORS, Policy, ResourceLimit};
+use proffer_agent::container::isolators;
 
 use crate::host::{Host, block_on, on_host};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use proffer_agent::containerizer::{ContainerSpec, DeviceUnit, Policy, Resources};
+use proffer_agent::container::containerizer::{ContainerSpec, DeviceUnit, Policy, Resources};
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use crate::host::{Host, block_on, on_host};

@@ -5,7 +5,9 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use proffer_agent::containerizer::{ContainerId, ContainerSpec, EnteredProgram, Exit, Resources, Streams, WindowSize};
+use proffer_agent::container::containerizer::{
+    ContainerId, ContainerSpec, EnteredProgram, Exit, Resources, Streams, WindowSize,
+};
 
 use crate::host::{Host, UID, lives, on_host, until};
 

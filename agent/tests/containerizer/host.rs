@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use proffer_agent::containerizer::{
+use proffer_agent::container::cgroups;
+use proffer_agent::container::containerizer::{
     Config, Confinement, ContainerId, ContainerInput, ContainerSpec, Containerizer, EnforcementNote, Error, Exit,
     ISOLATORS, Limit, LogLimits, Policy, Resources, User,
 };
-use proffer_agent::{cgroups, isolators};
+use proffer_agent::container::isolators;
 
 use crate::payload;
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use proffer_agent::containerizer::{IoMax, Policy};
+use proffer_agent::container::containerizer::{IoMax, Policy};
 
 use crate::host::{Host, block_on, until};
 

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use proffer_agent::cgroups::Change;
-use proffer_agent::containerizer::{ContainerId, Limit, Resources};
+use proffer_agent::container::cgroups::Change;
+use proffer_agent::container::containerizer::{ContainerId, Limit, Resources};
 
 use crate::host::{Host, UID, on_host, until};
 

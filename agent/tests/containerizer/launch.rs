@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
-use proffer_agent::containerizer::{ContainerId, Containerizer, Error};
+use proffer_agent::container::containerizer::{ContainerId, Containerizer, Error};
 
 use crate::host::{Host, UID, block_on, lives, on_host, until};
 

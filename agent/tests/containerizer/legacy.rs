@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use proffer_agent::cgroups;
+use proffer_agent::container::cgroups;
 
 /// What needs the unified tree.
 const TESTS: [&str; 4] = [

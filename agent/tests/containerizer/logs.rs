@@ -4,14 +4,15 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use proffer_agent::containerizer::{ContainerId, LogLimits};
+use proffer_agent::container::containerizer::{ContainerId, LogLimits};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::host::{Host, UID, block_on, on_host, until};
 
 /// A host whose containers keep little.
 fn with_little(test: &str, bytes_max: u64, files: u32, run: impl AsyncFnOnce(Host)) {
-    let change = |config: &mut proffer_agent::containerizer::Config| config.logs = LogLimits { bytes_max, files };
+    let change =
+        |config: &mut proffer_agent::container::containerizer::Config| config.logs = LogLimits { bytes_max, files };
     if let Some(host) = Host::configured("/tmp", test, change) {
         block_on(run(host));
     }

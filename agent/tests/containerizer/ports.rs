@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::ops::RangeInclusive;
 
-use proffer_agent::containerizer::{ContainerSpec, Resources};
+use proffer_agent::container::containerizer::{ContainerSpec, Resources};
 
 use crate::host::{Host, on_host, until};
 

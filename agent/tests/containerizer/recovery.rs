@@ -1,6 +1,6 @@
 //! Containers outlive the agent.
 
-use proffer_agent::containerizer::{ContainerId, Recovered};
+use proffer_agent::container::containerizer::{ContainerId, Recovered};
 
 use crate::host::{Host, lives, on_host, until};
 

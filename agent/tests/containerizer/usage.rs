@@ -1,6 +1,6 @@
 //! What a container uses is counted, also by an agent that did not start it.
 
-use proffer_agent::containerizer::{ContainerId, Usage};
+use proffer_agent::container::containerizer::{ContainerId, Usage};
 
 use crate::host::{on_host, until};
 

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use proffer_agent::disk::{Choice, Disk, Limit};
+use proffer_agent::storage::disk::{Choice, Disk, Limit};
 use proffer_shim::loopback;
 use rustix::mount::{MountFlags, UnmountFlags};
 

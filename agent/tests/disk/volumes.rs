@@ -5,7 +5,7 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use proffer_agent::disk::{Choice, Disk};
+use proffer_agent::storage::disk::{Choice, Disk};
 use proffer_proto::link;
 use proffer_proto::v1::TaskState::{TaskError, TaskFailed, TaskFinished, TaskRunning};
 use proffer_proto::v1::resource::disk_info::Persistence;

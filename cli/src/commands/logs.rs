@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use proffer_agent::container::output_labels;
+use proffer_agent::spec::output_labels;
 use proffer_proto::access::Right;
 use proffer_proto::v1::Task;
 use proffer_sdk::CallError;

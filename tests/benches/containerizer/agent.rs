@@ -76,7 +76,7 @@ impl Agent {
     /// How many containers have a cgroup, in the hierarchy that has most.
     pub(crate) fn cgroups(&self) -> anyhow::Result<usize> {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-        let mounted = proffer_agent::cgroups::parse_mounts(&mounts);
+        let mounted = proffer_agent::container::cgroups::parse_mounts(&mounts);
         let mounts = mounted.v1.into_iter().map(|(_, path)| path).chain(mounted.v2);
         let counts = mounts.filter_map(|mount| std::fs::read_dir(mount.join(&self.cgroup_root)).ok());
         let directories = counts.map(|entries| entries.flatten().filter(|entry| entry.path().is_dir()).count());

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use proffer_agent::cgroups;
-use proffer_agent::containerizer::{
+use proffer_agent::container::cgroups;
+use proffer_agent::container::containerizer::{
     Config, Confinement, ContainerId, ContainerSpec, Containerizer, ImageRoot, LogLimits, Policy, Resources, User,
 };
 

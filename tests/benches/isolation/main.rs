@@ -9,7 +9,7 @@ mod quota;
 
 use std::time::Instant;
 
-use proffer_agent::containerizer::{Containerizer, ISOLATORS, Usage};
+use proffer_agent::container::containerizer::{Containerizer, ISOLATORS, Usage};
 use proffer_tests::bench;
 use proffer_tests::host as machine;
 

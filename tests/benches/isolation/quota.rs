@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use proffer_agent::containerizer::{ContainerId, ISOLATORS, Usage};
+use proffer_agent::container::containerizer::{ContainerId, ISOLATORS, Usage};
 use proffer_tests::bench;
 
 use super::BENCH;

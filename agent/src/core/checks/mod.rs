@@ -20,8 +20,8 @@ use proffer_proto::v1::task_status::Reason;
 
 use super::updates::{self, News};
 use super::{Core, Effect, Phase, TaskName, Timestamp, end};
-use crate::checkpoint::record::{Checked, Fact, Launch};
-use crate::container::ContainerId;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::record::{Checked, Fact, Launch};
 
 use plan::Plan;
 pub use plan::Probe;

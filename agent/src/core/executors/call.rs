@@ -12,8 +12,8 @@ use prost::Message as _;
 use super::super::task::{Given, Kill, is_terminal};
 use super::super::{Core, Effect, ExecutorName, Phase as TaskPhase, Session, TaskName, Timestamp, run, send, updates};
 use super::{Executor, Member, Phase, end, task_name};
-use crate::checkpoint::record::Cause;
-use crate::container::ContainerId;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::record::Cause;
 
 /// How many bytes the uuid of an update has.
 const UUID_BYTES: usize = 16;

@@ -10,7 +10,7 @@ use super::super::{
     Core, Effect, ExecutorName, Owner, Phase as TaskPhase, Session, TaskName, Timestamp, end as tasks, run, send,
 };
 use super::{Member, Phase, call, task_name};
-use crate::checkpoint::record::{Cause, ExecutorEnding, Fact};
+use crate::storage::checkpoint::record::{Cause, ExecutorEnding, Fact};
 
 /// The framework shuts an executor down. That of a command task is the task.
 pub(in crate::core) fn shutdown(

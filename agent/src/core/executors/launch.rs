@@ -10,9 +10,9 @@ use super::super::updates::{self, News};
 use super::super::volumes;
 use super::super::{Core, Effect, ExecutorName, ExecutorOrder, LaunchOrder, Owner, Start, TaskName, Timestamp};
 use super::{Executor, Phase, call, end, task_name};
-use crate::checkpoint::layout;
-use crate::checkpoint::record::{ExecutorLaunch, Fact, Launch};
-use crate::networks;
+use crate::container::networks;
+use crate::storage::checkpoint::layout;
+use crate::storage::checkpoint::record::{ExecutorLaunch, Fact, Launch};
 
 /// The master launches tasks of one framework on an executor.
 pub(in crate::core) fn launch(

@@ -27,9 +27,9 @@ use proffer_proto::v1::executor_info::Type;
 
 use super::task::Ending;
 use super::{Core, ExecutorName, Owner, Part, ResizeOrder, TaskName, Timestamp};
-use crate::checkpoint::record::Cause;
-use crate::checkpoint::state::SavedExecutor;
-use crate::container::ContainerId;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::record::Cause;
+use crate::storage::checkpoint::state::SavedExecutor;
 
 pub use call::{ExecutorCall, Refusal, RefusalKind};
 

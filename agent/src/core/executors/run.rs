@@ -7,7 +7,7 @@ use super::super::task::Ending;
 use super::super::updates::News;
 use super::super::{Core, Effect, ExecutorName, LaunchFailure, Timestamp, recover, run};
 use super::{Phase, end, task_name};
-use crate::container::{Exit, Recovered};
+use crate::spec::{Exit, Recovered};
 
 /// The executor runs, or could not be started.
 pub(in crate::core) fn launched(

@@ -5,9 +5,9 @@ use proffer_proto::v1;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 
 use super::{check, launch, recover, written};
-use crate::checkpoint::state::SavedState;
-use crate::container::{ContainerId, Recovered};
 use crate::core::{ExecutorCall, Input, Timestamp};
+use crate::spec::{ContainerId, Recovered};
+use crate::storage::checkpoint::state::SavedState;
 
 /// - `group p new t1 t2`, `pod p old t3`, `custom e new t1 t2`, `customgroup e old t3`: launches on an executor
 /// - `subscribe e 7 [has=t1,t2] [update=t1:running:9]`, `update e t1 running 9 [token or in:container]`, `says e hello`, `lost 7`

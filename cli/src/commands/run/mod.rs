@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use proffer_agent::container::output_labels;
+use proffer_agent::spec::output_labels;
 use proffer_proto::access::Right;
 use proffer_proto::roles;
 use proffer_proto::v1::{ContainerId, TaskStatus};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proffer_agent::container::{ContainerId, Exit, Recovered};
 use proffer_agent::core::LaunchOrder;
+use proffer_agent::spec::{ContainerId, Exit, Recovered};
 use proffer_proto::v1::{FrameworkId, TaskId};
 
 use crate::sim::wire::{self, TaskKey};

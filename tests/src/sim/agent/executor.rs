@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proffer_agent::container::ContainerId;
 use proffer_agent::core::{ExecutorCall, LaunchOrder, Start};
+use proffer_agent::spec::ContainerId;
 use proffer_proto::v1::executor::{Call, Event, call, event};
 use proffer_proto::v1::{ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus};
 

@@ -3,9 +3,9 @@
 //! It does what `checkpoint` of the real agent does. A process that is killed leaves behind what was written; a machine that loses
 //! its power leaves behind what was synced, and a beginning of the rest.
 
-use proffer_agent::checkpoint::Need;
-use proffer_agent::checkpoint::record::Record;
-use proffer_agent::checkpoint::state::SavedState;
+use proffer_agent::storage::checkpoint::Need;
+use proffer_agent::storage::checkpoint::record::Record;
+use proffer_agent::storage::checkpoint::state::SavedState;
 
 use crate::sim::rng::Rng;
 

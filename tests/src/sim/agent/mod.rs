@@ -7,13 +7,13 @@ mod journal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use proffer_agent::checkpoint::Need;
-use proffer_agent::checkpoint::record::{Fact, Record, Volume, Volumes};
-use proffer_agent::container::{ContainerId, Exit};
 pub(crate) use proffer_agent::core::Input as AgentInput;
 use proffer_agent::core::{
     Core, Effect, FailureKind, Ids, LaidOut, LaunchFailure, LaunchOrder, Settings, Timeouts, Timestamp,
 };
+use proffer_agent::spec::{ContainerId, Exit};
+use proffer_agent::storage::checkpoint::Need;
+use proffer_agent::storage::checkpoint::record::{Fact, Record, Volume, Volumes};
 use proffer_master_core::ConnectionId;
 use proffer_proto::link::{self, AgentMessage, MasterMessage, agent_message, master_message};
 use proffer_proto::v1::{AgentId, AgentInfo, TaskId, TaskStatus};

@@ -1,0 +1,233 @@
+//! The executor API: gRPC `Executor` and HTTP at `/api/v1/executor`, on the agent's port and on a unix socket.
+//!
+//! An executor shows the token that its environment holds, as `authorization: Bearer`. Executors made for Mesos may show none: the
+//! kernel then tells whether the caller is in the executor's container. In a closed cluster it has to be there with the token, too, so that
+//! a token is of no use elsewhere. A SUBSCRIBE is answered by a stream of events, in HTTP framed as RecordIO; any other call is answered
+//! when what it says is in the journal.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{Extensions, HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures_util::{Stream, StreamExt};
+use proffer_http::Encoding;
+use proffer_network::Networks;
+use proffer_proto::api::Accepted;
+use proffer_proto::api::executor_server::{Executor, ExecutorServer, SERVICE_NAME};
+use proffer_proto::recordio;
+use proffer_proto::v1::executor::call::Type;
+use proffer_proto::v1::executor::event::Type::Heartbeat;
+use proffer_proto::v1::executor::{Call, Event};
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
+
+use crate::auth::access::Access;
+use crate::auth::caller::Caller;
+use crate::container::containerizer::Containerizer;
+use crate::core::Refusal;
+use crate::core::executors::RefusalKind;
+use crate::event;
+use crate::spec::ContainerId;
+
+/// Events that an executor may be behind before its stream is closed.
+const EVENTS_MAX: usize = 1024;
+/// How often an idle stream shows that it is open.
+const HEARTBEAT: Duration = Duration::from_secs(30);
+
+/// The largest call: an executor that subscribes again sends all of its tasks.
+const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// Passes calls on to the loop.
+#[derive(Clone)]
+struct Api {
+    inbox: mpsc::Sender<event::Event>,
+    containerizer: Containerizer,
+    networks: Networks,
+    access: Access,
+}
+
+/// Who calls.
+struct Credentials {
+    /// Empty if none is shown.
+    token: String,
+    /// Where the caller is, if that matters and is known.
+    container: Option<ContainerId>,
+}
+
+const OUTSIDE: &str = "in a closed cluster, executors call from their own containers only";
+const PATH: &str = "/api/v1/executor";
+
+/// Whether a path is one of this API's.
+pub(crate) fn is_own(path: &str) -> bool {
+    let service = path.strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
+    path == PATH || service.is_some_and(|method| method.starts_with('/'))
+}
+
+/// The routes of the API.
+pub(crate) fn router(
+    inbox: mpsc::Sender<event::Event>,
+    containerizer: Containerizer,
+    networks: Networks,
+    access: Access,
+) -> axum::Router {
+    let api = Api {
+        inbox,
+        containerizer,
+        networks,
+        access,
+    };
+    let grpc = tonic::service::Routes::new(ExecutorServer::new(api.clone()));
+    // What is found nowhere is the port's business, of which this is a part.
+    axum::Router::new()
+        .route(PATH, axum::routing::post(over_http).with_state(api))
+        .merge(grpc.into_axum_router().reset_fallback())
+}
+
+impl Api {
+    fn caller(&self, headers: &HeaderMap, extensions: &Extensions) -> Result<Credentials, Failure> {
+        let (token, is_closed) = (bearer(headers), self.access.is_closed());
+        let caller = extensions.get::<ConnectInfo<Caller>>();
+        let caller = caller.filter(|_| token.is_empty() || is_closed);
+        let Some(ConnectInfo(caller)) = caller else {
+            return Ok(Credentials { token, container: None });
+        };
+        let tree = self.containerizer.tree();
+        if is_closed && caller.is_outside(tree, &self.networks) {
+            return Err(Failure::Outside);
+        }
+        let container = caller.container(tree, &self.networks);
+        Ok(Credentials { token, container })
+    }
+
+    async fn call(&self, caller: Credentials, call: Call, events: Option<mpsc::Sender<Event>>) -> Result<(), Failure> {
+        let (answer, answered) = oneshot::channel();
+        let event = event::Event::Executor {
+            token: caller.token,
+            container: caller.container,
+            call: Box::new(call),
+            answer,
+            events,
+        };
+        self.inbox.send(event).await.map_err(|_| Failure::Stopping)?;
+        answered.await.map_err(|_| Failure::Stopping)?.map_err(Failure::Refused)
+    }
+
+    async fn subscribe(&self, caller: Credentials, call: Call) -> Result<impl Stream<Item = Event> + use<>, Failure> {
+        let (events, received) = mpsc::channel(EVENTS_MAX);
+        self.call(caller, call, Some(events)).await?;
+        Ok(with_heartbeats(received))
+    }
+}
+
+/// Adds a heartbeat wherever nothing was said for a while.
+fn with_heartbeats(received: mpsc::Receiver<Event>) -> impl Stream<Item = Event> {
+    futures_util::stream::unfold(received, async |mut received| {
+        let event = match tokio::time::timeout(HEARTBEAT, received.recv()).await {
+            Ok(event) => event?,
+            Err(_nothing) => Event {
+                r#type: Some(Heartbeat.into()),
+                ..Event::default()
+            },
+        };
+        Some((event, received))
+    })
+}
+
+/// Why a call is not carried out.
+enum Failure {
+    Refused(Refusal),
+    /// The caller is in no container.
+    Outside,
+    Stopping,
+}
+
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(Refusal { kind, message }) => match kind {
+                RefusalKind::Unauthenticated => Status::unauthenticated(message),
+                RefusalKind::NotSubscribed => Status::failed_precondition(message),
+                RefusalKind::Invalid => Status::invalid_argument(message),
+            },
+            Failure::Outside => Status::permission_denied(OUTSIDE),
+            Failure::Stopping => Status::unavailable("the agent stops"),
+        }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let (status, message) = match self {
+            Failure::Refused(Refusal { kind, message }) => match kind {
+                RefusalKind::Unauthenticated => (StatusCode::UNAUTHORIZED, message),
+                RefusalKind::NotSubscribed => (StatusCode::FORBIDDEN, message),
+                RefusalKind::Invalid => (StatusCode::BAD_REQUEST, message),
+            },
+            Failure::Outside => (StatusCode::FORBIDDEN, OUTSIDE.into()),
+            Failure::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "the agent stops".into()),
+        };
+        (status, message).into_response()
+    }
+}
+
+#[tonic::async_trait]
+impl Executor for Api {
+    type SubscribeStream = std::pin::Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>>;
+
+    async fn subscribe(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Self::SubscribeStream>, Status> {
+        let caller = self.caller(request.metadata().as_ref(), request.extensions())?;
+        let call = request.into_inner();
+        if call.r#type() != Type::Subscribe {
+            return Err(Status::invalid_argument("`type` must be SUBSCRIBE here"));
+        }
+        let events = Api::subscribe(self, caller, call).await?;
+        Ok(tonic::Response::new(Box::pin(events.map(Ok))))
+    }
+
+    async fn submit(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Accepted>, Status> {
+        let caller = self.caller(request.metadata().as_ref(), request.extensions())?;
+        self.call(caller, request.into_inner(), None).await?;
+        Ok(tonic::Response::new(Accepted {}))
+    }
+}
+
+/// The token that a caller shows; empty where there is none.
+fn bearer(headers: &HeaderMap) -> String {
+    let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let token = shown.and_then(|shown| shown.split_once(' '));
+    match token {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim().to_owned(),
+        _ => String::new(),
+    }
+}
+
+async fn over_http(State(api): State<Api>, request: Request) -> Response {
+    match answer(api, request).await {
+        Ok(response) | Err(response) => response,
+    }
+}
+
+async fn answer(api: Api, request: Request) -> Result<Response, Response> {
+    let refused = |refusal: proffer_http::Refusal| (refusal.status, refusal.text).into_response();
+    let (head, body) = request.into_parts();
+    let encoding = Encoding::of_body(&head.headers).map_err(refused)?;
+    let caller = api.caller(&head.headers, &head.extensions);
+    let caller = caller.map_err(IntoResponse::into_response)?;
+    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
+    let call: Call = encoding.decode(body).map_err(refused)?;
+    if call.r#type() != Type::Subscribe {
+        api.call(caller, call, None)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        return Ok(StatusCode::ACCEPTED.into_response());
+    }
+    let encoding = Encoding::of_answer(&head.headers).map_err(refused)?;
+    let events = api.subscribe(caller, call).await.map_err(IntoResponse::into_response)?;
+    // Each record is an HTTP chunk of its own: some clients take one for the other.
+    let records = events.map(move |event| Ok::<_, Infallible>(recordio::encode(&encoding.encode(&event))));
+    let kind = [(header::CONTENT_TYPE, encoding.media_type())];
+    Ok((kind, Body::from_stream(records)).into_response())
+}

@@ -1,0 +1,316 @@
+//! The calls of the v1 operator API, over gRPC and HTTP.
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response as HttpResponse};
+use proffer_http::Encoding;
+use proffer_proto::api::agent_operator_server::AgentOperator;
+use proffer_proto::v1::agent::call::{SetLoggingLevel, Type};
+use proffer_proto::v1::agent::{Call, Response, response};
+use proffer_proto::{redact, secrets, v1};
+use tonic::Status;
+
+use super::permit::Permit;
+use super::{Api, blocking, health, refusal, refused, streams};
+use crate::core::{Core, Executor};
+use crate::logging;
+use crate::storage::sandbox::files;
+
+/// The largest call.
+const BODY_BYTES_MAX: usize = 4 << 20;
+/// The numbers of Mesos' calls about resource providers.
+const ABOUT_PROVIDERS: [i32; 5] = [26, 27, 28, 29, 32];
+const NO_PROVIDERS: &str = "type: this agent has no resource providers; its resources are a setting";
+
+#[tonic::async_trait]
+impl AgentOperator for Api {
+    async fn submit(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Response>, Status> {
+        let permit = Permit::of(request.extensions())?;
+        self.authorize(&permit, request.get_ref()).await?;
+        let answer = self.answer(request.into_inner(), &permit).await;
+        answer.map(tonic::Response::new)
+    }
+
+    type OutputStream = streams::Messages;
+
+    async fn output(&self, request: tonic::Request<Call>) -> Result<tonic::Response<Self::OutputStream>, Status> {
+        let permit = Permit::of(request.extensions())?;
+        self.authorize(&permit, request.get_ref()).await?;
+        let outbound = self.stream(request.into_inner()).await?;
+        Ok(tonic::Response::new(streams::messages(outbound)))
+    }
+
+    async fn input(
+        &self,
+        request: tonic::Request<tonic::Streaming<Call>>,
+    ) -> Result<tonic::Response<Response>, Status> {
+        let permit = Permit::of(request.extensions())?;
+        self.authorize(&permit, &streams::input_call()).await?;
+        self.feed(&permit, request.into_inner()).await?;
+        Ok(tonic::Response::new(Response::default()))
+    }
+}
+
+/// One call a request.
+pub(super) async fn over_http(State(api): State<Api>, request: Request) -> HttpResponse {
+    let (head, body) = request.into_parts();
+    let permit = match Permit::of(&head.extensions) {
+        Ok(permit) => permit,
+        Err(status) => return refusal(&status),
+    };
+    if streams::is_streamed(&head.headers) {
+        return streams::feed_over_http(&api, &permit, &head.headers, body).await;
+    }
+    match respond(&api, &permit, &head.headers, body).await {
+        Ok(response) | Err(response) => response,
+    }
+}
+
+async fn respond(
+    api: &Api,
+    permit: &Permit,
+    headers: &HeaderMap,
+    body: axum::body::Body,
+) -> Result<HttpResponse, HttpResponse> {
+    let written = Encoding::of_body(headers).map_err(refused)?;
+    let body = proffer_http::body::read(body, BODY_BYTES_MAX).await.map_err(refused)?;
+    let call: Call = written.decode(body.clone()).map_err(refused)?;
+    if written == Encoding::Json && call.r#type() == Type::Unknown && is_about_providers(&body) {
+        return Err(refusal(&Status::unimplemented(NO_PROVIDERS)));
+    }
+    let authorized = api.authorize(permit, &call).await;
+    authorized.map_err(|status| refusal(&status))?;
+    if streams::is_output(&call) {
+        return Ok(streams::output_over_http(api, headers, call).await);
+    }
+    // A caller that does not say what it reads reads what it writes.
+    let wanted = match headers.contains_key(header::ACCEPT) {
+        true => Encoding::of_answer(headers).map_err(refused)?,
+        false => written,
+    };
+    let response = api.answer(call, permit).await.map_err(|status| refusal(&status))?;
+    let kind = [(header::CONTENT_TYPE, wanted.media_type())];
+    Ok((kind, wanted.encode(&response)).into_response())
+}
+
+/// Whether a call is one of those that have no name here.
+fn is_about_providers(call: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Named {
+        r#type: String,
+    }
+    serde_json::from_slice(call).is_ok_and(|Named { r#type: name }| name.contains("_RESOURCE_PROVIDER"))
+}
+
+impl Api {
+    #[allow(deprecated, reason = "some calls have two names")]
+    async fn answer(&self, call: Call, permit: &Permit) -> Result<Response, Status> {
+        let kind = call.r#type();
+        let mut answer = Response::default();
+        match kind {
+            Type::GetHealth => {
+                // Answered by the loop: healthy means that it turns.
+                let healthy = self.inspect(|_| true).await?;
+                answer.get_health = Some(response::GetHealth { healthy });
+            }
+            Type::GetVersion => {
+                let version_info = v1::VersionInfo {
+                    version: health::plain_version().into(),
+                    ..Default::default()
+                };
+                answer.get_version = Some(response::GetVersion { version_info });
+            }
+            Type::GetFlags => answer.get_flags = Some(self.flags()),
+            Type::GetAgent => {
+                let agent_info = Some(self.inspect(Core::agent_info).await?);
+                answer.get_agent = Some(response::GetAgent {
+                    agent_info,
+                    ..Default::default()
+                });
+            }
+            Type::GetTasks => answer.get_tasks = Some(self.inspect(tasks).await?),
+            Type::GetFrameworks => answer.get_frameworks = Some(self.inspect(frameworks).await?),
+            Type::GetExecutors => answer.get_executors = Some(self.inspect(executors).await?),
+            Type::GetOperations => answer.get_operations = Some(response::GetOperations::default()),
+            Type::GetState => {
+                let look = |core: &Core| (tasks(core), frameworks(core), executors(core));
+                let (tasks, frameworks, executors) = self.inspect(look).await?;
+                let get_executors = Some(executors);
+                let state = response::GetState {
+                    get_tasks: Some(tasks),
+                    get_executors,
+                    get_frameworks: Some(frameworks),
+                };
+                answer.get_state = Some(state);
+            }
+            Type::GetContainers => answer.get_containers = Some(permit.filter(self.list_containers().await?)),
+            Type::GetMetrics => {
+                let metrics = self.metrics().await?;
+                answer.get_metrics = Some(response::GetMetrics { metrics });
+            }
+            Type::GetLoggingLevel => {
+                let level = logging::level();
+                answer.get_logging_level = Some(response::GetLoggingLevel { level });
+            }
+            Type::SetLoggingLevel => set_logging_level(call.set_logging_level)?,
+            Type::ListFiles => answer.list_files = Some(self.list_files(call).await?),
+            Type::ReadFile => answer.read_file = Some(self.read_file(call).await?),
+            Type::WaitNestedContainer | Type::WaitContainer => self.wait_container(call, &mut answer).await?,
+            Type::KillNestedContainer | Type::KillContainer => self.kill_container(call)?,
+            Type::RemoveNestedContainer | Type::RemoveContainer => self.remove_container(call)?,
+            Type::PruneImages => {
+                let excluded = call.prune_images.unwrap_or_default().excluded_images;
+                let launcher = self.launcher.clone();
+                let pruned = blocking(move || launcher.images.prune(&excluded)).await?;
+                let images =
+                    pruned.map_err(|problem| Status::invalid_argument(format!("excluded_images: {problem}")))?;
+                tracing::info!(images, "unused images removed as asked");
+            }
+            Type::Unknown if call.r#type.is_some_and(|number| ABOUT_PROVIDERS.contains(&number)) => {
+                return Err(Status::unimplemented(NO_PROVIDERS));
+            }
+            Type::Unknown => return Err(Status::invalid_argument("type: must be one of the agent's calls")),
+            other => {
+                return Err(Status::unimplemented(format!(
+                    "type: {}: {}",
+                    other.as_str_name(),
+                    why_not(other)
+                )));
+            }
+        }
+        let kind = response::Type::from_str_name(kind.as_str_name()).unwrap_or(response::Type::Unknown);
+        answer.set_type(kind);
+        if matches!(permit, Permit::Pass(_)) {
+            redact_listing(&mut answer);
+        }
+        Ok(answer)
+    }
+
+    /// The settings that the agent runs with.
+    pub(super) fn flags(&self) -> response::GetFlags {
+        let flags = self.launcher.config.flags();
+        let flags = flags.into_iter().map(|(name, value)| v1::Flag {
+            name: name.to_owned(),
+            value: Some(value),
+        });
+        response::GetFlags { flags: flags.collect() }
+    }
+
+    async fn list_files(&self, call: Call) -> Result<response::ListFiles, Status> {
+        let call = call
+            .list_files
+            .ok_or_else(|| Status::invalid_argument("list_files: must be set"))?;
+        let launcher = self.launcher.clone();
+        let listed = blocking(move || launcher.look(&call.path, |layout| files::list(layout, &call.path))).await?;
+        Ok(response::ListFiles {
+            file_infos: listed.map_err(super::files::status)?,
+        })
+    }
+
+    async fn read_file(&self, call: Call) -> Result<response::ReadFile, Status> {
+        let call = call
+            .read_file
+            .ok_or_else(|| Status::invalid_argument("read_file: must be set"))?;
+        let launcher = self.launcher.clone();
+        let read = blocking(move || {
+            launcher.look(&call.path, |layout| {
+                files::read(layout, &call.path, call.offset, call.length)
+            })
+        });
+        let files::Part { size, kept_from, data } = read.await?.map_err(super::files::status)?;
+        Ok(response::ReadFile { size, data, kept_from })
+    }
+}
+
+fn set_logging_level(asked: Option<SetLoggingLevel>) -> Result<(), Status> {
+    let asked = asked.ok_or_else(|| Status::invalid_argument("set_logging_level: must be set"))?;
+    if asked.level > logging::LEVEL_MAX {
+        let text = format!(
+            "set_logging_level.level: {} is not from 0, what the settings say, to {}, everything",
+            asked.level,
+            logging::LEVEL_MAX
+        );
+        return Err(Status::invalid_argument(text));
+    }
+    let nanoseconds = u64::try_from(asked.duration.nanoseconds)
+        .map_err(|_| Status::invalid_argument("set_logging_level.duration: must not be negative"))?;
+    match logging::set_level(asked.level, Duration::from_nanos(nanoseconds)) {
+        true => Ok(()),
+        false => Err(Status::failed_precondition(
+            "the program around this agent decides what is logged",
+        )),
+    }
+}
+
+/// Why a call is not carried out.
+#[allow(deprecated, reason = "some calls have two names")]
+fn why_not(kind: Type) -> &'static str {
+    match kind {
+        Type::LaunchContainer | Type::LaunchNestedContainer => {
+            "containers are launched by frameworks; LAUNCH_NESTED_CONTAINER_SESSION runs a program in one"
+        }
+        Type::LaunchNestedContainerSession | Type::AttachContainerOutput => {
+            "the answer is a stream: call AgentOperator.Output, or POST /api/v1"
+        }
+        Type::AttachContainerInput => {
+            "the call is a stream: call AgentOperator.Input, or POST /api/v1 with `Content-Type: application/recordio`"
+        }
+        _ => "this version does not know the call",
+    }
+}
+
+/// Tasks and executors are listed with a pass for `list`, which shows no environments or output.
+fn redact_listing(answer: &mut Response) {
+    let (tasks, executors) = match &mut answer.get_state {
+        Some(state) => (&mut state.get_tasks, &mut state.get_executors),
+        None => (&mut answer.get_tasks, &mut answer.get_executors),
+    };
+    if let Some(tasks) = tasks {
+        let lists = [
+            &mut tasks.queued_tasks,
+            &mut tasks.launched_tasks,
+            &mut tasks.terminated_tasks,
+        ];
+        lists.into_iter().flatten().for_each(redact::task);
+    }
+    for executor in executors.iter_mut().flat_map(|all| &mut all.executors) {
+        redact::executor(&mut executor.executor_info);
+    }
+}
+
+fn tasks(core: &Core) -> response::GetTasks {
+    let mut answer = response::GetTasks::default();
+    for (name, task) in core.tasks() {
+        let list = match (task.is_alive(), task.pid()) {
+            (true, Some(_)) => &mut answer.launched_tasks,
+            (true, None) if task.latest != v1::TaskState::TaskStaging => &mut answer.launched_tasks,
+            (true, None) => &mut answer.queued_tasks,
+            (false, _) => &mut answer.terminated_tasks,
+        };
+        list.push(task.wire(name, None));
+    }
+    answer
+}
+
+fn executors(core: &Core) -> response::GetExecutors {
+    let of = |executor: &Executor| {
+        let mut executor_info = executor.info.clone();
+        secrets::hide_in_executor(&mut executor_info);
+        response::get_executors::Executor { executor_info }
+    };
+    response::GetExecutors {
+        executors: core.executors().map(|(_, executor)| of(executor)).collect(),
+        completed_executors: Vec::new(),
+    }
+}
+
+fn frameworks(core: &Core) -> response::GetFrameworks {
+    let frameworks = core.frameworks().cloned();
+    let frameworks = frameworks.map(|framework_info| response::get_frameworks::Framework { framework_info });
+    response::GetFrameworks {
+        frameworks: frameworks.collect(),
+        completed_frameworks: Vec::new(),
+    }
+}

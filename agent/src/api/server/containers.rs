@@ -1,0 +1,184 @@
+//! What runs in containers, and what it uses: GET_CONTAINERS, and the pages `/containers` and `/monitor/statistics`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Response};
+use proffer_proto::v1;
+use proffer_proto::v1::agent::response::{GetContainers, get_containers};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::{Api, blocking, refusal};
+use crate::api::statistics;
+use crate::core::{Core, Executor, ExecutorName, Task, TaskName};
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::layout::{BadId, Layout};
+
+/// Which containers `/containers` lists.
+#[derive(Debug, Default, serde::Deserialize)]
+pub(super) struct Question {
+    container_id: Option<String>,
+}
+
+/// As tools of Mesos expect it.
+pub(super) async fn page(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let wanted = question.container_id;
+    let is_wanted = |listed: &Listed| wanted.as_deref().is_none_or(|id| listed.container.as_str() == id);
+    let shown = |(listed, statistics): &(Listed, v1::ResourceStatistics)| {
+        let mut entry = listed.entry(statistics);
+        entry["container_id"] = json!(listed.container.as_str());
+        entry["status"] = as_json(&listed.status());
+        entry
+    };
+    match api.containers().await {
+        Ok(all) => {
+            let wanted = all.iter().filter(|(listed, _)| is_wanted(listed));
+            Json(wanted.map(shown).collect::<Vec<_>>()).into_response()
+        }
+        Err(status) => refusal(&status),
+    }
+}
+
+/// The same without the state of the containers.
+pub(super) async fn statistics_page(State(api): State<Api>) -> Response {
+    let shown = |(listed, statistics): &(Listed, v1::ResourceStatistics)| listed.entry(statistics);
+    match api.containers().await {
+        Ok(all) => Json(all.iter().map(shown).collect::<Vec<_>>()).into_response(),
+        Err(status) => refusal(&status),
+    }
+}
+
+/// A message of the v1 API as a part of a page.
+pub(super) fn as_json<M: prost::Message + prost::Name>(message: &M) -> Value {
+    serde_json::from_slice(&proffer_proto::json::encode(message)).unwrap_or_default()
+}
+
+impl Api {
+    pub(super) async fn list_containers(&self) -> Result<GetContainers, Status> {
+        let containers = self.containers().await?.into_iter();
+        Ok(GetContainers {
+            containers: containers
+                .map(|(listed, statistics)| listed.to_wire(statistics))
+                .collect(),
+        })
+    }
+
+    /// The containers of tasks and of executors.
+    pub(super) async fn running(&self) -> Result<Vec<Listed>, Status> {
+        let running = self.inspect(|core| {
+            let alive = core.tasks().filter(|(_, task)| task.is_alive() && !task.is_entrusted());
+            let tasks = alive.map(|(name, task)| Listed::task(core, name, task));
+            let custom = core.executors().filter(|(_, executor)| !executor.is_pod());
+            let executors = custom.map(|(name, executor)| Listed::executor(core, name, executor));
+            tasks.chain(executors).collect()
+        });
+        running.await
+    }
+
+    /// All containers with what they use now.
+    pub(super) async fn containers(&self) -> Result<Vec<(Listed, v1::ResourceStatistics)>, Status> {
+        let (running, launcher) = (self.running().await?, Arc::clone(&self.launcher));
+        let measure = move |listed: Listed| {
+            let usage = launcher.containerizer.usage(&listed.container).unwrap_or_default();
+            let sandbox = listed.sandbox(&launcher.layout);
+            let disk_used_bytes = sandbox.ok().and_then(|path| launcher.disk.used(&path).ok()?);
+            let statistics = statistics::of(&listed.resources, &listed.limits, &usage, disk_used_bytes);
+            (listed, statistics)
+        };
+        blocking(move || running.into_iter().map(measure).collect()).await
+    }
+}
+
+/// A container of a task or of an executor.
+pub(super) struct Listed {
+    pub(super) container: ContainerId,
+    pub(super) framework: String,
+    pub(super) executor: String,
+    /// None for an executor.
+    pub(super) task: Option<String>,
+    name: String,
+    /// What the framework says of where the executor comes from.
+    source: String,
+    pid: Option<u32>,
+    networks: Vec<v1::NetworkInfo>,
+    resources: Vec<v1::Resource>,
+    limits: BTreeMap<String, v1::value::Scalar>,
+}
+
+impl Listed {
+    fn task(core: &Core, name: &TaskName, task: &Task) -> Self {
+        Self {
+            container: task.container.clone(),
+            framework: name.framework.clone(),
+            executor: task.executor.clone().unwrap_or_else(|| name.task.clone()),
+            task: Some(name.task.clone()),
+            name: task.info.name.clone(),
+            source: name.task.clone(),
+            pid: task.pid(),
+            networks: core.networks_of(&task.container),
+            resources: task.info.resources.clone(),
+            limits: task.info.limits.clone(),
+        }
+    }
+
+    /// With what its tasks bring.
+    #[allow(deprecated, reason = "tools of Mesos read `source`")]
+    fn executor(core: &Core, name: &ExecutorName, executor: &Executor) -> Self {
+        let parts = core.size(name).map_or_else(Vec::new, |size| size.parts);
+        Self {
+            container: executor.container.clone(),
+            framework: name.framework.clone(),
+            executor: name.executor.clone(),
+            task: None,
+            name: executor.info.name.clone().unwrap_or_else(|| name.executor.clone()),
+            source: executor.info.source().to_owned(),
+            pid: executor.pid(),
+            networks: core.networks_of(&executor.container),
+            resources: parts.into_iter().flat_map(|part| part.resources).collect(),
+            limits: BTreeMap::new(),
+        }
+    }
+
+    fn sandbox(&self, layout: &Layout) -> Result<PathBuf, BadId> {
+        match (self.container.pod(), &self.task) {
+            (Some(pod), Some(task)) => layout.task_in_pod(&self.framework, &self.executor, pod.as_str(), task),
+            _ => layout.sandbox(&self.framework, &self.executor, self.container.as_str()),
+        }
+    }
+
+    fn status(&self) -> v1::ContainerStatus {
+        v1::ContainerStatus {
+            network_infos: self.networks.clone(),
+            container_id: Some(self.container.to_wire()),
+            executor_pid: self.pid,
+            ..Default::default()
+        }
+    }
+
+    fn to_wire(&self, statistics: v1::ResourceStatistics) -> get_containers::Container {
+        get_containers::Container {
+            framework_id: Some(v1::FrameworkId::from(self.framework.as_str())),
+            executor_id: Some(v1::ExecutorId::from(self.executor.as_str())),
+            executor_name: Some(self.name.clone()),
+            container_id: self.container.to_wire(),
+            container_status: Some(self.status()),
+            resource_statistics: Some(statistics),
+            task_id: self.task.as_deref().map(v1::TaskId::from),
+        }
+    }
+
+    /// An entry of a page.
+    fn entry(&self, statistics: &v1::ResourceStatistics) -> Value {
+        json!({
+            "framework_id": self.framework,
+            "executor_id": self.executor,
+            "executor_name": self.name,
+            "source": self.source,
+            "statistics": as_json(statistics),
+        })
+    }
+}

@@ -1,0 +1,379 @@
+//! Files of sandboxes over plain HTTP: `/files/browse`, `/files/read`, `/files/download`, `/files/follow` and `/files/acknowledge`, each
+//! with `path`, and `/files/debug`.
+//!
+//! All but `/files/follow` and `/files/acknowledge` are as in Mesos. Downloads and followed files are streamed in bounded memory. A stream
+//! has no gaps: if bytes are removed before they are sent, the response is aborted.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::{Body, Bytes};
+use axum::extract::{Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use proffer_errors::with_causes;
+use proffer_proto::v1;
+use proffer_shim::record::Acknowledgement;
+use serde_json::json;
+use tonic::Status;
+
+use super::{Api, blocking, refusal};
+use crate::core::Core;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::layout::{BadId, Layout};
+use crate::storage::sandbox::files;
+use crate::storage::sandbox::watch::Watch;
+
+/// How much is read at once.
+const PIECE_BYTES: u64 = 256 << 10;
+/// How often a file that is followed is looked at, though the kernel tells when it changes: it may have no watch to give.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest time between two looks at a file that is written to all the time.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(5);
+
+/// What is asked for.
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Question {
+    path: String,
+    /// From the end of the file if negative, as tools of Mesos ask how long it is.
+    offset: Option<i64>,
+    /// As much as there is if negative.
+    length: Option<i64>,
+    /// Whether a stream must start exactly at the offset. Otherwise 0 means the oldest byte that is kept, and the offset may be beyond the
+    /// end.
+    #[serde(default)]
+    exact: bool,
+}
+
+impl Question {
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn offset(&self) -> Option<u64> {
+        self.offset.and_then(|offset| u64::try_from(offset).ok())
+    }
+
+    fn length(&self) -> Option<u64> {
+        self.length.and_then(|length| u64::try_from(length).ok())
+    }
+}
+
+pub(super) async fn browse(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    match look(&api, question.path, files::list).await {
+        Ok(files) => Json(files.iter().map(shown).collect::<Vec<_>>()).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn read(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let is_end = question.offset.is_some_and(|offset| offset < 0);
+    let (offset, length) = (question.offset().unwrap_or(0), question.length());
+    let read = move |layout: &Layout, path: &str| match is_end {
+        true => {
+            let size = files::read(layout, path, 0, Some(0))?.size;
+            Ok((size, Vec::new()))
+        }
+        false => Ok((offset, files::read(layout, path, offset, length)?.data)),
+    };
+    match look(&api, question.path, read).await {
+        Ok((offset, data)) => Json(json!({ "offset": offset, "data": String::from_utf8_lossy(&data) })).into_response(),
+        Err(response) => response,
+    }
+}
+
+/// Where the sandboxes lie whose files can be read, by the beginning of their paths.
+pub(super) async fn debug(State(api): State<Api>) -> Response {
+    match api.inspect(sandboxes).await {
+        Ok(found) => {
+            let place = |(path, sandbox): (String, Result<PathBuf, BadId>)| Some((path, sandbox.ok()?));
+            let layout = &api.launcher.layout;
+            let found = found
+                .into_iter()
+                .map(|sandbox| (sandbox.virtual_path(), sandbox.place(layout)));
+            Json(found.filter_map(place).collect::<BTreeMap<_, _>>()).into_response()
+        }
+        Err(status) => refusal(&status),
+    }
+}
+
+/// The sandbox of an executor, which that of a command is too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Sandbox {
+    pub(super) framework: String,
+    pub(super) executor: String,
+    pub(super) container: ContainerId,
+}
+
+impl Sandbox {
+    /// The path under which its files are read.
+    pub(super) fn virtual_path(&self) -> String {
+        let Sandbox {
+            framework,
+            executor,
+            container,
+        } = self;
+        format!("/frameworks/{framework}/executors/{executor}/runs/{container}")
+    }
+
+    fn place(&self, layout: &Layout) -> Result<PathBuf, BadId> {
+        layout.sandbox(&self.framework, &self.executor, self.container.as_str())
+    }
+}
+
+/// Of all that the agent has not forgotten.
+fn sandboxes(core: &Core) -> Vec<Sandbox> {
+    let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
+    let commands = commands.map(|(name, task)| Sandbox {
+        framework: name.framework.clone(),
+        executor: name.task.clone(),
+        container: task.container.clone(),
+    });
+    let executors = core.executors().map(|(name, executor)| Sandbox {
+        framework: name.framework.clone(),
+        executor: name.executor.clone(),
+        container: executor.container.clone(),
+    });
+    commands.chain(executors).collect()
+}
+
+pub(super) async fn download(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let name = question.path.rsplit('/').next().unwrap_or_default();
+    let plain: String = name
+        .chars()
+        .filter(|letter| letter.is_ascii_graphic() && !"\"\\;".contains(*letter))
+        .collect();
+    let disposition = format!("attachment; filename=\"{plain}\"");
+    let headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (header::CONTENT_DISPOSITION, disposition),
+    ];
+    match Reading::begin(api, question, false).await {
+        Ok(reading) => (headers, reading.body()).into_response(),
+        Err(response) => response,
+    }
+}
+
+pub(super) async fn follow(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream")];
+    match Reading::begin(api, question, true).await {
+        Ok(reading) => (headers, reading.body()).into_response(),
+        Err(response) => response,
+    }
+}
+
+/// Records that the reader of an attached task has `stdout` or `stderr` up to the offset, and renews its lease.
+pub(super) async fn acknowledge(State(api): State<Api>, Query(question): Query<Question>) -> Response {
+    let (Some(name @ ("stdout" | "stderr")), Some(offset)) = (files::inner_path(&question.path), question.offset())
+    else {
+        let text = "path must name `stdout` or `stderr` of a task, and offset must be 0 or more";
+        return (StatusCode::BAD_REQUEST, text).into_response();
+    };
+    let container = match look(&api, question.path.clone(), files::container).await {
+        Ok(container) => container,
+        Err(response) => return response,
+    };
+    let containerizer = &api.launcher.containerizer;
+    match containerizer.acknowledge_output(&container, name == "stderr", offset, Acknowledgement::LEASE) {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => refusal(&Status::internal(with_causes(&error))),
+    }
+}
+
+/// A file that is being read from one end to the other.
+struct Reading {
+    api: Api,
+    path: String,
+    offset: u64,
+    /// The size of the file at the last read.
+    size: u64,
+    /// Where a download ends: what is written meanwhile is not a part of it.
+    end: Option<u64>,
+    /// Whose end ends the reading.
+    container: Option<ContainerId>,
+    /// Set when the container has ended.
+    ended: bool,
+    watch: Option<Arc<Watch>>,
+    /// When all that was there had been read for the last time, with something new in it.
+    read_at: Option<Instant>,
+}
+
+impl Reading {
+    async fn begin(api: Api, question: Question, follows: bool) -> Result<Self, Response> {
+        let offset = question.offset().unwrap_or(0);
+        let found = look(&api, question.path.clone(), move |layout, path| {
+            Ok((
+                files::read(layout, path, offset, Some(1))?,
+                files::container(layout, path)?,
+            ))
+        });
+        let (first, container) = found.await?;
+        let (size, start) = (first.size, first.kept_from.unwrap_or(offset));
+        if offset < start && (offset > 0 || question.exact) {
+            return Err((StatusCode::GONE, Json(json!({ "kept_from": start }))).into_response());
+        }
+        if offset > size && question.exact {
+            let text = format!("the file was truncated: it has {size} bytes, and the offset is {offset}");
+            return Err((StatusCode::RANGE_NOT_SATISFIABLE, text).into_response());
+        }
+        let end = question
+            .length()
+            .map_or(size, |length| size.min(start.saturating_add(length)));
+        Ok(Reading {
+            api,
+            path: question.path,
+            offset: start,
+            size,
+            end: (!follows).then_some(end),
+            container: follows.then_some(container),
+            ended: false,
+            watch: if follows { Watch::new().ok().map(Arc::new) } else { None },
+            read_at: None,
+        })
+    }
+
+    fn body(self) -> Body {
+        let pieces = futures_util::stream::unfold(self, |mut reading| async {
+            let piece = reading.next().await?;
+            Some((piece, reading))
+        });
+        Body::from_stream(pieces)
+    }
+
+    async fn next(&mut self) -> Option<Result<Bytes, std::io::Error>> {
+        loop {
+            if let Some(rest) = self.read_at.and_then(|at| LOOK_INTERVAL_MIN.checked_sub(at.elapsed()))
+                && self.container.is_some()
+            {
+                tokio::time::sleep(rest).await;
+            }
+            // Looked at before the file is, so that what was written last is read.
+            let container = self.container.as_ref().filter(|_| !self.ended);
+            let lives = container.is_some_and(|id| self.api.launcher.containerizer.holds(id));
+            let length = self
+                .end
+                .map_or(PIECE_BYTES, |end| end.saturating_sub(self.offset).min(PIECE_BYTES));
+            if length == 0 {
+                return None;
+            }
+            let (offset, watch) = (self.offset, self.watch.clone());
+            let found = look(&self.api, self.path.clone(), move |layout, path| {
+                // Before it is read, so that no change is missed; a task's output goes on in another file from time to time.
+                if let Some(watch) = watch
+                    && let Ok(file) = files::open(layout, path)
+                {
+                    let _ = watch.add(&file);
+                }
+                files::read(layout, path, offset, Some(length))
+            });
+            let Ok(part) = found.await else {
+                return Some(Err(std::io::Error::other("the file is gone")));
+            };
+            let is_truncated = part.size < std::mem::replace(&mut self.size, part.size);
+            if part.kept_from.is_some() || is_truncated || part.data.is_empty() && self.end.is_some() {
+                return Some(Err(std::io::Error::other(
+                    "a part of the file was removed before it was sent",
+                )));
+            }
+            if !part.data.is_empty() {
+                self.offset += part.data.len() as u64;
+                self.read_at = (part.data.len() < PIECE_BYTES as usize).then(Instant::now);
+                return Some(Ok(part.data.into()));
+            }
+            if !lives {
+                return None;
+            }
+            self.wait().await;
+        }
+    }
+
+    /// Waits until the file has changed or the container has ended.
+    async fn wait(&mut self) {
+        let containerizer = &self.api.launcher.containerizer;
+        let changed = async {
+            match &self.watch {
+                Some(watch) if watch.changed().await.is_ok() => {}
+                _ => std::future::pending().await,
+            }
+        };
+        let ended = async {
+            match &self.container {
+                Some(id) if containerizer.knows(id) => drop(containerizer.wait(id).await),
+                _ => std::future::pending().await,
+            }
+        };
+        let ended = tokio::select! {
+            () = changed => false,
+            () = ended => true,
+            () = tokio::time::sleep(LOOK_INTERVAL) => false,
+        };
+        self.ended |= ended;
+    }
+}
+
+async fn look<T: Send + 'static>(
+    api: &Api,
+    path: String,
+    work: impl FnOnce(&Layout, &str) -> Result<T, files::Error> + Send + 'static,
+) -> Result<T, Response> {
+    let launcher = Arc::clone(&api.launcher);
+    let result = blocking(move || launcher.look(&path, |layout| work(layout, &path)))
+        .await
+        .and_then(|result| result.map_err(status));
+    result.map_err(|status| refusal(&status))
+}
+
+/// How a call is answered that asks for a file which is not shown.
+pub(super) fn status(error: files::Error) -> Status {
+    let text = error.to_string();
+    match error {
+        files::Error::NotFound(_) => Status::not_found(text),
+        files::Error::Refused { .. } => Status::permission_denied(text),
+        files::Error::Path(_) | files::Error::Id(_) => Status::invalid_argument(text),
+    }
+}
+
+/// As Mesos shows it.
+fn shown(file: &v1::FileInfo) -> serde_json::Value {
+    let seconds = file.mtime.as_ref().map_or(0, |time| time.nanoseconds / 1_000_000_000);
+    json!({
+        "path": file.path,
+        "size": file.size,
+        "nlink": file.nlink,
+        "mtime": seconds,
+        "mode": mode(file.mode.unwrap_or_default()),
+        "uid": file.uid,
+        "gid": file.gid,
+    })
+}
+
+/// As `ls -l` shows it.
+fn mode(mode: u32) -> String {
+    let kind = match mode & 0o170_000 {
+        0o040_000 => 'd',
+        0o120_000 => 'l',
+        0o010_000 => 'p',
+        0o140_000 => 's',
+        0o020_000 => 'c',
+        0o060_000 => 'b',
+        _ => '-',
+    };
+    let bits = (0..9).rev().zip("rwxrwxrwx".chars());
+    let bits = bits.map(|(bit, letter)| if mode >> bit & 1 == 1 { letter } else { '-' });
+    std::iter::once(kind).chain(bits).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_look_as_people_know_them() {
+        assert_eq!(mode(0o100_640), "-rw-r-----");
+        assert_eq!(mode(0o040_755), "drwxr-xr-x");
+        assert_eq!(mode(0o120_777), "lrwxrwxrwx");
+    }
+}

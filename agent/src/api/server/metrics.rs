@@ -1,0 +1,232 @@
+//! What the agent counts: GET_METRICS and `/metrics/snapshot`, with the names of Mesos where it has them.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use proffer_proto::v1;
+use proffer_proto::v1::TaskState;
+use proffer_units::unix_time;
+use tonic::Status;
+
+use super::{Api, blocking, refusal};
+use crate::core::executors::Phase;
+use crate::core::{Core, Part};
+use crate::storage::fetcher;
+use crate::storage::sandbox::gc;
+
+/// Every metric and its value.
+pub(super) async fn snapshot(State(api): State<Api>) -> Response {
+    match api.metrics().await {
+        Ok(metrics) => {
+            let metrics = metrics.into_iter();
+            Json(
+                metrics
+                    .map(|metric| (metric.name, metric.value))
+                    .collect::<BTreeMap<_, _>>(),
+            )
+            .into_response()
+        }
+        Err(status) => refusal(&status),
+    }
+}
+
+/// The resources that are counted.
+const RESOURCES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+
+/// What the core knows at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Figures {
+    pub(super) is_registered: bool,
+    pub(super) frameworks: usize,
+    /// Tasks that have not ended, by state.
+    pub(super) tasks: BTreeMap<TaskState, usize>,
+    /// Tasks that have ended since the agent was started, by state.
+    pub(super) ended: BTreeMap<TaskState, u64>,
+    /// Tasks that the agent has not forgotten.
+    pub(super) tasks_known: usize,
+    /// Status updates that no framework has acknowledged yet.
+    pub(super) updates_waiting: usize,
+    /// Executors that wait for their program to subscribe, that run, and that are being ended. A command is its own executor.
+    pub(super) executors: [usize; 3],
+    /// The amounts of [`RESOURCES`] that the agent has, and that tasks and executors hold.
+    pub(super) resources: BTreeMap<&'static str, (f64, f64)>,
+}
+
+impl Figures {
+    pub(super) fn of(core: &Core) -> Self {
+        let mut tasks = BTreeMap::new();
+        let mut executors = [0; 3];
+        let mut held = Vec::new();
+        for (_, task) in core.tasks().filter(|(_, task)| task.is_alive()) {
+            *tasks.entry(task.latest).or_default() += 1;
+            held.push(Part {
+                resources: task.info.resources.clone(),
+                ..Part::default()
+            });
+            if task.executor.is_none() {
+                let place = match task.phase {
+                    crate::core::Phase::Running { .. } => 1,
+                    crate::core::Phase::Ending(_) => 2,
+                    _ => 0,
+                };
+                executors[place] += 1;
+            }
+        }
+        for (_, executor) in core.executors() {
+            held.push(Part {
+                resources: executor.info.resources.clone(),
+                ..Part::default()
+            });
+            let place = match executor.phase {
+                Phase::Pod => 1,
+                Phase::Ending(_) => 2,
+                _ if executor.is_subscribed() => 1,
+                _ => 0,
+            };
+            executors[place] += 1;
+        }
+        let total = core.agent_info().resources;
+        let amounts = RESOURCES.map(|name| {
+            let held = held.iter().map(|part| amount(&part.resources, name)).sum();
+            (name, (amount(&total, name), held))
+        });
+        Self {
+            is_registered: core.is_registered(),
+            frameworks: core.frameworks().count(),
+            tasks,
+            ended: core.ended().clone(),
+            tasks_known: core.tasks().count(),
+            updates_waiting: core.tasks().map(|(_, task)| task.updates.len()).sum(),
+            executors,
+            resources: amounts.into(),
+        }
+    }
+}
+
+fn amount(resources: &[v1::Resource], name: &str) -> f64 {
+    let own = resources.iter().filter(|resource| resource.name == name);
+    own.filter_map(|resource| resource.scalar.as_ref())
+        .map(|scalar| scalar.value)
+        .sum()
+}
+
+impl Api {
+    pub(super) async fn metrics(&self) -> Result<Vec<v1::Metric>, Status> {
+        let figures = self.inspect(Figures::of).await?;
+        let work_dir = self.launcher.layout.work_dir().to_owned();
+        let room = blocking(move || gc::room(&work_dir)).await?;
+        let mut metrics = of_core(&figures);
+        metrics.extend(of_fetcher(self.launcher.fetcher.figures()));
+        metrics.extend(of_images(self.launcher.images.figures()));
+        metrics.extend(
+            room.ok()
+                .map(|room| metric("agent/disk_free_bytes", room.free_bytes as f64)),
+        );
+        let failures = self.launcher.launches.failures();
+        metrics.push(metric("slave/container_launch_errors", failures as f64));
+        let started = std::time::Duration::try_from_secs_f64(self.started).unwrap_or_default();
+        let now = unix_time::now();
+        metrics.push(metric("slave/uptime_secs", now.saturating_sub(started).as_secs_f64()));
+        metrics.extend(of_host());
+        Ok(metrics)
+    }
+}
+
+fn metric(name: &str, value: f64) -> v1::Metric {
+    v1::Metric {
+        name: name.to_owned(),
+        value: Some(value),
+    }
+}
+
+fn of_core(figures: &Figures) -> Vec<v1::Metric> {
+    let registered = f64::from(u8::from(figures.is_registered));
+    let alive: usize = figures.tasks.values().sum();
+    let mut metrics = vec![
+        metric("agent/registered", registered),
+        metric("agent/tasks_alive", alive as f64),
+        metric("agent/tasks_known", figures.tasks_known as f64),
+        metric("agent/updates_unacknowledged", figures.updates_waiting as f64),
+        metric("slave/registered", registered),
+        metric("slave/frameworks_active", figures.frameworks as f64),
+    ];
+    let tasks = |name: &str, count: f64| metric(&format!("slave/tasks_{name}"), count);
+    for (name, state) in [
+        ("staging", TaskState::TaskStaging),
+        ("starting", TaskState::TaskStarting),
+        ("running", TaskState::TaskRunning),
+        ("killing", TaskState::TaskKilling),
+    ] {
+        metrics.push(tasks(name, figures.tasks.get(&state).copied().unwrap_or(0) as f64));
+    }
+    for (name, state) in [
+        ("finished", TaskState::TaskFinished),
+        ("failed", TaskState::TaskFailed),
+        ("killed", TaskState::TaskKilled),
+        ("lost", TaskState::TaskLost),
+        ("error", TaskState::TaskError),
+        ("gone", TaskState::TaskGone),
+    ] {
+        metrics.push(tasks(name, figures.ended.get(&state).copied().unwrap_or(0) as f64));
+    }
+    for (name, count) in ["registering", "running", "terminating"].iter().zip(figures.executors) {
+        metrics.push(metric(&format!("slave/executors_{name}"), count as f64));
+    }
+    for (name, (total, used)) in &figures.resources {
+        let percent = if *total > 0.0 { used / total } else { 0.0 };
+        metrics.push(metric(&format!("slave/{name}_total"), *total));
+        metrics.push(metric(&format!("slave/{name}_used"), *used));
+        metrics.push(metric(&format!("slave/{name}_percent"), percent));
+    }
+    metrics
+}
+
+fn of_fetcher(figures: fetcher::Figures) -> Vec<v1::Metric> {
+    let held = figures.held;
+    [
+        ("containerizer/fetcher/task_fetches_running", figures.running),
+        ("containerizer/fetcher/task_fetches_succeeded", figures.succeeded),
+        ("containerizer/fetcher/task_fetches_failed", figures.failed),
+        ("containerizer/fetcher/downloaded_bytes", figures.bytes),
+        ("containerizer/fetcher/cache_entries", held.entries),
+        ("containerizer/fetcher/cache_size_used_bytes", held.bytes),
+        ("containerizer/fetcher/cache_size_total_bytes", held.bytes_max),
+    ]
+    .map(|(name, value)| metric(name, value as f64))
+    .to_vec()
+}
+
+fn of_images(figures: proffer_images::Figures) -> Vec<v1::Metric> {
+    [
+        ("agent/images", figures.images),
+        ("agent/image_layers", figures.layers),
+        ("agent/image_pulls_running", figures.pulling),
+        ("agent/image_pulls_succeeded", figures.pulled),
+        ("agent/image_pulls_failed", figures.failed),
+        ("agent/image_downloaded_bytes", figures.bytes),
+    ]
+    .map(|(name, value)| metric(name, value as f64))
+    .to_vec()
+}
+
+/// Load, processors and memory of the host, as far as `/proc` tells.
+fn of_host() -> Vec<v1::Metric> {
+    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let load = load.split(' ').filter_map(|number| number.parse().ok());
+    let mut metrics: Vec<_> = ["1min", "5min", "15min"]
+        .iter()
+        .zip(load)
+        .map(|(span, load)| metric(&format!("system/load_{span}"), load))
+        .collect();
+    let cpus = std::thread::available_parallelism();
+    metrics.extend(cpus.ok().map(|cpus| metric("system/cpus_total", cpus.get() as f64)));
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    for (name, field) in [("total", "MemTotal:"), ("free", "MemFree:")] {
+        let line = memory.lines().find_map(|line| line.strip_prefix(field));
+        let kibibytes = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<f64>().ok());
+        metrics.extend(kibibytes.map(|size| metric(&format!("system/mem_{name}_bytes"), size * 1024.0)));
+    }
+    metrics
+}

@@ -1,0 +1,230 @@
+//! The page `/metrics`, which Prometheus reads.
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use proffer_http::metrics::{CONTENT_TYPE, Page, process};
+use proffer_proto::v1::TaskState;
+use tonic::Status;
+
+use super::metrics::Figures;
+use super::{Api, blocking, refusal};
+use crate::launch::launcher::Launches;
+use crate::storage::fetcher;
+use crate::storage::sandbox::gc::{self, Room};
+
+pub(super) async fn page(State(api): State<Api>) -> Response {
+    match api.seen().await {
+        Ok(seen) => {
+            let mut page = Page::default();
+            seen.write(&mut page, &api.launcher.launches);
+            process::write(&mut page);
+            ([(header::CONTENT_TYPE, CONTENT_TYPE)], String::from(page)).into_response()
+        }
+        Err(status) => refusal(&status),
+    }
+}
+
+/// The agent at one moment.
+#[derive(Default)]
+struct Seen {
+    figures: Figures,
+    fetcher: fetcher::Figures,
+    images: proffer_images::Figures,
+    /// How many containers there are, and the memory that they use.
+    containers: (usize, u64),
+    /// Processor time of all containers, in seconds.
+    cpu_seconds: f64,
+    work_dir: Room,
+}
+
+impl Api {
+    async fn seen(&self) -> Result<Seen, Status> {
+        let figures = self.inspect(Figures::of).await?;
+        let containers = self.containers().await?;
+        let memory = containers.iter().filter_map(|(_, used)| used.mem_total_bytes);
+        let launcher = self.launcher.clone();
+        let look = move || {
+            let room = gc::room(launcher.layout.work_dir()).unwrap_or_default();
+            (room, launcher.containerizer.cpu_time().unwrap_or_default())
+        };
+        let containers = (containers.len(), memory.sum());
+        let (work_dir, cpu_time) = blocking(look).await?;
+        Ok(Seen {
+            figures,
+            fetcher: self.launcher.fetcher.figures(),
+            images: self.launcher.images.figures(),
+            containers,
+            cpu_seconds: cpu_time.as_secs_f64(),
+            work_dir,
+        })
+    }
+}
+
+impl Seen {
+    fn write(&self, page: &mut Page, launches: &Launches) {
+        let figures = &self.figures;
+        let version = env!("CARGO_PKG_VERSION");
+        page.gauge(
+            "proffer_agent_build_info",
+            "Always 1; the label is the version of the program",
+        )
+        .by([("version", version)], 1u8);
+        page.gauge(
+            "proffer_agent_registered",
+            "1 if a master has this agent registered, or else 0",
+        )
+        .is(u8::from(figures.is_registered));
+        page.gauge(
+            "proffer_agent_frameworks",
+            "Number of frameworks with tasks on this agent",
+        )
+        .is(figures.frameworks);
+        let mut tasks = page.gauge("proffer_agent_tasks", "Number of tasks that have not ended, by state");
+        for state in [
+            TaskState::TaskStaging,
+            TaskState::TaskStarting,
+            TaskState::TaskRunning,
+            TaskState::TaskKilling,
+        ] {
+            tasks.by(
+                [("state", &label(state))],
+                figures.tasks.get(&state).copied().unwrap_or(0),
+            );
+        }
+        let help = "Number of tasks that have ended since the agent was started, by state";
+        let mut ended = page.counter("proffer_agent_tasks_ended_total", help);
+        for state in [
+            TaskState::TaskFinished,
+            TaskState::TaskFailed,
+            TaskState::TaskKilled,
+            TaskState::TaskError,
+            TaskState::TaskLost,
+            TaskState::TaskDropped,
+            TaskState::TaskGone,
+        ] {
+            ended.by(
+                [("state", &label(state))],
+                figures.ended.get(&state).copied().unwrap_or(0),
+            );
+        }
+        let help = "Number of status updates that no framework has acknowledged yet";
+        page.gauge("proffer_agent_status_updates_waiting", help)
+            .is(figures.updates_waiting);
+        page.gauge("proffer_agent_containers", "Number of containers")
+            .is(self.containers.0);
+        self.write_resources(page);
+        let help = "Time from the order to launch a container until its program runs, with the time to fetch its files";
+        page.histogram("proffer_agent_launch_duration_seconds", help, &launches.times);
+        page.counter(
+            "proffer_agent_launch_failures_total",
+            "Number of containers that could not be launched",
+        )
+        .is(launches.failures());
+        page.counter(
+            "proffer_agent_fetches_total",
+            "Number of tasks whose files were fetched, by result",
+        )
+        .by([("result", "succeeded")], self.fetcher.succeeded)
+        .by([("result", "failed")], self.fetcher.failed);
+        page.gauge("proffer_agent_images", "Number of images that are kept")
+            .is(self.images.images);
+        page.counter(
+            "proffer_agent_image_pulls_total",
+            "Number of images that were pulled, by result",
+        )
+        .by([("result", "succeeded")], self.images.pulled)
+        .by([("result", "failed")], self.images.failed);
+        page.counter(
+            "proffer_agent_image_pulled_bytes_total",
+            "Size of all layers that were downloaded",
+        )
+        .is(self.images.bytes);
+        page.counter("proffer_agent_fetched_bytes_total", "Size of all downloads")
+            .is(self.fetcher.bytes);
+        page.gauge(
+            "proffer_agent_fetch_cache_bytes",
+            "Size of the downloads that are kept for other tasks",
+        )
+        .is(self.fetcher.held.bytes);
+    }
+
+    fn write_resources(&self, page: &mut Page) {
+        const MEBIBYTE: f64 = 1_048_576.0;
+        let amount = |name: &str| self.figures.resources.get(name).copied().unwrap_or_default();
+        let (cpus, memory, disk) = (amount("cpus"), amount("mem"), amount("disk"));
+        page.gauge(
+            "proffer_agent_capacity_cpus",
+            "Number of processors that the agent offers",
+        )
+        .is(cpus.0);
+        page.gauge(
+            "proffer_agent_allocated_cpus",
+            "Number of processors that tasks and executors have been given",
+        )
+        .is(cpus.1);
+        let help = "Processor time that containers have used, ended ones too";
+        page.counter("proffer_agent_used_cpu_seconds_total", help)
+            .is(self.cpu_seconds);
+        page.gauge("proffer_agent_capacity_memory_bytes", "Memory that the agent offers")
+            .is(memory.0 * MEBIBYTE);
+        page.gauge(
+            "proffer_agent_allocated_memory_bytes",
+            "Memory that tasks and executors have been given",
+        )
+        .is(memory.1 * MEBIBYTE);
+        page.gauge("proffer_agent_used_memory_bytes", "Memory that containers use")
+            .is(self.containers.1);
+        page.gauge("proffer_agent_capacity_disk_bytes", "Disk that the agent offers")
+            .is(disk.0 * MEBIBYTE);
+        page.gauge(
+            "proffer_agent_allocated_disk_bytes",
+            "Disk that tasks and executors have been given",
+        )
+        .is(disk.1 * MEBIBYTE);
+        page.gauge(
+            "proffer_agent_work_dir_size_bytes",
+            "Size of the file system that holds the work directory",
+        )
+        .is(self.work_dir.size_bytes);
+        page.gauge(
+            "proffer_agent_work_dir_free_bytes",
+            "Free space of the file system that holds the work directory",
+        )
+        .is(self.work_dir.free_bytes);
+    }
+}
+
+/// `TASK_RUNNING` as `running`.
+fn label(state: TaskState) -> String {
+    state.as_str_name().trim_start_matches("TASK_").to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    /// Writes `docs/metrics.md` anew if it is set.
+    const WRITE: &str = "PROFFER_WRITE_DOCS";
+
+    #[test]
+    fn the_page_about_metrics_has_those_that_an_agent_serves() {
+        let mut page = Page::default();
+        Seen::default().write(&mut page, &Launches::default());
+        let rows = proffer_http::metrics::table(page.as_str());
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+        let text = std::fs::read_to_string(&path).unwrap();
+        let (begin, end) = ("<!-- table: agent -->\n", "<!-- end -->");
+        let (before, rest) = text.split_once(begin).expect("the page has a table for agents");
+        let (_, after) = rest.split_once(end).expect("the table has an end");
+        let expected = format!("{before}{begin}| metric | type | meaning |\n|---|---|---|\n{rows}{end}{after}");
+        if std::env::var_os(WRITE).is_some() {
+            std::fs::write(path, expected).unwrap();
+        } else {
+            let how = "cargo test -p proffer-agent --lib prometheus";
+            assert!(text == expected, "write docs/metrics.md anew: {WRITE}=1 {how}");
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! The pages `/state` and `/flags`, with the fields that tools of Mesos read.
+//!
+//! Mesos has an executor for each command, and so has this page: its id is the task's. Its `directory` is where the pages below
+//! `/files` find the sandbox. What the agent has forgotten is not listed: the lists of what is completed have only tasks whose end
+//! waits for its acknowledgement.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use proffer_proto::v1::value::{Ranges, Set, Type};
+use proffer_proto::{redact, v1};
+use serde_json::{Map, Value, json};
+
+use super::containers::as_json;
+use super::files::Sandbox;
+use super::health::plain_version;
+use super::permit::Permit;
+use super::{Api, refusal};
+use crate::core::{CAPABILITIES, Core, Task, TaskName};
+use crate::monitor::usage::allocation_role;
+
+pub(super) async fn page(State(api): State<Api>, Extension(permit): Extension<Permit>) -> Response {
+    match api.inspect(Seen::of).await {
+        Ok(seen) => {
+            let mut shown = seen.shown(&api);
+            // This page needs `list`, and the settings need `operate`.
+            if matches!(permit, Permit::Pass(_)) {
+                shown["flags"] = json!({});
+            }
+            Json(shown).into_response()
+        }
+        Err(status) => refusal(&status),
+    }
+}
+
+pub(super) async fn flags_page(State(api): State<Api>) -> Response {
+    Json(json!({ "flags": flags(&api) })).into_response()
+}
+
+/// With names as Mesos writes them.
+fn flags(api: &Api) -> BTreeMap<String, String> {
+    let flags = api.launcher.config.flags().into_iter();
+    flags.map(|(name, value)| (name.replace('-', "_"), value)).collect()
+}
+
+/// What the core knows at one moment.
+struct Seen {
+    agent: v1::AgentInfo,
+    frameworks: Vec<v1::FrameworkInfo>,
+    executors: Vec<Executor>,
+}
+
+/// An executor, or a command in its place.
+struct Executor {
+    sandbox: Sandbox,
+    name: String,
+    source: String,
+    kind: Option<&'static str>,
+    labels: Option<v1::Labels>,
+    own_resources: Vec<v1::Resource>,
+    tasks: Vec<v1::Task>,
+    queued: Vec<v1::Task>,
+    completed: Vec<v1::Task>,
+}
+
+impl Seen {
+    fn of(core: &Core) -> Self {
+        let of_framework = core.executors().map(|(name, executor)| {
+            let sandbox = Sandbox {
+                framework: name.framework.clone(),
+                executor: name.executor.clone(),
+                container: executor.container.clone(),
+            };
+            let info = &executor.info;
+            let mut shown = Executor::new(sandbox, info.name().to_owned());
+            #[allow(deprecated, reason = "tools of Mesos read it")]
+            {
+                shown.source = info.source().to_owned();
+            }
+            shown.kind = Some(info.r#type().as_str_name());
+            shown.labels.clone_from(&info.labels);
+            shown.own_resources.clone_from(&info.resources);
+            let own = |(task, _): &(&TaskName, &Task)| task.framework == name.framework;
+            let tasks = core.tasks().filter(own);
+            let tasks = tasks.filter(|(_, task)| task.executor.as_ref() == Some(&name.executor));
+            tasks.for_each(|(name, task)| shown.add(name, task));
+            shown
+        });
+        let commands = core.tasks().filter(|(_, task)| task.executor.is_none());
+        let commands = commands.map(|(name, task)| {
+            let sandbox = Sandbox {
+                framework: name.framework.clone(),
+                executor: name.task.clone(),
+                container: task.container.clone(),
+            };
+            let mut shown = Executor::new(sandbox, format!("Command Executor (Task: {})", name.task));
+            shown.source.clone_from(&name.task);
+            shown.add(name, task);
+            shown
+        });
+        Self {
+            agent: core.agent_info(),
+            frameworks: core.frameworks().cloned().collect(),
+            executors: of_framework.chain(commands).collect(),
+        }
+    }
+
+    fn shown(&self, api: &Api) -> Value {
+        let Seen {
+            agent,
+            frameworks,
+            executors,
+        } = self;
+        let allocated = executors.iter().flat_map(Executor::resources);
+        let allocated: Vec<v1::Resource> = allocated.cloned().collect();
+        let (unreserved, reserved) = by_role(&agent.resources);
+        let (unreserved_allocated, reserved_allocated) = by_role(&allocated);
+        let summed = |all: &BTreeMap<&str, Vec<&v1::Resource>>| -> Map<String, Value> {
+            let roles = all.iter();
+            roles
+                .map(|(role, list)| ((*role).to_owned(), resources(list.iter().copied())))
+                .collect()
+        };
+        let full = |list: &[&v1::Resource]| list.iter().map(|resource| as_json(*resource)).collect::<Vec<_>>();
+        let reserved_full: BTreeMap<_, _> = reserved.iter().map(|(role, list)| (role, full(list))).collect();
+        json!({
+            "version": plain_version(),
+            "start_time": api.started,
+            "id": agent.id.as_ref().map(|id| &id.value),
+            "pid": format!("slave(1)@{}", api.launcher.endpoint.address),
+            "hostname": agent.hostname,
+            "port": agent.port,
+            "capabilities": CAPABILITIES.map(|kind| kind.as_str_name()),
+            "domain": agent.domain.as_ref().map(as_json),
+            "resources": resources(&agent.resources),
+            "unreserved_resources": resources(unreserved.iter().copied()),
+            "unreserved_resources_full": full(&unreserved),
+            "reserved_resources": summed(&reserved),
+            "reserved_resources_full": reserved_full,
+            "unreserved_resources_allocated": resources(unreserved_allocated.iter().copied()),
+            "reserved_resources_allocated": summed(&reserved_allocated),
+            "attributes": attributes(&agent.attributes),
+            "flags": flags(api),
+            "frameworks": frameworks.iter().map(|framework| self.framework(framework)).collect::<Vec<_>>(),
+            "completed_frameworks": [],
+        })
+    }
+
+    #[allow(deprecated, reason = "frameworks without MULTI_ROLE have their role there")]
+    fn framework(&self, framework: &v1::FrameworkInfo) -> Value {
+        let id = framework.id.as_ref().map(|id| &id.value);
+        let executors = self.executors.iter();
+        let executors = executors.filter(|executor| Some(&executor.sandbox.framework) == id);
+        let mut shown = json!({
+            "id": id,
+            "name": framework.name,
+            "user": framework.user,
+            "failover_timeout": framework.failover_timeout(),
+            "checkpoint": framework.checkpoint(),
+            "hostname": framework.hostname(),
+            "executors": executors.map(Executor::shown).collect::<Vec<_>>(),
+            "completed_executors": [],
+        });
+        if let Some(principal) = &framework.principal {
+            shown["principal"] = json!(principal);
+        }
+        match framework.roles.is_empty() {
+            true => shown["role"] = json!(framework.role()),
+            false => shown["roles"] = json!(framework.roles),
+        }
+        shown
+    }
+}
+
+impl Executor {
+    fn new(sandbox: Sandbox, name: String) -> Self {
+        Self {
+            sandbox,
+            name,
+            source: String::new(),
+            kind: None,
+            labels: None,
+            own_resources: Vec::new(),
+            tasks: Vec::new(),
+            queued: Vec::new(),
+            completed: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, name: &TaskName, task: &Task) {
+        let list = match task.is_alive() {
+            false => &mut self.completed,
+            true if task.latest == v1::TaskState::TaskStaging => &mut self.queued,
+            true => &mut self.tasks,
+        };
+        let mut task = task.wire(name, None);
+        redact::task(&mut task);
+        list.push(task);
+    }
+
+    /// What it holds, with its tasks.
+    fn resources(&self) -> impl Iterator<Item = &v1::Resource> {
+        let tasks = self.tasks.iter().chain(&self.queued);
+        self.own_resources.iter().chain(tasks.flat_map(|task| &task.resources))
+    }
+
+    fn shown(&self) -> Value {
+        let tasks = |list: &[v1::Task]| list.iter().map(task).collect::<Vec<_>>();
+        let mut shown = json!({
+            "id": self.sandbox.executor,
+            "name": self.name,
+            "source": self.source,
+            "container": self.sandbox.container.as_str(),
+            "directory": self.sandbox.virtual_path(),
+            "resources": resources(self.resources()),
+            "tasks": tasks(&self.tasks),
+            "queued_tasks": tasks(&self.queued),
+            "completed_tasks": tasks(&self.completed),
+        });
+        if let Some(role) = allocation_role(self.resources()) {
+            shown["role"] = json!(role);
+        }
+        if let Some(kind) = self.kind {
+            shown["type"] = json!(kind);
+        }
+        if let Some(labels) = &self.labels {
+            shown["labels"] = as_json(labels)["labels"].take();
+        }
+        shown
+    }
+}
+
+fn task(task: &v1::Task) -> Value {
+    let statuses = task.statuses.iter().map(|status| {
+        let mut shown = json!({ "state": status.state().as_str_name(), "timestamp": status.timestamp() });
+        if let Some(container) = &status.container_status {
+            shown["container_status"] = as_json(container);
+        }
+        if let Some(healthy) = status.healthy {
+            shown["healthy"] = json!(healthy);
+        }
+        shown
+    });
+    let mut shown = json!({
+        "id": task.task_id.value,
+        "name": task.name,
+        "framework_id": task.framework_id.value,
+        "executor_id": task.executor_id.as_ref().map_or("", |id| &id.value),
+        "slave_id": task.agent_id.value,
+        "state": task.state().as_str_name(),
+        "resources": resources(&task.resources),
+        "role": allocation_role(&task.resources).unwrap_or("*"),
+        "statuses": statuses.collect::<Vec<_>>(),
+    });
+    if let Some(labels) = &task.labels {
+        shown["labels"] = as_json(labels)["labels"].take();
+    }
+    if let Some(discovery) = &task.discovery {
+        shown["discovery"] = as_json(&**discovery);
+    }
+    if let Some(container) = &task.container {
+        shown["container"] = as_json(&**container);
+    }
+    shown
+}
+
+/// What is reserved for nobody, and what for each role.
+#[allow(deprecated, reason = "what is reserved in the old form counts, too")]
+fn by_role(all: &[v1::Resource]) -> (Vec<&v1::Resource>, BTreeMap<&str, Vec<&v1::Resource>>) {
+    let (mut unreserved, mut reserved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for resource in all {
+        let newest = resource
+            .reservations
+            .last()
+            .and_then(|reservation| reservation.role.as_deref());
+        match newest.unwrap_or(resource.role()) {
+            "*" => unreserved.push(resource),
+            role => reserved.entry(role).or_default().push(resource),
+        }
+    }
+    (unreserved, reserved)
+}
+
+/// Amounts by name, with those of one name added up. Four names are always there.
+fn resources<'a>(all: impl IntoIterator<Item = &'a v1::Resource>) -> Value {
+    let mut scalars: BTreeMap<String, f64> = ["cpus", "gpus", "mem", "disk"]
+        .map(|name| (name.to_owned(), 0.0))
+        .into();
+    let mut ranges: BTreeMap<String, Ranges> = BTreeMap::new();
+    let mut sets: BTreeMap<String, Set> = BTreeMap::new();
+    for resource in all {
+        let suffix = if resource.revocable.is_some() { "_revocable" } else { "" };
+        let name = format!("{}{suffix}", resource.name);
+        match resource.r#type() {
+            Type::Ranges => {
+                let own = resource.ranges.iter().flat_map(|ranges| ranges.range.clone());
+                ranges.entry(name).or_default().range.extend(own);
+            }
+            Type::Set => {
+                let own = resource.set.iter().flat_map(|set| set.item.clone());
+                sets.entry(name).or_default().item.extend(own);
+            }
+            _ => *scalars.entry(name).or_default() += resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value),
+        }
+    }
+    // Amounts are thousandths; sums of doubles would show more.
+    let scalars = scalars
+        .into_iter()
+        .map(|(name, sum)| (name, json!((sum * 1000.0).round() / 1000.0)));
+    let ranges = ranges
+        .into_iter()
+        .map(|(name, ranges)| (name, json!(ranges_text(&ranges))));
+    let sets = sets.into_iter().map(|(name, set)| (name, json!(set_text(&set))));
+    Value::Object(scalars.chain(ranges).chain(sets).collect())
+}
+
+fn attributes(all: &[v1::Attribute]) -> Value {
+    let shown = all.iter().map(|attribute| {
+        let value = match attribute {
+            v1::Attribute {
+                scalar: Some(scalar), ..
+            } => json!(scalar.value),
+            v1::Attribute {
+                ranges: Some(ranges), ..
+            } => json!(ranges_text(ranges)),
+            v1::Attribute { set: Some(set), .. } => json!(set_text(set)),
+            _ => json!(attribute.text.as_ref().map_or("", |text| &text.value)),
+        };
+        (attribute.name.clone(), value)
+    });
+    Value::Object(shown.collect())
+}
+
+fn ranges_text(ranges: &Ranges) -> String {
+    let mut parts: Vec<_> = ranges.range.iter().map(|range| (range.begin, range.end)).collect();
+    parts.sort_unstable();
+    let parts = parts.iter().map(|(begin, end)| format!("{begin}-{end}"));
+    format!("[{}]", parts.collect::<Vec<_>>().join(", "))
+}
+
+fn set_text(set: &Set) -> String {
+    format!("{{{}}}", set.item.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::resources::Resources;
+
+    use super::*;
+
+    #[test]
+    fn resources_look_as_in_mesos() {
+        let all = Resources::parse("cpus:0.1;cpus(db):0.2;ports:[5-9,1-2];disk(db):100;labels:{a,b}")
+            .unwrap()
+            .to_wire();
+        let expected = json!({
+            "cpus": 0.3, "gpus": 0.0, "mem": 0.0, "disk": 100.0, "ports": "[1-2, 5-9]", "labels": "{a, b}",
+        });
+        assert_eq!(resources(&all), expected);
+        let (unreserved, reserved) = by_role(&all);
+        assert_eq!(unreserved.len(), 3);
+        assert_eq!(resources(reserved["db"].iter().copied())["cpus"], json!(0.2));
+    }
+}

@@ -1,0 +1,176 @@
+//! Streams over gRPC and, as RecordIO, over HTTP.
+
+use std::pin::Pin;
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response as HttpResponse};
+use futures_util::{Stream, StreamExt};
+use proffer_http::{Encoding, Refusal};
+use proffer_proto::recordio::{self, Decoder};
+use proffer_proto::v1::agent::call::{AttachContainerInput, Type, attach_container_input};
+use proffer_proto::v1::agent::{Call, ProcessIo};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use super::permit::Permit;
+use super::{Api, refusal, refused};
+use crate::api::sessions::{Input, Outbound, names};
+
+const RECORDIO: &str = "application/recordio";
+/// The largest piece of input.
+const RECORD_BYTES_MAX: usize = 1 << 20;
+
+/// What a gRPC caller reads.
+pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<ProcessIo, Status>> + Send>>;
+
+pub(super) fn messages(outbound: Outbound) -> Messages {
+    Box::pin(ReceiverStream::new(outbound))
+}
+
+/// What a stream of input is before it says for which container.
+pub(super) fn input_call() -> Call {
+    Call {
+        r#type: Some(Type::AttachContainerInput.into()),
+        ..Call::default()
+    }
+}
+
+/// Whether the body is a stream of calls.
+pub(super) fn is_streamed(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes() == RECORDIO.as_bytes())
+}
+
+/// Whether the answer is a stream.
+pub(super) fn is_output(call: &Call) -> bool {
+    matches!(
+        call.r#type(),
+        Type::LaunchNestedContainerSession | Type::AttachContainerOutput
+    )
+}
+
+/// Answers with a stream of RecordIO, in the encoding that `Message-Accept` names, or else `Accept`; JSON by default.
+pub(super) async fn output_over_http(api: &Api, headers: &HeaderMap, call: Call) -> HttpResponse {
+    let encoding = match encoding_of_messages(headers) {
+        Ok(encoding) => encoding,
+        Err(refusal) => return refused(refusal),
+    };
+    let outbound = match api.stream(call).await {
+        Ok(outbound) => outbound,
+        Err(status) => return refusal(&status),
+    };
+    let frames = ReceiverStream::new(outbound)
+        .map(move |message| message.map(|message| recordio::encode(&encoding.encode(&message))));
+    let head = [
+        (header::CONTENT_TYPE.as_str(), RECORDIO),
+        ("message-content-type", encoding.media_type()),
+    ];
+    (head, Body::from_stream(frames)).into_response()
+}
+
+fn encoding_of_messages(headers: &HeaderMap) -> Result<Encoding, Refusal> {
+    let inner = headers.get("message-accept");
+    let outer = headers
+        .get(header::ACCEPT)
+        .filter(|value| value.as_bytes() != RECORDIO.as_bytes());
+    let accepted = inner.or(outer).cloned();
+    Encoding::of_answer(&accepted.into_iter().map(|value| (header::ACCEPT, value)).collect())
+}
+
+/// ATTACH_CONTAINER_INPUT as a stream of RecordIO.
+pub(super) async fn feed_over_http(api: &Api, permit: &Permit, headers: &HeaderMap, body: Body) -> HttpResponse {
+    let inner = headers.get("message-content-type").cloned();
+    let inner: HeaderMap = inner.into_iter().map(|value| (header::CONTENT_TYPE, value)).collect();
+    let Ok(encoding) = Encoding::of_body(&inner) else {
+        let text = "Message-Content-Type: application/json or application/x-protobuf is accepted";
+        return (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response();
+    };
+    if let Err(status) = api.authorize(permit, &input_call()).await {
+        return refusal(&status);
+    }
+    let calls = records(body.into_data_stream()).map(move |record| {
+        let call = encoding.decode::<Call>(record?);
+        call.map_err(|refusal| Status::invalid_argument(refusal.text))
+    });
+    match api.feed(permit, Box::pin(calls)).await {
+        Ok(()) => StatusCode::OK.into_response(),
+        Err(status) => refusal(&status),
+    }
+}
+
+/// Takes the records out of a body.
+fn records(body: axum::body::BodyDataStream) -> impl Stream<Item = Result<Bytes, Status>> + Send {
+    let state = (body, Decoder::new(RECORD_BYTES_MAX));
+    futures_util::stream::try_unfold(state, |(mut body, mut decoder)| async move {
+        loop {
+            let next = decoder
+                .next_record()
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            if let Some(record) = next {
+                return Ok(Some((record, (body, decoder))));
+            }
+            match body.next().await {
+                Some(Ok(chunk)) => decoder.push(&chunk),
+                Some(Err(error)) => return Err(Status::cancelled(error.to_string())),
+                None => {
+                    let whole = decoder.finish();
+                    whole.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                    return Ok(None);
+                }
+            }
+        }
+    })
+}
+
+impl Api {
+    /// ATTACH_CONTAINER_INPUT: the first call names the container, the others are its input.
+    pub(super) async fn feed(
+        &self,
+        permit: &Permit,
+        mut calls: impl Stream<Item = Result<Call, Status>> + Send + Unpin,
+    ) -> Result<(), Status> {
+        let mut input: Option<Input> = None;
+        while let Some(call) = calls.next().await {
+            let call = attach_input(call?)?;
+            match (call.r#type(), &mut input) {
+                (attach_container_input::Type::ContainerId, None) => input = Some(self.attach(permit, call).await?),
+                (attach_container_input::Type::ProcessIo, Some(input)) => {
+                    let message = call.process_io;
+                    let missing = || Status::invalid_argument("attach_container_input.process_io: must be set");
+                    input.take(message.ok_or_else(missing)?).await?;
+                }
+                (_, None) => {
+                    let text = "attach_container_input.type: must be CONTAINER_ID in the first call";
+                    return Err(Status::invalid_argument(text));
+                }
+                (_, Some(_)) => {
+                    let text = "attach_container_input.type: must be PROCESS_IO after the first call";
+                    return Err(Status::invalid_argument(text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn attach(&self, permit: &Permit, call: AttachContainerInput) -> Result<Input, Status> {
+        let id = call.container_id;
+        let id = id.ok_or_else(|| Status::invalid_argument("attach_container_input.container_id: must be set"))?;
+        self.authorize_input(permit, &id).await?;
+        if let Some(container) = self.in_pod(&id) {
+            return self.inputs.feed(&self.launcher.containerizer, &container);
+        }
+        match names(&id)? {
+            (_, Some(nested)) => self.sessions.find(&nested)?.feed(),
+            (container, None) => self.inputs.feed(&self.launcher.containerizer, &container),
+        }
+    }
+}
+
+fn attach_input(call: Call) -> Result<AttachContainerInput, Status> {
+    if call.r#type() != Type::AttachContainerInput {
+        return Err(Status::invalid_argument("type: must be ATTACH_CONTAINER_INPUT"));
+    }
+    let missing = || Status::invalid_argument("attach_container_input: must be set");
+    call.attach_container_input.ok_or_else(missing)
+}

@@ -1,0 +1,211 @@
+//! Programs that operators run inside containers, with their input and output.
+//!
+//! ```text
+//! LAUNCH_NESTED_CONTAINER_SESSION starts a session and streams its output -> ATTACH_CONTAINER_INPUT feeds it ->
+//! WAIT_CONTAINER tells how it ended -> REMOVE_CONTAINER forgets it, or the end of many others does
+//! ```
+//!
+//! A session ends with the stream of its output, because nobody is left who could see it. Output that nobody reads is
+//! not stored: the program waits, as at a full pipe.
+
+mod channel;
+mod follow;
+mod input;
+mod output;
+pub(crate) mod secret;
+mod task_input;
+mod wire;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use proffer_proto::v1;
+use proffer_proto::v1::agent::{ProcessIo, call};
+use tokio::sync::{Semaphore, mpsc};
+use tonic::Status;
+
+use crate::container::containerizer::{EnteredProgram, Streams};
+use crate::core::Part;
+use crate::launch::launcher::Launcher;
+use crate::spec::{ContainerId, ContainerSpec, Exit};
+use channel::Channel;
+
+pub(crate) use follow::follow;
+pub(crate) use input::Input;
+pub(crate) use task_input::TaskInputs;
+pub(crate) use wire::{NestedName, names};
+
+/// How many sessions may run at once.
+const SESSIONS_MAX: usize = 256;
+/// How many that have ended are remembered.
+const ENDED_MAX: usize = 256;
+/// Messages that wait for the reader of a stream.
+pub(crate) const OUTBOUND_MAX: usize = 4;
+
+/// A stream of messages to a caller; dropping it is noticed. An error ends it.
+pub(crate) type Outbound = mpsc::Receiver<Result<ProcessIo, Status>>;
+/// The other end of [`Outbound`].
+type Sender = mpsc::Sender<Result<ProcessIo, Status>>;
+
+/// The container that is entered.
+pub(crate) struct Target {
+    pub(crate) container: ContainerId,
+    pub(crate) framework: v1::FrameworkInfo,
+    /// Its task, or what stands for an executor.
+    pub(crate) task: v1::TaskInfo,
+    /// What an executor's has to hold.
+    pub(crate) parts: Option<Vec<Part>>,
+}
+
+impl Target {
+    /// What it is made from.
+    pub(crate) fn describe(&self, launcher: &Launcher) -> Result<ContainerSpec, Status> {
+        let described = launcher.describe(&self.container, &self.framework, &self.task, self.parts.as_deref());
+        described.map_err(|failure| Status::failed_precondition(failure.message))
+    }
+}
+
+/// All sessions of the agent.
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    held: Mutex<Held>,
+    /// One is taken by each that runs or is being started.
+    places: Arc<Semaphore>,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self {
+            held: Mutex::default(),
+            places: Arc::new(Semaphore::new(SESSIONS_MAX)),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    sessions: HashMap<NestedName, Arc<Session>>,
+    /// Oldest first.
+    ended: VecDeque<NestedName>,
+}
+
+/// One program in a container.
+#[derive(Debug)]
+pub(crate) struct Session {
+    program: EnteredProgram,
+    terminal: bool,
+    /// Taken for as long as somebody feeds it; none when it was closed.
+    input: Arc<tokio::sync::Mutex<Option<Channel>>>,
+}
+
+impl Session {
+    /// Waits until it has ended.
+    pub(crate) async fn wait(&self) -> Exit {
+        self.program.wait().await
+    }
+
+    /// Sends a signal, SIGKILL to all of it.
+    pub(crate) fn signal(&self, signal: i32) -> Result<(), Status> {
+        let sent = self.program.signal(signal);
+        sent.map_err(|error| Status::internal(format!("signal: {error}")))
+    }
+}
+
+impl Sessions {
+    /// Starts a session; what it writes comes on the stream, which ends with it.
+    pub(crate) async fn launch(
+        self: &Arc<Self>,
+        launcher: &Launcher,
+        target: Target,
+        name: NestedName,
+        asked: call::LaunchNestedContainerSession,
+    ) -> Result<Outbound, Status> {
+        let streams = wire::streams(asked.container.as_ref())?;
+        let spec = spec(launcher, &target, asked.command.unwrap_or_default())?;
+        if self.held().sessions.contains_key(&name) {
+            return Err(name_in_use());
+        }
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            Status::resource_exhausted(format!(
+                "{SESSIONS_MAX} programs run in containers already; end one first"
+            ))
+        })?;
+        let entered = launcher.containerizer.enter(&spec, streams).await;
+        let mut program = entered
+            .map_err(|error| Status::failed_precondition(format!("{} failed: {}", error.stage, error.reason)))?;
+        let failed = |error: std::io::Error| Status::internal(format!("the program's streams: {error}"));
+        let output = program.output.take().map(Channel::new).transpose().map_err(failed)?;
+        let errors = program.errors.take().map(Channel::new).transpose().map_err(failed)?;
+        let input = program.input.take().map(Channel::new).transpose().map_err(failed)?;
+        let session = Arc::new(Session {
+            program,
+            terminal: matches!(streams, Streams::Terminal(_)),
+            input: Arc::new(tokio::sync::Mutex::new(input)),
+        });
+        {
+            let mut held = self.held();
+            if held.sessions.contains_key(&name) {
+                return Err(name_in_use());
+            }
+            held.sessions.insert(name.clone(), Arc::clone(&session));
+        }
+        let (outbound, stream) = mpsc::channel(OUTBOUND_MAX);
+        let sessions = Arc::clone(self);
+        tokio::spawn(async move {
+            output::pump(&session, output, errors, outbound.clone()).await;
+            // Whoever sees the end of the stream may remove the session, or start another one.
+            sessions.ended(name);
+            drop((place, outbound));
+        });
+        Ok(stream)
+    }
+
+    /// The session of that name.
+    pub(crate) fn find(&self, name: &NestedName) -> Result<Arc<Session>, Status> {
+        let found = self.held().sessions.get(name).cloned();
+        found.ok_or_else(|| Status::not_found(format!("container_id: no container is named {name}")))
+    }
+
+    /// Forgets a session that has ended.
+    pub(crate) fn remove(&self, name: &NestedName) -> Result<(), Status> {
+        let mut held = self.held();
+        if !held.sessions.contains_key(name) {
+            return Err(Status::not_found(format!("container_id: no container is named {name}")));
+        }
+        if !held.ended.contains(name) {
+            return Err(Status::failed_precondition(format!(
+                "container_id: {name} has not ended; kill it first"
+            )));
+        }
+        held.sessions.remove(name);
+        held.ended.retain(|ended| ended != name);
+        Ok(())
+    }
+
+    fn ended(&self, name: NestedName) {
+        let mut held = self.held();
+        held.ended.push_back(name);
+        while held.ended.len() > ENDED_MAX {
+            if let Some(oldest) = held.ended.pop_front() {
+                held.sessions.remove(&oldest);
+            }
+        }
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn name_in_use() -> Status {
+    Status::already_exists("container_id: is in use; choose another `value`")
+}
+
+/// The container's, with another program.
+fn spec(launcher: &Launcher, target: &Target, command: v1::CommandInfo) -> Result<ContainerSpec, Status> {
+    let mut spec = target.describe(launcher)?;
+    wire::check_command(&command, &target.task)?;
+    crate::launch::task_environment::override_variables(&mut spec.environment, &command);
+    spec.argv = crate::container::shell::argv_in(&spec, &command).map_err(Status::invalid_argument)?;
+    Ok(spec)
+}

@@ -1,0 +1,6 @@
+//! Authentication: the agent's certificate, the cluster's access policy, and the identification of callers.
+
+pub(crate) mod access;
+pub(crate) mod caller;
+pub(crate) mod identity;
+pub(crate) mod listener;

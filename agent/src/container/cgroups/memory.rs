@@ -1,0 +1,243 @@
+//! Memory: a hard limit, swap included; running out of it kills the whole container.
+
+use std::sync::Arc;
+
+use proffer_shim::record::number;
+
+use rustix::io::Errno;
+
+use super::gauges::{Gauge, lines};
+use super::{Change, Controller, Error, Hierarchy, Version};
+use crate::spec::{ContainerId, Limit, Resources, Usage};
+
+/// Below this not even a shell starts.
+const LIMIT_BYTES_MIN: u64 = 4 << 20;
+
+/// Version 1.
+const MEMORY_AND_SWAP: &str = "memory.memsw.limit_in_bytes";
+/// Version 2.
+const SWAP: &str = "memory.swap.max";
+/// A limit that is lowered stays above what is used by this many bytes, and an eighth of what is used: the program goes on allocating.
+const MARGIN_BYTES: u64 = 16 << 20;
+
+/// The `memory` controller.
+#[derive(Debug)]
+pub struct Memory {
+    hierarchy: Arc<Hierarchy>,
+}
+
+impl Memory {
+    pub(super) fn new(hierarchy: Arc<Hierarchy>) -> Self {
+        Memory { hierarchy }
+    }
+
+    /// Whether this kernel can limit swap: not one that was built or started without accounting for it.
+    pub fn limits_swap(&self) -> bool {
+        self.hierarchy.has_own(match self.hierarchy.version {
+            Version::V1 => MEMORY_AND_SWAP,
+            Version::V2 => SWAP,
+        })
+    }
+
+    /// Changes the limits of a container that runs. The hard limit is never lowered below what is used: version 2 would kill the
+    /// container, and version 1 refuses that (Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst).
+    pub fn change(&self, container: &ContainerId, resources: &Resources) -> Result<Change, Error> {
+        let (limit, used) = match self.hierarchy.version {
+            Version::V1 if self.hierarchy.has(container, MEMORY_AND_SWAP) => {
+                ("memory.limit_in_bytes", "memory.memsw.usage_in_bytes")
+            }
+            Version::V1 => ("memory.limit_in_bytes", "memory.usage_in_bytes"),
+            Version::V2 => ("memory.max", "memory.current"),
+        };
+        // Without a limit the file of version 2 says `max`.
+        let read = |file: &str| Ok::<_, Error>(number(self.hierarchy.read(container, file)?.as_bytes()));
+        let now = read(limit)?.unwrap_or(u64::MAX);
+        let Some(wanted) = limit_bytes(resources).filter(|wanted| *wanted < now) else {
+            return self.apply(container, resources).map(|()| Change::Whole);
+        };
+        self.keep(container, resources)?;
+        let mut possible = wanted;
+        if self.hierarchy.version == Version::V2 {
+            let beyond = with_margin(read(used)?.unwrap_or(0)).saturating_sub(wanted);
+            if beyond > 0 {
+                // Caches are given back without harm. Linux 5.19; less than was asked for is an error.
+                let _ = self.hierarchy.write(container, "memory.reclaim", &beyond.to_string());
+            }
+            possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
+        }
+        match self.set(container, Some(possible.min(now))) {
+            Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {
+                possible = wanted.max(with_margin(read(used)?.unwrap_or(0)));
+                // Whatever it has allocated meanwhile: it is tried again.
+                let _ = self.set(container, Some(possible.min(now)));
+                Ok(Change::Partly)
+            }
+            Ok(()) if possible > wanted => Ok(Change::Partly),
+            result => result.map(|()| Change::Whole),
+        }
+    }
+
+    /// Sets the soft limit, where the container may use more than it asked for.
+    fn keep(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
+        let file = match self.hierarchy.version {
+            Version::V1 => "memory.soft_limit_in_bytes",
+            Version::V2 => "memory.low",
+        };
+        match is_bursting(resources) {
+            true => self
+                .hierarchy
+                .write(container, file, &resources.memory_bytes.to_string()),
+            false => Ok(()),
+        }
+    }
+
+    /// Sets the hard limit.
+    fn set(&self, container: &ContainerId, limit: Option<u64>) -> Result<(), Error> {
+        match self.hierarchy.version {
+            Version::V1 => self.set_v1(container, &limit.map_or("-1".into(), |limit| limit.to_string())),
+            Version::V2 => {
+                let limit = limit.map_or("max".into(), |limit| limit.to_string());
+                self.hierarchy.write(container, "memory.max", &limit)
+            }
+        }
+    }
+
+    /// Version 1 limits memory and the sum of memory and swap, the first never above the second.
+    fn set_v1(&self, container: &ContainerId, limit: &str) -> Result<(), Error> {
+        const MEMORY: &str = "memory.limit_in_bytes";
+        let write = |file: &str| self.hierarchy.write(container, file, limit);
+        if !self.hierarchy.has(container, MEMORY_AND_SWAP) {
+            return write(MEMORY);
+        }
+        // Lowered in this order, raised in the other.
+        match write(MEMORY) {
+            Ok(()) => write(MEMORY_AND_SWAP),
+            Err(Error::File { source, .. }) if source.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
+                write(MEMORY_AND_SWAP)?;
+                write(MEMORY)
+            }
+            refused => refused,
+        }
+    }
+}
+
+fn with_margin(used: u64) -> u64 {
+    used.saturating_add(used / 8).saturating_add(MARGIN_BYTES)
+}
+
+impl Controller for Memory {
+    fn hierarchy(&self) -> &Arc<Hierarchy> {
+        &self.hierarchy
+    }
+
+    fn apply(&self, container: &ContainerId, resources: &Resources) -> Result<(), Error> {
+        let limit = limit_bytes(resources);
+        if self.hierarchy.version == Version::V2 {
+            // Who has a limit has it of memory, and none of it in swap.
+            let swap = limit.map_or("max", |_| "0");
+            self.hierarchy.write(container, "memory.oom.group", "1")?;
+            if self.hierarchy.has(container, SWAP) {
+                self.hierarchy.write(container, SWAP, swap)?;
+            }
+        }
+        self.keep(container, resources)?;
+        self.set(container, limit)
+    }
+
+    fn gauges(&self) -> &'static [Gauge] {
+        match self.hierarchy.version {
+            Version::V1 => &[
+                ("memory.usage_in_bytes", |text, usage| usage.memory_bytes = number(text)),
+                ("memory.max_usage_in_bytes", |text, usage| {
+                    usage.memory_peak_bytes = number(text)
+                }),
+                ("memory.limit_in_bytes", |text, usage| {
+                    usage.memory_limit_bytes = number(text)
+                }),
+                ("memory.stat", stat),
+            ],
+            Version::V2 => &[
+                ("memory.current", |text, usage| usage.memory_bytes = number(text)),
+                ("memory.peak", |text, usage| usage.memory_peak_bytes = number(text)),
+                ("memory.max", |text, usage| usage.memory_limit_bytes = number(text)),
+                ("memory.swap.current", |text, usage| {
+                    usage.memory_swap_bytes = number(text)
+                }),
+                ("memory.stat", stat),
+            ],
+        }
+    }
+}
+
+/// Of `memory.stat`; the same names mean the same in both versions.
+fn stat(text: &[u8], usage: &mut Usage) {
+    for (key, value) in lines(text) {
+        let field = match key {
+            b"anon" | b"rss" => &mut usage.memory_anon_bytes,
+            b"file" | b"cache" => &mut usage.memory_file_bytes,
+            b"file_mapped" | b"mapped_file" => &mut usage.memory_mapped_bytes,
+            b"unevictable" => &mut usage.memory_unevictable_bytes,
+            b"swap" => &mut usage.memory_swap_bytes,
+            _ => continue,
+        };
+        *field = number(value);
+    }
+}
+
+/// Whether it may use more than it asked for: when the host runs short, what is beyond the request is taken back first.
+fn is_bursting(resources: &Resources) -> bool {
+    resources.memory_limit != Limit::Requested
+}
+
+fn limit_bytes(resources: &Resources) -> Option<u64> {
+    match resources.memory_limit {
+        Limit::Requested => Some(resources.memory_bytes.max(LIMIT_BYTES_MIN)),
+        Limit::At(bytes) => Some(bytes.max(LIMIT_BYTES_MIN)),
+        Limit::Unlimited => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MEBIBYTE: u64 = 1 << 20;
+
+    /// Files in the place of a cgroup of version 2.
+    fn change(used: u64, limit: &str, wanted: Limit) -> (Change, u64) {
+        let mount = tempfile::tempdir().unwrap();
+        let container = ContainerId("c".into());
+        let files = mount.path().join("root/c");
+        std::fs::create_dir_all(&files).unwrap();
+        for name in ["memory.oom.group", "memory.low", SWAP] {
+            std::fs::write(files.join(name), "").unwrap();
+        }
+        std::fs::write(files.join("memory.current"), used.to_string()).unwrap();
+        std::fs::write(files.join("memory.max"), limit).unwrap();
+        let hierarchy = Hierarchy::open(Version::V2, mount.path(), "root", &[]).unwrap();
+        let memory = Memory::new(Arc::new(hierarchy));
+        let resources = Resources {
+            memory_bytes: 128 * MEBIBYTE,
+            memory_limit: wanted,
+            ..Resources::default()
+        };
+        let change = memory.change(&container, &resources).unwrap();
+        let now = std::fs::read_to_string(files.join("memory.max")).unwrap();
+        (change, number(now.as_bytes()).unwrap())
+    }
+
+    #[test]
+    fn a_limit_is_never_lowered_below_what_is_used() {
+        let limit = (192 * MEBIBYTE).to_string();
+        let wanted = Limit::At(128 * MEBIBYTE);
+        assert_eq!(change(20 * MEBIBYTE, &limit, wanted), (Change::Whole, 128 * MEBIBYTE));
+        let (changed, now) = change(140 * MEBIBYTE, &limit, wanted);
+        assert_eq!(changed, Change::Partly);
+        assert!((150 * MEBIBYTE..192 * MEBIBYTE).contains(&now), "{now}");
+        // The margin raises nothing.
+        assert_eq!(change(190 * MEBIBYTE, &limit, wanted), (Change::Partly, 192 * MEBIBYTE));
+        let raised = Limit::At(256 * MEBIBYTE);
+        assert_eq!(change(190 * MEBIBYTE, &limit, raised), (Change::Whole, 256 * MEBIBYTE));
+        assert_eq!(change(190 * MEBIBYTE, "max      ", wanted).0, Change::Partly);
+    }
+}

@@ -1,0 +1,364 @@
+//! Starts one container: checks the specification, lets the isolators prepare, writes the plan, orders the launcher and hears its
+//! report.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use proffer_shim::plan::{self, Plan, Settings, Step, Steps};
+use proffer_shim::record::Stage;
+use rustix::fs::MemfdFlags;
+
+use super::container::Container;
+use super::starter::{hear, wait_for_supervisor};
+use super::{Inner, LaunchError, network};
+use crate::container::cgroups::Version;
+use crate::container::isolators::{self, LaunchPlan, Overlay};
+use crate::faults;
+use crate::spec::{ContainerId, ContainerInput, ContainerSpec, ImageRoot, Launched, WindowSize};
+
+/// `CLONE_NEWNS` and `CLONE_NEWUTS` (clone(2)).
+const NEW_MOUNTS: u64 = 0x0002_0000;
+const NEW_HOSTNAME: u64 = 0x0400_0000;
+
+/// A container whose records, cgroups and limits are made, but whose sandbox need not be there yet. Nothing of it is left when it is
+/// dropped.
+#[derive(Debug)]
+pub struct Begun {
+    inner: Arc<Inner>,
+    id: ContainerId,
+    plan: LaunchPlan,
+    is_launched: bool,
+}
+
+impl Begun {
+    pub(super) fn new(inner: &Arc<Inner>, spec: &ContainerSpec) -> Result<Self, LaunchError> {
+        check(spec)
+            .and_then(|()| check_isolators(inner, spec))
+            .map_err(|(field, reason)| refused(spec, field, reason))?;
+        inner.records.create(&spec.id).map_err(|error| match error.kind() {
+            io::ErrorKind::AlreadyExists => refused(spec, "id", "is in use".into()),
+            _ => failed(spec, "create the directory of its records", &error),
+        })?;
+        // From here on it is removed where something fails.
+        let mut begun = Begun {
+            inner: Arc::clone(inner),
+            id: spec.id.clone(),
+            plan: LaunchPlan::default(),
+            is_launched: false,
+        };
+        let system =
+            |error: crate::container::cgroups::Error| isolation_error(spec, "cgroups", isolators::Error::from(error));
+        inner.cgroups.create(&spec.id).map_err(system)?;
+        for isolator in &inner.isolators {
+            isolator
+                .limit(spec, &mut begun.plan)
+                .map_err(|error| isolation_error(spec, isolator.name(), error))?;
+        }
+        Ok(begun)
+    }
+
+    /// So much of its root was made meanwhile.
+    pub(crate) fn with_overlay(mut self, overlay: Overlay) -> Self {
+        self.plan.overlay = overlay;
+        self
+    }
+
+    /// Starts the program of the specification that the container was begun with, whose sandbox is there now. `ready` is called when
+    /// all is prepared; nothing is started when it returns false.
+    ///
+    /// # Errors
+    /// The step that failed.
+    pub fn launch(mut self, spec: &ContainerSpec, ready: impl FnOnce() -> bool) -> Result<Launched, LaunchError> {
+        let (container, launched) = start(&self.inner, spec, &mut self.plan, ready)?;
+        self.inner.insert(container);
+        self.is_launched = true;
+        if self.plan.pid_namespace {
+            self.inner.starter.keep_one_waiting();
+        }
+        Ok(launched)
+    }
+}
+
+impl Drop for Begun {
+    fn drop(&mut self) {
+        if self.is_launched {
+            return;
+        }
+        let _ = self.inner.cgroups.kill(&self.id);
+        self.inner.remove(&self.id).unwrap_or_else(|error| {
+            tracing::warn!(container_id = %self.id, %error, "the files of a failed launch cannot be removed");
+        });
+    }
+}
+
+fn start(
+    inner: &Inner,
+    spec: &ContainerSpec,
+    launch_plan: &mut LaunchPlan,
+    ready: impl FnOnce() -> bool,
+) -> Result<(Container, Launched), LaunchError> {
+    if let Some(ids) = spec.ids() {
+        let path = inner.users.path(ids);
+        let path = path.map_err(|error| failed(spec, "make a user namespace (see --image-uids)", &error))?;
+        launch_plan.holds.push(&Step::HoldUsers(&path));
+    }
+    for isolator in &inner.isolators {
+        isolator
+            .prepare(spec, launch_plan)
+            .and_then(|()| isolator.restrict(spec, launch_plan))
+            .map_err(|error| isolation_error(spec, isolator.name(), error))?;
+    }
+    let bytes = encode(inner, spec, launch_plan).map_err(|error| failed(spec, "write the plan", &error))?;
+    let plan = write_plan(&bytes).map_err(|error| failed(spec, "write the plan", &error))?;
+    if !ready() {
+        return Err(LaunchError {
+            id: spec.id.clone(),
+            stage: "wait for the checkpoint".into(),
+            reason: "the agent stops".into(),
+            errno: 0,
+        });
+    }
+    let reached = faults::LAUNCH_BEFORE_ORDER.reach();
+    reached.map_err(|error| failed(spec, "order the launcher", &error))?;
+    let mut pipe = inner
+        .starter
+        .order(launch_plan.pid_namespace, &plan)
+        .map_err(|error| failed(spec, "order the launcher", &error))?;
+    let report = hear(&mut pipe).map_err(|error| failed(spec, "hear the launcher's report", &error))?;
+    if report.errno != 0 {
+        wait_for_supervisor(&report);
+        let error = io::Error::from_raw_os_error(report.errno);
+        return Err(failed(spec, &stage_text(spec, &bytes, report.stage), &error));
+    }
+    let container = Container::adopt(&spec.id, (report.shim, report.task), Some(pipe))
+        .and_then(|container| container.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound)))
+        .map_err(|error| failed(spec, "hold the supervisor", &error))?;
+    Ok((
+        container,
+        Launched {
+            pid: report.task.pid,
+            shim_pid: report.shim.pid,
+        },
+    ))
+}
+
+/// The fields that come from outside.
+pub(super) fn check(spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
+    let refuse = |field, reason: &str| Err((field, reason.to_owned()));
+    if !spec.id.is_valid() {
+        return refuse(
+            "id",
+            "expected 1 to 128 characters of [A-Za-z0-9._-], not starting with a dot",
+        );
+    }
+    if spec.argv.first().is_none_or(String::is_empty) {
+        return refuse("argv", "must begin with a program");
+    }
+    if !spec.sandbox.is_absolute() {
+        return refuse("sandbox", "must be an absolute path");
+    }
+    for (name, value) in &spec.environment {
+        if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+            return Err((
+                "environment",
+                format!("{name:?}: a name must not be empty or contain = or NUL, a value no NUL"),
+            ));
+        }
+    }
+    if spec.argv.iter().any(|argument| argument.contains('\0')) {
+        return refuse("argv", "must not contain a NUL character");
+    }
+    Ok(())
+}
+
+/// Nothing that is asked for is left out silently.
+fn check_isolators(inner: &Inner, spec: &ContainerSpec) -> Result<(), (&'static str, String)> {
+    let asked = &spec.confinement;
+    let needed = [
+        ("rlimits", "rlimit_info", !asked.rlimits.is_empty()),
+        ("capabilities", "linux_info", asked.effective | asked.bounding != 0),
+    ];
+    let needed = needed
+        .into_iter()
+        .chain([("devices", "devices", !spec.resources.devices.is_empty())])
+        .chain(["volumes", "filesystem"].map(|name| (name, "container.volumes", !spec.volumes.is_empty())))
+        .chain(["filesystem", "user"].map(|name| (name, "container.mesos.image", spec.image.is_some())));
+    let absent = |name: &str| inner.isolators.iter().all(|isolator| isolator.name() != name);
+    match { needed }.find(|(name, _, asked)| *asked && absent(name)) {
+        Some((name, field, _)) => Err((
+            field,
+            format!("needs the isolator {name}, which this agent does not use"),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn encode(inner: &Inner, spec: &ContainerSpec, launch_plan: &LaunchPlan) -> io::Result<Vec<u8>> {
+    let mut steps = Steps::default();
+    join_cgroups(inner, spec, &mut steps)?;
+    network::join(spec, &mut steps)?;
+    steps.append(&launch_plan.holds);
+    steps.append(&launch_plan.mounts);
+    if launch_plan.clone_flags & NEW_MOUNTS != 0 {
+        network::show(inner, spec, &mut steps)?;
+    }
+    steps.append(&launch_plan.volumes);
+    steps.append(&launch_plan.rules);
+    // As root, since the way to the sandbox need not be open to the user; the files then as the user.
+    steps.push(&Step::WorkingDirectory(&CString::new(
+        spec.working_directory().as_os_str().as_encoded_bytes(),
+    )?));
+    steps.append(&launch_plan.privileges);
+    push_streams(spec, &mut steps)?;
+    steps.append(&launch_plan.confinement);
+
+    let state_dir = inner.records.directory(&spec.id);
+    let file = |file: &str| match &inner.cgroups.unified {
+        Some(unified) => unified.hierarchy().path(&spec.id, file),
+        None => String::new(),
+    };
+    let (cgroup, cgroup_kill, cpu_stat) = (file(""), file("cgroup.kill"), file("cpu.stat"));
+    let cgroup_procs = inner
+        .cgroups
+        .hierarchies()
+        .first()
+        .map(|hierarchy| hierarchy.path(&spec.id, "cgroup.procs"));
+    let watched = &launch_plan.watched;
+    let settings = Settings {
+        pid_namespace: launch_plan.pid_namespace,
+        input: match spec.input {
+            ContainerInput::Empty => plan::INPUT_NONE,
+            ContainerInput::Pipe => plan::INPUT_PIPE,
+            ContainerInput::Terminal(_) => plan::INPUT_TERMINAL,
+        },
+        clone_flags: launch_plan.clone_flags | spec.hostname.as_ref().map_or(0, |_| NEW_HOSTNAME),
+        boot_id: inner.boot_id.as_bytes(),
+        state_dir: state_dir.as_os_str().as_encoded_bytes(),
+        cgroup: cgroup.as_bytes(),
+        cgroup_kill: cgroup_kill.as_bytes(),
+        cgroup_procs: cgroup_procs.as_deref().unwrap_or_default().as_bytes(),
+        oom_control: watched.oom_control.as_bytes(),
+        oom_event_control: watched.oom_event_control.as_bytes(),
+        oom_events: watched.oom_events.as_bytes(),
+        memory_limit: watched.memory_limit.as_bytes(),
+        memory_peak: watched.memory_peak.as_bytes(),
+        cpu_stat: cpu_stat.as_bytes(),
+        logs: match spec.input {
+            // What a terminal shows is one stream, in one file.
+            ContainerInput::Terminal(_) => b"",
+            _ => spec.sandbox.as_os_str().as_encoded_bytes(),
+        },
+        log_bytes: inner.logs.bytes_max / u64::from(inner.logs.files.max(1)),
+        log_files: inner.logs.files,
+        log_owner: (spec.user.uid, spec.user.gid),
+        attached: spec.attached,
+    };
+    encode_plan(&settings, spec, &steps)
+}
+
+/// The standard streams: what the task writes goes to the supervisor, which divides it among files.
+fn push_streams(spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
+    match spec.input {
+        ContainerInput::Empty => steps.push(&Step::Stdio {
+            descriptor: 0,
+            path: c"/dev/null",
+        }),
+        ContainerInput::Pipe => steps.push(&Step::Stream(0)),
+        ContainerInput::Terminal(WindowSize { rows, columns }) => {
+            // Without an image the sandbox is the working directory, and its path may be closed to the user.
+            let sandbox = spec.image.as_ref().map_or(".", |_| ImageRoot::SANDBOX);
+            let log = &CString::new(format!("{sandbox}/stdout"))?;
+            steps.push(&Step::Console { rows, columns, log });
+            return Ok(());
+        }
+    }
+    steps.push(&Step::Stream(1));
+    steps.push(&Step::Stream(2));
+    Ok(())
+}
+
+/// The steps to join the version 1 cgroups; in the unified tree's a process is created.
+pub(super) fn join_cgroups(inner: &Inner, spec: &ContainerSpec, steps: &mut Steps) -> io::Result<()> {
+    let hierarchies = inner.cgroups.hierarchies().iter();
+    for hierarchy in hierarchies.filter(|hierarchy| hierarchy.version == Version::V1) {
+        let procs = CString::new(hierarchy.path(&spec.id, "cgroup.procs"))?;
+        steps.push(&Step::JoinCgroup(&procs));
+    }
+    Ok(())
+}
+
+/// The plan that runs the program of the specification.
+pub(super) fn encode_plan(settings: &Settings<'_>, spec: &ContainerSpec, steps: &Steps) -> io::Result<Vec<u8>> {
+    let variables: Vec<String> = spec
+        .environment
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let variables: Vec<&[u8]> = variables.iter().map(|variable| variable.as_bytes()).collect();
+    let argv: Vec<&[u8]> = spec.argv.iter().map(|argument| argument.as_bytes()).collect();
+    let bytes = plan::encode(settings, &argv, &variables, steps).map_err(io::Error::other)?;
+    if bytes.len() > plan::PLAN_BYTES_MAX {
+        return Err(io::Error::from_raw_os_error(rustix::io::Errno::TOOBIG.raw_os_error()));
+    }
+    Ok(bytes)
+}
+
+/// The plan as a file without a name.
+pub(super) fn write_plan(plan: &[u8]) -> io::Result<File> {
+    let mut file = File::from(rustix::fs::memfd_create("proffer-plan", MemfdFlags::CLOEXEC)?);
+    file.write_all(plan)?;
+    Ok(file)
+}
+
+pub(super) fn stage_text(spec: &ContainerSpec, plan: &[u8], stage: Stage) -> String {
+    match stage {
+        Stage::Plan => "read the plan".into(),
+        Stage::StateDirectory => "open the directory of its records".into(),
+        Stage::Supervisor => "create the supervisor".into(),
+        Stage::Watch => "prepare to watch".into(),
+        Stage::Logs => format!("make stdout and stderr in {}", spec.sandbox.display()),
+        Stage::Clone => "create its namespaces".into(),
+        Stage::Record => "write the record of its start".into(),
+        Stage::Exec => format!("execute {}", spec.argv[0]),
+        Stage::Step(index) => Plan::parse(plan)
+            .and_then(|plan| plan.steps().nth(index as usize).map(|step| step.to_string()))
+            .unwrap_or_else(|| format!("step {index}")),
+    }
+}
+
+pub(super) fn refused(spec: &ContainerSpec, field: &str, reason: String) -> LaunchError {
+    LaunchError {
+        id: spec.id.clone(),
+        stage: format!("check {field}"),
+        reason,
+        errno: 0,
+    }
+}
+
+pub(super) fn failed(spec: &ContainerSpec, stage: &str, error: &io::Error) -> LaunchError {
+    LaunchError {
+        id: spec.id.clone(),
+        stage: stage.to_owned(),
+        reason: error.to_string(),
+        errno: error.raw_os_error().unwrap_or(0),
+    }
+}
+
+pub(super) fn isolation_error(spec: &ContainerSpec, isolator: &str, error: isolators::Error) -> LaunchError {
+    let errno = error.errno();
+    match error {
+        isolators::Error::Rejected { field, reason } => refused(spec, field, reason),
+        error => {
+            let cause = std::error::Error::source(&error).map(|cause| cause.to_string());
+            let reason = cause.unwrap_or_else(|| "not available on this host".into());
+            LaunchError {
+                id: spec.id.clone(),
+                stage: format!("isolate {isolator}: {error}"),
+                reason,
+                errno,
+            }
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! The host's file system with a `/tmp` and a `/dev` of the container's own, its own `/proc`, the kernel's control files
+//! read-only, and no sandboxes of other tasks.
+//!
+//! A container of an image has the image's files in place of the host's: see [`image`].
+//!
+//! `/tmp` is the directory `.tmp` of the sandbox: it counts as the sandbox's disk, not as memory, and goes with it.
+
+mod dev;
+mod image;
+mod overlay;
+mod program;
+
+use std::ffi::{CStr, CString};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+
+use proffer_shim::plan::Step;
+use rustix::fs::{AtFlags, CWD, Mode, StatxAttributes, StatxFlags};
+
+use self::dev::Dev;
+pub(crate) use self::overlay::Overlay;
+use super::{Config, DeviceNode, Error, Isolator, LaunchPlan, kernel_version, text};
+use crate::spec::{ContainerSpec, EnforcementNote};
+
+/// `CLONE_NEWNS` (clone(2)).
+const NEW_MOUNTS: u64 = 0x0002_0000;
+/// `MS_*` of mount(2).
+const NO_SUID: u64 = 2;
+const NO_DEVICES: u64 = 4;
+const NO_EXEC: u64 = 8;
+const BIND: u64 = 4096;
+const RECURSIVE: u64 = 1 << 14;
+const SLAVE: u64 = 1 << 19;
+
+const SYS: &str = "/sys";
+/// Where no sandbox can lie.
+const COVERED: [&str; 3] = ["/dev", "/proc", "/sys"];
+/// The name of the sandbox's directory that serves as `/tmp`.
+const TMP_NAME: &str = ".tmp";
+/// What uid 0 could change in the host's kernel through a `/proc` of its own, even without a capability.
+const PROC_FOR_ROOT: [&CStr; 5] = [
+    c"/proc/sys",
+    c"/proc/sysrq-trigger",
+    c"/proc/irq",
+    c"/proc/bus",
+    c"/proc/fs",
+];
+
+/// Separates the mounts.
+#[derive(Debug)]
+pub(super) struct FilesystemIsolator {
+    own_proc: bool,
+    dev: Dev,
+    /// Those of [`PROC_FOR_ROOT`] that this kernel has.
+    proc_for_root: Vec<&'static CStr>,
+    /// `/sys`, and the cgroup mounts that lie elsewhere.
+    read_only: Vec<PathBuf>,
+    /// The agent's program, where the container's `/tmp` would cover it.
+    program: Option<PathBuf>,
+    /// The parent of all sandboxes, if it is to be hidden and the container's `/tmp` does not cover it.
+    sandboxes: Option<PathBuf>,
+}
+
+impl FilesystemIsolator {
+    pub(super) fn new(config: &Config) -> Result<Self, Error> {
+        let unenforceable = |reason: String| Error::Unenforceable {
+            isolator: "filesystem",
+            reason,
+        };
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo")
+            .map_err(|error| unenforceable(format!("/proc/self/mountinfo cannot be read: {error}")))?;
+        if kernel_version() < Some((5, 12)) {
+            return Err(unenforceable(
+                "the kernel lacks mount_setattr; Linux 5.14 or newer is needed".into(),
+            ));
+        }
+        // A fresh /proc shows the pid namespace that it is mounted from, so it belongs to one.
+        let own_proc = config.isolation.iter().any(|name| name == "namespaces");
+        let exists = |path: &&CStr| path.to_str().is_ok_and(|path| Path::new(path).exists());
+        let proc_for_root = PROC_FOR_ROOT.into_iter().filter(exists).collect();
+        Ok(FilesystemIsolator {
+            own_proc,
+            dev: Dev::new(),
+            proc_for_root,
+            read_only: control_mounts(&mounts),
+            program: program::below_tmp(),
+            sandboxes: config
+                .policy
+                .hidden_sandboxes
+                .clone()
+                .filter(|path| !path.starts_with("/tmp")),
+        })
+    }
+}
+
+impl Isolator for FilesystemIsolator {
+    fn name(&self) -> &'static str {
+        "filesystem"
+    }
+
+    fn note(&self) -> EnforcementNote {
+        let text = "mount namespace: private /tmp, /dev and /proc; /sys and cgroups read-only".into();
+        EnforcementNote {
+            isolator: "filesystem",
+            text,
+            enforced: true,
+        }
+    }
+
+    fn shared_mount(&self) -> Option<BorrowedFd<'_>> {
+        self.dev.shared()
+    }
+
+    fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+        if let Some(covered) = COVERED.iter().find(|path| container.sandbox.starts_with(path)) {
+            let reason = format!("{} lies below {covered}, which is private", container.sandbox.display());
+            return Err(Error::Rejected {
+                field: "sandbox",
+                reason,
+            });
+        }
+        plan.clone_flags |= NEW_MOUNTS;
+        // What the host unmounts later goes here too; nothing goes the other way.
+        plan.mounts.push(&mount((c"", c"/"), c"", SLAVE | RECURSIVE));
+        if let Some(image) = &container.image {
+            image::change_root(container, image, plan)?;
+        }
+        // An image has none.
+        if self.own_proc || container.image.is_some() {
+            let flags = NO_SUID | NO_DEVICES | NO_EXEC;
+            plan.mounts.push(&mount((c"proc", c"/proc"), c"proc", flags));
+        }
+        if container.user.uid == 0 {
+            for path in &self.proc_for_root {
+                plan.mounts.push(&mount((path, path), c"", BIND));
+            }
+            for path in &self.proc_for_root {
+                plan.mounts.push(&Step::ReadOnly(path));
+            }
+        }
+        if container.image.is_some() {
+            self.dev.prepare(container, &mut plan.mounts, &plan.devices);
+            return Ok(());
+        }
+        for path in self.read_only.iter().filter(|path| is_mounted(path)) {
+            plan.mounts
+                .push(&Step::ReadOnly(&text("mounts", path.as_os_str().as_encoded_bytes())?));
+        }
+        self.dev.prepare(container, &mut plan.mounts, &plan.devices);
+        private_tmp(container, plan)?;
+        if let Some(sandboxes) = &self.sandboxes {
+            hide_sandboxes(sandboxes, container, plan)?;
+        }
+        match &self.program {
+            Some(program) => program::show(program, container, plan),
+            None => Ok(()),
+        }
+    }
+}
+
+fn mount<'a>((source, target): (&'a CStr, &'a CStr), kind: &'a CStr, flags: u64) -> Step<'a> {
+    Step::Mount {
+        source,
+        target,
+        kind,
+        flags,
+        data: c"",
+    }
+}
+
+/// Whether a control file system is still there: others than `/sys` may be unmounted while the agent runs.
+fn is_mounted(path: &Path) -> bool {
+    if path == Path::new(SYS) {
+        return true;
+    }
+    let status = rustix::fs::statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::empty());
+    status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+fn private_tmp(container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    let sandbox = &container.sandbox;
+    let tmp = sandbox.join(TMP_NAME);
+    create_tmp(&tmp).map_err(|source| Error::System {
+        attempted: format!("create {}", tmp.display()),
+        source,
+    })?;
+    let source = sandbox_text(&tmp)?;
+    let bind = mount((&source, c"/tmp"), c"", BIND);
+    if sandbox.starts_with("/tmp") {
+        return cover(Path::new("/tmp"), &bind, own_directory(container), plan);
+    }
+    plan.mounts.push(&bind);
+    Ok(())
+}
+
+/// Leaves only the container's own sandbox, or its pod's, in the parent of all sandboxes. Tasks often share a Unix user, so file
+/// permissions cannot separate them.
+fn hide_sandboxes(sandboxes: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    let empty = Step::Mount {
+        source: c"tmpfs",
+        target: &sandbox_text(sandboxes)?,
+        kind: c"tmpfs",
+        flags: NO_SUID | NO_DEVICES | NO_EXEC,
+        data: c"mode=755,size=4k,nr_inodes=16",
+    };
+    cover(sandboxes, &empty, own_directory(container), plan)
+}
+
+/// The sandbox, or that of the pod, which encloses it.
+fn own_directory(container: &ContainerSpec) -> &Path {
+    let pod = container.shared.as_deref().and_then(Path::parent);
+    pod.unwrap_or(&container.sandbox)
+}
+
+/// Mounts something on `covered`, and attaches `kept`, which lay below it, at its path again.
+fn cover(covered: &Path, mount: &Step<'_>, kept: &Path, plan: &mut LaunchPlan) -> Result<(), Error> {
+    plan.mounts.push(&Step::Hold(&sandbox_text(kept)?));
+    plan.mounts.push(mount);
+    let ancestors: Vec<_> = kept.ancestors().take_while(|path| *path != covered).collect();
+    for ancestor in ancestors.into_iter().rev() {
+        plan.mounts.push(&Step::Directory {
+            path: &sandbox_text(ancestor)?,
+            mode: 0o755,
+        });
+    }
+    plan.mounts.push(&Step::Attach(&sandbox_text(kept)?));
+    Ok(())
+}
+
+fn sandbox_text(path: &Path) -> Result<CString, Error> {
+    text("sandbox", path.as_os_str().as_encoded_bytes())
+}
+
+/// Nothing of the container runs yet, but what was fetched into the sandbox may have left anything there.
+fn create_tmp(path: &Path) -> io::Result<()> {
+    match std::fs::create_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            if !std::fs::symlink_metadata(path)?.is_dir() {
+                return Err(io::ErrorKind::NotADirectory.into());
+            }
+        }
+        result => result?,
+    }
+    Ok(rustix::fs::chmod(path, Mode::from_raw_mode(0o1777))?)
+}
+
+/// `/sys` and every mounted cgroup hierarchy that is not below it.
+fn control_mounts(mountinfo: &str) -> Vec<PathBuf> {
+    let sys = Path::new(SYS);
+    let mut found = Vec::new();
+    for line in mountinfo.lines() {
+        let Some((before, after)) = line.split_once(" - ") else {
+            continue;
+        };
+        let (Some(point), Some(kind)) = (before.split(' ').nth(4), after.split(' ').next()) else {
+            continue;
+        };
+        let point = PathBuf::from(point.replace("\\040", " "));
+        let control = point == sys || (matches!(kind, "cgroup" | "cgroup2") && !point.starts_with(sys));
+        if control && !found.contains(&point) {
+            found.push(point);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_control_mount_is_made_read_only() {
+        let mounts = control_mounts(
+            "1 0 8:1 / / rw - ext4 /dev/sda rw\n\
+             2 1 0:2 / /sys rw - sysfs sysfs rw\n\
+             3 2 0:3 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n\
+             4 1 0:3 / /run/my\\040cgroup rw - cgroup2 cgroup2 rw\n",
+        );
+        assert_eq!(mounts, [PathBuf::from("/sys"), PathBuf::from("/run/my cgroup")]);
+    }
+
+    #[test]
+    fn what_is_not_mounted_any_more_needs_no_protection() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(is_mounted(Path::new("/proc")) && is_mounted(Path::new("/sys")));
+        assert!(!is_mounted(directory.path()) && !is_mounted(&directory.path().join("gone")));
+    }
+}

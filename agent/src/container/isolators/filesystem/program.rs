@@ -1,0 +1,60 @@
+//! The agent's own program, which tasks find where the host has it even below `/tmp`.
+//!
+//! Streaming workers and the examples run it, and whoever tries a cluster out may have built it anywhere.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use proffer_shim::plan::{OWN_SLOT, Step};
+
+use super::TMP_NAME;
+use crate::container::isolators::{Error, LaunchPlan, text};
+use crate::spec::ContainerSpec;
+use crate::storage::confined_path::Destination;
+
+/// `RESOLVE_*` of openat2(2).
+const NO_LINKS: u64 = 0x04;
+const BENEATH: u64 = 0x08;
+
+/// Where the program lies below `/tmp`, if it does.
+pub(super) fn below_tmp() -> Option<PathBuf> {
+    let program = std::env::current_exe().ok()?;
+    program.strip_prefix("/tmp").ok().map(Path::to_owned)
+}
+
+/// Mounts it in the container's `/tmp`, which the plan has mounted before.
+pub(super) fn show(program: &Path, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+    // It may have been removed, or be just built anew.
+    if !Path::new("/tmp").join(program).is_file() {
+        return Ok(());
+    }
+    make_place(program, container).map_err(|source| Error::System {
+        attempted: format!("make a place for {} in the sandbox", program.display()),
+        source,
+    })?;
+    let path = text("program", program.as_os_str().as_encoded_bytes())?;
+    let (slot, root, resolve) = (OWN_SLOT, c"/tmp", BENEATH | NO_LINKS);
+    plan.holds.push(&Step::HoldBeneath {
+        slot,
+        root,
+        path: &path,
+        resolve,
+    });
+    plan.mounts.push(&Step::AttachBeneath {
+        slot,
+        root,
+        path: &path,
+        resolve,
+        read_only: true,
+        shifted: false,
+    });
+    Ok(())
+}
+
+fn make_place(program: &Path, container: &ContainerSpec) -> io::Result<()> {
+    let sandbox = Destination::open(&container.sandbox, &container.user)?;
+    match sandbox.create(&Path::new(TMP_NAME).join(program)) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}

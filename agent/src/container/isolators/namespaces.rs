@@ -1,0 +1,38 @@
+//! Process ids and System V/POSIX message queues of the container's own: it neither sees nor signals what it did not start.
+//!
+//! The supervisor is process 1 of the container's pid namespace. The program of an image gets a second one inside it, in which it is
+//! process 1 itself.
+
+use super::{Error, Isolator, LaunchPlan};
+use crate::spec::{ContainerSpec, EnforcementNote};
+
+/// `CLONE_NEWIPC` and `CLONE_NEWPID` (clone(2)).
+const NEW_IPC: u64 = 0x0800_0000;
+const NEW_PIDS: u64 = 0x2000_0000;
+
+/// Separates pids and IPC.
+#[derive(Debug)]
+pub(super) struct NamespacesIsolator;
+
+impl Isolator for NamespacesIsolator {
+    fn name(&self) -> &'static str {
+        "namespaces"
+    }
+
+    fn note(&self) -> EnforcementNote {
+        EnforcementNote {
+            isolator: "namespaces",
+            text: "pid and ipc namespaces".into(),
+            enforced: true,
+        }
+    }
+
+    fn prepare(&self, container: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+        plan.pid_namespace = true;
+        plan.clone_flags |= NEW_IPC;
+        if container.image.as_ref().is_some_and(|image| image.is_pid_1) {
+            plan.clone_flags |= NEW_PIDS;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,288 @@
+//! Volumes: directories and files of the host, of the sandbox, and secrets, at a place that the task names.
+//!
+//! What a volume is taken from is held before anything is mounted, and attached when all else is. Secrets are files below the
+//! runtime directory, which only root can enter; they go with the container.
+
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use proffer_images::Place;
+use proffer_shim::plan::Step;
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+
+use super::{Config, Error, Isolator, LaunchPlan, text};
+use crate::spec::{ContainerId, ContainerSpec, EnforcementNote, User, Volume, VolumeSource};
+use crate::storage::confined_path::{self, Destination};
+use crate::storage::file_modes;
+
+/// `RESOLVE_*` of openat2(2).
+const NO_MAGIC_LINKS: u64 = 0x02;
+const NO_LINKS: u64 = 0x04;
+const BENEATH: u64 = 0x08;
+const IN_ROOT: u64 = 0x10;
+
+/// Mounts volumes.
+#[derive(Debug)]
+pub(super) struct VolumesIsolator {
+    secrets: PathBuf,
+}
+
+impl VolumesIsolator {
+    pub(super) fn new(config: &Config) -> Result<Self, Error> {
+        let secrets = config.runtime_dir.join("secrets");
+        let made = std::fs::DirBuilder::new().mode(0o700).recursive(true).create(&secrets);
+        made.map_err(|source| Error::System {
+            attempted: format!("make {}", secrets.display()),
+            source,
+        })?;
+        Ok(VolumesIsolator { secrets })
+    }
+
+    /// Where a volume comes from: a trusted directory, the path below it, and how that is resolved. What is not there yet is made.
+    fn source(&self, spec: &ContainerSpec, slot: usize, volume: &Volume) -> io::Result<(PathBuf, PathBuf, u64)> {
+        Ok(match &volume.source {
+            VolumeSource::Host { allowed, path } => {
+                let allowed = allowed.canonicalize()?;
+                let path = resolve_on_host(&allowed, path)?;
+                // A link that takes the place of a part of the checked path fails the launch.
+                (allowed, path, BENEATH | NO_LINKS)
+            }
+            VolumeSource::Sandbox { path } => {
+                let sandbox = Destination::open(&spec.sandbox, &spec.user)?;
+                sandbox.directory(path)?;
+                (spec.sandbox.clone(), path.clone(), BENEATH | NO_LINKS)
+            }
+            VolumeSource::Pod { path } => {
+                let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
+                Destination::open(shared, &spec.user)?.directory(path)?;
+                if spec.image.is_some() {
+                    share_in_pod(shared, path)?;
+                }
+                (shared.clone(), path.clone(), BENEATH | NO_LINKS)
+            }
+            VolumeSource::Persistent { path } => {
+                let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+                    return Err(io::ErrorKind::NotFound.into());
+                };
+                (parent.to_owned(), name.into(), BENEATH | NO_LINKS)
+            }
+            VolumeSource::Secret(secret) => {
+                let directory = self.secrets.join(spec.id.as_str());
+                std::fs::DirBuilder::new()
+                    .mode(0o700)
+                    .recursive(true)
+                    .create(&directory)?;
+                let name = PathBuf::from(slot.to_string());
+                let mut file = std::fs::OpenOptions::new()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o400)
+                    .open(directory.join(&name))?;
+                io::Write::write_all(&mut file, secret.bytes())?;
+                fchown(&file, Some(spec.user.uid), Some(spec.user.gid))?;
+                if spec.is_image_root() {
+                    // For the user that the entry point switches to.
+                    rustix::fs::fchmod(&file, Mode::from_raw_mode(0o444))?;
+                }
+                (directory, name, BENEATH | NO_LINKS)
+            }
+        })
+    }
+}
+
+/// The path below `allowed`, without links, at which the source of a host volume is.
+fn resolve_on_host(allowed: &Path, path: &Path) -> io::Result<PathBuf> {
+    if path.as_os_str().is_empty() {
+        return Ok(PathBuf::new());
+    }
+    let scope = match allowed == Path::new("/") {
+        true => ResolveFlags::IN_ROOT,
+        false => ResolveFlags::BENEATH,
+    };
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let root = rustix::fs::open(allowed, flags, Mode::empty())?;
+    let source = rustix::fs::openat2(&root, path, flags, Mode::empty(), scope | ResolveFlags::NO_MAGICLINKS)?;
+    let real = std::fs::read_link(format!("/proc/self/fd/{}", source.as_raw_fd()))?;
+    file_modes::refuse_agent_data(&real, allowed)?;
+    Ok(real.strip_prefix(allowed).map_err(io::Error::other)?.to_owned())
+}
+
+/// Makes a directory of a pod writable for all its tasks, whose images have different users, and closes it to the host's users.
+fn share_in_pod(shared: &Path, path: &Path) -> io::Result<()> {
+    let shared = File::open(shared)?;
+    rustix::fs::fchmod(&shared, Mode::RWXU)?;
+    let directory = File::from(confined_path::resolve(
+        &shared,
+        path,
+        OFlags::RDONLY | OFlags::DIRECTORY,
+        Mode::empty(),
+    )?);
+    // Any other mode was set by a task.
+    if directory.metadata()?.mode() & 0o7777 == 0o755 {
+        rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o777))?;
+    }
+    Ok(())
+}
+
+/// The absolute path of a volume in the container.
+fn inner_path(spec: &ContainerSpec, volume: &Volume) -> PathBuf {
+    spec.inner_sandbox().join(&volume.target)
+}
+
+/// Where a volume goes: a trusted directory, the path below it, and how that is resolved.
+fn target(spec: &ContainerSpec, volume: &Volume) -> (PathBuf, PathBuf, u64) {
+    match volume.target.strip_prefix("/") {
+        Ok(path) => (PathBuf::from("/"), path.to_owned(), IN_ROOT | NO_MAGIC_LINKS),
+        Err(_) => (
+            spec.inner_sandbox().to_owned(),
+            volume.target.clone(),
+            BENEATH | NO_LINKS,
+        ),
+    }
+}
+
+/// Creates the mount point of a volume in what encloses it: another volume, the sandbox or the image. On the host it has to exist.
+fn create_mount_point(spec: &ContainerSpec, volume: &Volume, is_directory: bool) -> io::Result<()> {
+    let path = inner_path(spec, volume);
+    let own = spec
+        .volumes
+        .iter()
+        .filter(|other| !matches!(other.source, VolumeSource::Host { .. }));
+    let enclosing = own.filter_map(|other| {
+        let rest = path.strip_prefix(inner_path(spec, other)).ok()?;
+        rest.file_name().map(|_| (&other.source, rest))
+    });
+    let create = |root: &Path, user: &User, path: &Path| {
+        let root = Destination::open(root, user)?;
+        if is_directory {
+            return root.directory(path);
+        }
+        match root.create(path) {
+            Ok(file) => root.give(&file, 0o600),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
+        }
+    };
+    match enclosing.min_by_key(|(_, rest)| rest.components().count()) {
+        Some((VolumeSource::Sandbox { path }, rest)) => create(&spec.sandbox, &spec.user, &path.join(rest)),
+        Some((VolumeSource::Pod { path }, rest)) => {
+            let shared = spec.shared.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            create(shared, &spec.user, &path.join(rest))
+        }
+        Some((VolumeSource::Persistent { path }, rest)) => {
+            let (uid, gid) = spec.inner_owner();
+            let groups = Vec::new();
+            create(path, &User { uid, gid, groups }, rest)
+        }
+        _ => match (path.strip_prefix(spec.inner_sandbox()), &spec.image) {
+            (Ok(rest), _) => create(&spec.sandbox, &spec.user, rest),
+            (Err(_), Some(image)) => {
+                let place = if is_directory {
+                    Place::Directory(0o755)
+                } else {
+                    Place::File
+                };
+                image.upper(&spec.sandbox).make_place(&path, place)
+            }
+            (Err(_), None) => Ok(()),
+        },
+    }
+}
+
+impl Isolator for VolumesIsolator {
+    fn name(&self) -> &'static str {
+        "volumes"
+    }
+
+    fn note(&self) -> EnforcementNote {
+        EnforcementNote {
+            isolator: "volumes",
+            text: "mounts without devices and privileged programs; links lead nowhere else".into(),
+            enforced: true,
+        }
+    }
+
+    fn containers(&self) -> Vec<ContainerId> {
+        let entries = std::fs::read_dir(&self.secrets).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        names.map(ContainerId).collect()
+    }
+
+    fn prepare(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+        // Outer volumes first, so that none covers another.
+        let mut volumes: Vec<_> = spec.volumes.iter().enumerate().collect();
+        volumes.sort_by_cached_key(|(_, volume)| {
+            let path = inner_path(spec, volume);
+            let encloses = |other: &&Volume| path.starts_with(inner_path(spec, other));
+            spec.volumes.iter().filter(encloses).count()
+        });
+        for (slot, volume) in volumes {
+            let failed = |what: &str| {
+                let attempted = format!("{what} the volume {}", volume.target.display());
+                |source| Error::System { attempted, source }
+            };
+            let action = match &volume.source {
+                VolumeSource::Host { allowed, path } => format!("find {} for", allowed.join(path).display()),
+                _ => "make the source of".to_owned(),
+            };
+            let (root, path, resolve) = self.source(spec, slot, volume).map_err(failed(&action))?;
+            let is_directory = match &volume.source {
+                VolumeSource::Secret(_) => false,
+                VolumeSource::Sandbox { .. } | VolumeSource::Pod { .. } | VolumeSource::Persistent { .. } => true,
+                VolumeSource::Host { .. } => std::fs::metadata(root.join(&path)).map_err(failed(&action))?.is_dir(),
+            };
+            create_mount_point(spec, volume, is_directory).map_err(failed("make a place for"))?;
+            let (target_root, target, target_resolve) = target(spec, volume);
+            let slot = slot as u32;
+            plan.holds.push(&Step::HoldBeneath {
+                slot,
+                root: &path_text(&root)?,
+                path: &path_text(&path)?,
+                resolve,
+            });
+            plan.volumes.push(&Step::AttachBeneath {
+                slot,
+                root: &path_text(&target_root)?,
+                path: &path_text(&target)?,
+                resolve: target_resolve,
+                read_only: volume.read_only,
+                // On the disk are the numbers that the program sees, with an image and without.
+                shifted: spec.ids().is_some() && matches!(volume.source, VolumeSource::Persistent { .. }),
+            });
+        }
+        Ok(())
+    }
+
+    fn restrict(&self, spec: &ContainerSpec, plan: &mut LaunchPlan) -> Result<(), Error> {
+        // What lies in the sandbox may be changed as the sandbox may.
+        let outside = spec.volumes.iter().filter(|volume| volume.target.is_absolute());
+        for volume in outside.filter(|volume| !volume.read_only) {
+            plan.writable.push(path_text(&volume.target)?);
+        }
+        Ok(())
+    }
+
+    fn cleanup(&self, container: &ContainerId) {
+        let directory = self.secrets.join(container.as_str());
+        match std::fs::remove_dir_all(&directory) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(container_id = %container, %error, "the secrets of a container cannot be removed");
+            }
+            _ => {}
+        }
+    }
+}
+
+fn path_text(path: &Path) -> Result<CString, Error> {
+    // Beneath a root the root itself is `.`.
+    let path = if path.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        path
+    };
+    text("volumes", path.as_os_str().as_encoded_bytes())
+}

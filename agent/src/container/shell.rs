@@ -1,0 +1,125 @@
+//! What a command runs by: itself, or a shell.
+
+use std::path::Path;
+
+use proffer_proto::v1;
+
+use crate::container::images;
+use crate::spec::ContainerSpec;
+
+const SHELL: &str = "/bin/sh";
+/// Hands on variables whose names are none of the shell's; dash and others drop them.
+const BASH: &str = "/bin/bash";
+
+/// The same for a further program of a container, whose shell is that of its image where it has one.
+///
+/// # Errors
+/// As [`argv`].
+pub(crate) fn argv_in(container: &ContainerSpec, command: &v1::CommandInfo) -> Result<Vec<String>, String> {
+    match container.image {
+        Some(_) => Ok(images::argv_of_task(command).unwrap_or_else(|| command.arguments.clone())),
+        None => argv(command, &container.environment),
+    }
+}
+
+/// The program and its arguments: through the shell, or the program `value` with `arguments`, of which the first is its own name.
+///
+/// # Errors
+/// The command sets a variable that no shell of this host hands on. One that is only there is left out.
+pub(crate) fn argv(command: &v1::CommandInfo, environment: &[(String, String)]) -> Result<Vec<String>, String> {
+    let value = command.value().to_owned();
+    if command.shell() {
+        if environment.iter().all(|(name, _)| is_shell_name(name)) {
+            return Ok(vec![SHELL.into(), "-c".into(), value]);
+        }
+        let own = command.environment.iter().flat_map(|own| &own.variables);
+        let foreign = own.map(|own| own.name.as_str()).find(|name| !is_shell_name(name));
+        return by_any_name(foreign, value, Path::new(SHELL), Path::new(BASH));
+    }
+    if value.is_empty() {
+        return Ok(command.arguments.clone());
+    }
+    Ok(std::iter::once(value)
+        .chain(command.arguments.iter().skip(1).cloned())
+        .collect())
+}
+
+/// By the shell if it is bash, or else by bash, whose `echo` then does as that of dash.
+fn by_any_name(foreign: Option<&str>, value: String, shell: &Path, bash: &Path) -> Result<Vec<String>, String> {
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let is_there = bash.exists();
+    if let (Some(name), false) = (foreign, is_there) {
+        return Err(format!(
+            "command.environment: `{}` does not pass through {}, and this host has no {}; accepted: letters, digits and `_`, or a \
+             command with `shell` false (`argv` of a service)",
+            name.escape_debug(),
+            shell.display(),
+            bash.display()
+        ));
+    }
+    if !is_there || shell.canonicalize().is_ok_and(|path| path.ends_with("bash")) {
+        return Ok(vec![text(shell), "-c".into(), value]);
+    }
+    let arguments = ["-O", "xpg_echo", "-c"].map(String::from);
+    Ok(std::iter::once(text(bash)).chain(arguments).chain([value]).collect())
+}
+
+/// POSIX.1-2017, XBD 3.235.
+fn is_shell_name(name: &str) -> bool {
+    let is_letter = |byte: u8| byte == b'_' || byte.is_ascii_alphabetic();
+    name.bytes().next().is_some_and(is_letter) && name.bytes().all(|byte| is_letter(byte) || byte.is_ascii_digit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn command(shell: bool, value: &str, arguments: &[&str]) -> v1::CommandInfo {
+        v1::CommandInfo {
+            shell: Some(shell),
+            value: Some(value.into()),
+            arguments: arguments.iter().map(|argument| (*argument).to_owned()).collect(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn the_command_runs_through_the_shell_or_as_it_is() {
+        let argv = |command| argv(&command, &[("PORT0".into(), "1".into())]).unwrap();
+        assert_eq!(argv(command(true, "echo a", &[])), ["/bin/sh", "-c", "echo a"]);
+        assert_eq!(argv(command(false, "/bin/echo", &["echo", "a"])), ["/bin/echo", "a"]);
+        assert_eq!(argv(command(false, "", &["echo", "a"])), ["echo", "a"]);
+    }
+
+    #[test]
+    fn names_that_the_shell_drops_need_another_shell() {
+        for (name, is_one) in [
+            ("A_1", true),
+            ("_", true),
+            ("A-B", false),
+            ("a.b", false),
+            ("1A", false),
+            ("", false),
+        ] {
+            assert_eq!(is_shell_name(name), is_one, "{name:?}");
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::fs::write(path("dash"), "").unwrap();
+        std::os::unix::fs::symlink("dash", path("sh")).unwrap();
+        let argv = |foreign| by_any_name(foreign, "x".into(), &path("sh"), &path("bash"));
+        let refused = argv(Some("a.b")).unwrap_err();
+        assert!(refused.contains("`a.b` does not pass through"), "{refused}");
+        assert!(argv(None).unwrap()[0].ends_with("/sh"), "it is not the command's");
+        std::fs::write(path("bash"), "").unwrap();
+        let argv = argv(Some("a.b")).unwrap();
+        assert!(
+            argv[0].ends_with("/bash") && argv[1..] == ["-O", "xpg_echo", "-c", "x"],
+            "{argv:?}"
+        );
+        std::fs::remove_file(path("sh")).unwrap();
+        std::os::unix::fs::symlink("bash", path("sh")).unwrap();
+        let argv = by_any_name(Some("a.b"), "x".into(), &path("sh"), &path("bash")).unwrap();
+        assert!(argv[0].ends_with("/sh") && argv[1..] == ["-c", "x"], "{argv:?}");
+    }
+}

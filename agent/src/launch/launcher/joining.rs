@@ -1,0 +1,94 @@
+//! The networks that a launch joins: the container's own, and those that the tasks of its pod share.
+
+use proffer_errors::with_causes;
+use proffer_network::{DEFAULT, Network, Request};
+use proffer_proto::networks::IF_EXPOSED_LABEL;
+use tokio::sync::mpsc;
+
+use super::{Launcher, failed, invalid};
+use crate::container::images::Images;
+use crate::container::networks;
+use crate::core::{Input, LaunchFailure, LaunchOrder, Start};
+use crate::event::Event;
+use crate::spec::ContainerId;
+
+/// Who is to be connected, and to what. It is empty in the host's network.
+pub(super) type Wanted<'a> = Vec<(&'a ContainerId, Request)>;
+
+/// The image of the task, if it has one, has to be in use already.
+pub(super) fn wanted<'a>(order: &'a LaunchOrder, images: &Images) -> Result<Wanted<'a>, LaunchFailure> {
+    let mut wanted = Vec::new();
+    if let Some(executor) = &order.executor {
+        let resources: Vec<_> = executor.size.parts.iter().map(|part| &part.resources[..]).collect();
+        let request = networks::of_group(executor.info.container.as_deref(), &resources).map_err(invalid)?;
+        wanted.extend(request.map(|request| (&executor.size.container, request)));
+    }
+    let is_executor = matches!(&order.executor, Some(executor) if executor.start != Start::Task);
+    let exposes_ports = || images.of(&order.container).is_some_and(|image| image.exposes_ports());
+    if !is_executor && (!is_conditional(order) || exposes_ports()) {
+        let request = networks::of_task(order.task.container.as_deref(), &order.task.resources);
+        wanted.extend(request.map_err(invalid)?.map(|request| (&order.container, request)));
+    }
+    for (container, request) in &mut wanted {
+        if request.hostname.is_empty() {
+            let own = container.as_str().rsplit('.').next();
+            request.hostname = own.unwrap_or_default().to_owned();
+        }
+        // A pod has no process of its own.
+        request.is_kept = **container != order.container;
+    }
+    Ok(wanted)
+}
+
+fn is_conditional(order: &LaunchOrder) -> bool {
+    let infos = order
+        .task
+        .container
+        .iter()
+        .flat_map(|container| &container.network_infos);
+    let mut labels = infos.flat_map(|info| &info.labels).flat_map(|labels| &labels.labels);
+    labels.any(|label| label.key == IF_EXPOSED_LABEL)
+}
+
+/// Whether programs connect the container or its pod.
+pub(super) fn is_slow(order: &LaunchOrder) -> bool {
+    let executor = order
+        .executor
+        .as_ref()
+        .and_then(|executor| executor.info.container.as_deref());
+    networks::is_slow(order.task.container.as_deref()) || networks::is_slow(executor)
+}
+
+impl Launcher {
+    pub(super) fn join_networks(&self, wanted: Wanted<'_>) -> Result<(), LaunchFailure> {
+        for (container, request) in wanted {
+            let connected = self.networks.connect(container.as_str(), &request);
+            let led = connected.and_then(|_| {
+                let default = request.networks.iter().filter(|network| network.name == DEFAULT);
+                let ports: Vec<_> = default.flat_map(|network| network.ports.clone()).collect();
+                self.networks.lead(container.as_str(), &ports)
+            });
+            led.map_err(|error| match error.is_of_request() {
+                true => invalid(format!("container.network_infos: {error}")),
+                false => failed(with_causes(&error)),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The networks of a container, or those of its pod; none for the host's.
+    pub(super) fn own_network(&self, container: &ContainerId) -> Option<Network> {
+        let own = self.networks.of(container.as_str());
+        own.or_else(|| self.networks.of(container.pod()?.as_str()))
+    }
+
+    /// The core says in which networks tasks are.
+    pub(super) fn tell_networks(&self, container: &ContainerId, events: &mpsc::Sender<Event>) {
+        for container in [Some(container.clone()), container.pod()].into_iter().flatten() {
+            if let Some(network) = self.networks.of(container.as_str()) {
+                let joined = Input::Joined(container, networks::infos(&network));
+                let _ = events.blocking_send(Event::Input(joined));
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The environment variables of a task: where it is, whose it is, and which ports it may use.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use proffer_proto::{secrets, v1};
+
+use crate::container::images::Running;
+use crate::spec::{Confinement, ContainerId, DeviceUnit, ImageRoot, Resources, User, Volume};
+
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// How many allocated ports get an environment variable of their own.
+const PORT_VARIABLES_MAX: usize = 64;
+
+/// What the host adds to the description of a task.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Host<'a> {
+    /// The agent's host name.
+    pub hostname: &'a str,
+    /// The host's address, which the task shares.
+    pub address: IpAddr,
+    /// The role that the task's resources are allocated to.
+    pub role: &'a str,
+    /// The task's sandbox, which exists.
+    pub sandbox: &'a Path,
+    /// Whom the task runs as.
+    pub user: &'a User,
+    /// The name of that user.
+    pub user_name: &'a str,
+    /// Whether tasks may run as root.
+    pub root_allowed: bool,
+    /// What the task asks for of its privileges, as far as it is allowed.
+    pub confinement: &'a Confinement,
+    /// The devices that the agent hands out.
+    pub devices: &'a [DeviceUnit],
+    /// The executor, where it is not the task itself.
+    pub executor_id: Option<&'a str>,
+    /// What an executor's container has to hold, where it is not the task's resources.
+    pub size: Option<&'a Resources>,
+    /// What an executor learns beside; empty for a task.
+    pub more: &'a [(&'static str, String)],
+    /// What is mounted.
+    pub volumes: &'a [Volume],
+    /// The image that it runs from.
+    pub image: Option<&'a Running>,
+}
+
+/// All variables; those that the task names itself count more than others.
+pub(crate) fn of_task(
+    id: &ContainerId,
+    framework_id: &str,
+    task: &v1::TaskInfo,
+    host: Host<'_>,
+    ports: &[RangeInclusive<u16>],
+) -> Vec<(String, String)> {
+    let sandbox = match host.image {
+        Some(_) => ImageRoot::SANDBOX.to_owned(),
+        None => host.sandbox.display().to_string(),
+    };
+    let mut variables: Vec<(String, String)> = [
+        ("PATH", PATH),
+        ("HOME", &sandbox),
+        ("USER", host.user_name),
+        ("HOST", host.hostname),
+        ("MESOS_SANDBOX", &sandbox),
+        ("MESOS_DIRECTORY", &sandbox),
+        ("MESOS_AGENT_ID", &task.agent_id.value),
+        ("MESOS_SLAVE_ID", &task.agent_id.value),
+        ("MESOS_ALLOCATION_ROLE", host.role),
+        ("MESOS_FRAMEWORK_ID", framework_id),
+        ("MESOS_EXECUTOR_ID", host.executor_id.unwrap_or(&task.task_id.value)),
+        ("MESOS_CONTAINER_ID", id.as_str()),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .to_vec();
+    if host.more.is_empty() {
+        variables.push(("MESOS_TASK_ID".into(), task.task_id.value.clone()));
+    }
+    if id.pod().is_some() {
+        variables.push(("MESOS_CONTAINER_IP".into(), host.address.to_string()));
+    }
+    variables.extend(
+        host.more
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.clone())),
+    );
+    let numbers: Vec<String> = ports
+        .iter()
+        .cloned()
+        .flatten()
+        .take(PORT_VARIABLES_MAX)
+        .map(|port| port.to_string())
+        .collect();
+    if let Some(first) = numbers.first() {
+        variables.push(("PORT".into(), first.clone()));
+        variables.push(("PORTS".into(), numbers.join(",")));
+        variables.extend(
+            numbers
+                .iter()
+                .enumerate()
+                .map(|(index, port)| (format!("PORT{index}"), port.clone())),
+        );
+    }
+    if let Some(image) = host.image {
+        add_image(&mut variables, image);
+    }
+    if let Some(command) = &task.command {
+        override_variables(&mut variables, command);
+    }
+    variables
+}
+
+/// Adds the variables of an image before the agent's, which count more, but for where programs are and where their user is at home.
+fn add_image(variables: &mut Vec<(String, String)>, image: &Running) {
+    let own: Vec<_> = image.environment().collect();
+    let names = |name: &str| own.iter().any(|(own, _)| own == name);
+    variables.retain(|(name, _)| !matches!(name.as_str(), "PATH" | "HOME") || !names(name));
+    if let Some((_, home)) = variables.iter_mut().find(|(name, _)| name == "HOME") {
+        home.clone_from(&image.run.home);
+    }
+    let kept = own
+        .into_iter()
+        .filter(|(name, _)| variables.iter().all(|(agents, _)| agents != name));
+    let kept: Vec<_> = kept.collect();
+    variables.splice(0..0, kept);
+}
+
+/// Adds the variables of a command, in the place of those of their names.
+pub(crate) fn override_variables(variables: &mut Vec<(String, String)>, command: &v1::CommandInfo) {
+    for variable in command.environment.iter().flat_map(|own| &own.variables) {
+        variables.retain(|(name, _)| *name != variable.name);
+        // What is wrong with it was refused before.
+        let value = secrets::variable(variable).unwrap_or_default();
+        variables.push((variable.name.clone(), value.to_owned()));
+    }
+}

@@ -1,0 +1,405 @@
+//! Turns a task into what its container is made from. What the host says is an argument, but for its shells.
+
+use std::collections::BTreeMap;
+
+use proffer_proto::v1;
+
+use crate::container::shell;
+use crate::core::Part;
+use crate::launch::task_environment;
+use crate::launch::task_environment::Host;
+use crate::spec::{
+    ContainerId, ContainerInput, ContainerSpec, DeviceUnit, Limit, Resources, WindowSize, output_labels,
+};
+
+/// What a task may use that names no `mem`, or no `cpus`: as much as Mesos adds to every command.
+const UNNAMED_MEMORY_BYTES: u64 = 32 << 20;
+const UNNAMED_CPUS_THOUSANDTHS: u64 = 100;
+/// What an executor has at least while its tasks and itself ask for less.
+const EXECUTOR_MEMORY_BYTES_MIN: u64 = 32 << 20;
+/// The same of a limited sandbox, which has its output.
+pub(crate) const EXECUTOR_DISK_BYTES_MIN: u64 = 8 << 20;
+const EXECUTOR_CPUS_THOUSANDTHS_MIN: u64 = 10;
+
+/// What the container is made from.
+///
+/// # Errors
+/// A resource that makes no sense, named.
+pub(crate) fn container(
+    id: &ContainerId,
+    framework_id: &str,
+    task: &v1::TaskInfo,
+    host: Host<'_>,
+) -> Result<ContainerSpec, String> {
+    let resources = match host.size {
+        Some(size) => size.clone(),
+        None => resources(task, host.devices)?,
+    };
+    let command = task.command.clone().unwrap_or_default();
+    let environment = task_environment::of_task(id, framework_id, task, host, &resources.ports);
+    let image = host.image.map(|image| image.root(&command));
+    let argv = match host.image {
+        Some(image) => image.argv(&command)?,
+        None => shell::argv(&command, &environment)?,
+    };
+    Ok(ContainerSpec {
+        id: id.clone(),
+        argv,
+        image,
+        environment,
+        shared: None,
+        user: host.user.clone(),
+        root_allowed: host.root_allowed,
+        sandbox: host.sandbox.to_owned(),
+        resources,
+        confinement: host.confinement.clone(),
+        input: task.container.as_deref().map_or(ContainerInput::Empty, input),
+        attached: output_labels::is_attached(task),
+        volumes: host.volumes.to_vec(),
+        hostname: None,
+        network: None,
+    })
+}
+
+/// The size of the terminal of somebody who does not say how big theirs is.
+const WINDOW: WindowSize = WindowSize { rows: 24, columns: 80 };
+
+fn input(container: &v1::ContainerInfo) -> ContainerInput {
+    match &container.tty_info {
+        Some(info) => ContainerInput::Terminal(info.window_size.as_ref().map_or(WINDOW, window)),
+        None if container.stdin() => ContainerInput::Pipe,
+        None => ContainerInput::Empty,
+    }
+}
+
+/// The size of a terminal from the wire.
+pub(crate) fn window(size: &v1::tty_info::WindowSize) -> WindowSize {
+    let small = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    WindowSize {
+        rows: small(size.rows),
+        columns: small(size.columns),
+    }
+}
+
+fn resources(task: &v1::TaskInfo, devices: &[DeviceUnit]) -> Result<Resources, String> {
+    let mut resources = requested(&task.resources, devices)?;
+    if resources.memory_bytes == 0 {
+        resources.memory_bytes = UNNAMED_MEMORY_BYTES;
+    }
+    if resources.cpus_thousandths == 0 {
+        resources.cpus_thousandths = UNNAMED_CPUS_THOUSANDTHS;
+    }
+    limited(resources, &task.limits)
+}
+
+/// The role of resources, or else the only role of their framework; empty if there are several.
+#[allow(deprecated, reason = "frameworks without MULTI_ROLE have their role there")]
+pub(crate) fn role<'a>(resources: &'a [v1::Resource], framework: &'a v1::FrameworkInfo) -> &'a str {
+    let allocated = resources
+        .iter()
+        .filter_map(|resource| resource.allocation_info.as_ref());
+    let mut allocated = allocated.filter_map(|allocation| allocation.role.as_deref());
+    allocated.next().unwrap_or(match framework.roles.as_slice() {
+        [] => framework.role(),
+        [role] => role,
+        _ => "",
+    })
+}
+
+/// What an executor and its tasks may use together. One that cannot be limited makes the sum unlimited.
+///
+/// # Errors
+/// A resource that makes no sense, named.
+pub(crate) fn sum(parts: &[Part], pids_max: u64, devices: &[DeviceUnit]) -> Result<Resources, String> {
+    let mut sum = Resources::default();
+    let mut limits = (Some(0), Some(0));
+    for part in parts {
+        let own = limited(requested(&part.resources, devices)?, &part.limits)?;
+        sum.cpus_thousandths += own.cpus_thousandths;
+        sum.cpus_revocable_thousandths += own.cpus_revocable_thousandths;
+        sum.memory_bytes += own.memory_bytes;
+        sum.ports.extend(own.ports);
+        for (name, count) in own.devices {
+            *sum.devices.entry(name).or_default() += count;
+        }
+        limits.0 = add(limits.0, own.cpus_limit, own.cpus_thousandths);
+        limits.1 = add(limits.1, own.memory_limit, own.memory_bytes);
+    }
+    sum.disk_bytes = disk_bytes_of(parts)?;
+    sum.memory_bytes = sum.memory_bytes.max(EXECUTOR_MEMORY_BYTES_MIN);
+    sum.cpus_thousandths = sum.cpus_thousandths.max(EXECUTOR_CPUS_THOUSANDTHS_MIN);
+    let limit = |limit: Option<u64>, least| limit.map_or(Limit::Unlimited, |limit| Limit::At(limit.max(least)));
+    sum.cpus_limit = limit(limits.0, EXECUTOR_CPUS_THOUSANDTHS_MIN);
+    sum.memory_limit = limit(limits.1, EXECUTOR_MEMORY_BYTES_MIN);
+    sum.pids_max = Some(pids_max.saturating_mul(parts.len() as u64));
+    sum.ports.sort_unstable_by_key(|ports| *ports.start());
+    Ok(sum)
+}
+
+fn add(sum: Option<u64>, limit: Limit, requested: u64) -> Option<u64> {
+    match limit {
+        Limit::Requested => sum.map(|sum| sum + requested),
+        Limit::At(limit) => sum.map(|sum| sum + limit),
+        Limit::Unlimited => None,
+    }
+}
+
+fn requested(list: &[v1::Resource], devices: &[DeviceUnit]) -> Result<Resources, String> {
+    let mut resources = Resources::default();
+    for resource in list {
+        let scalar = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
+        match resource.name.as_str() {
+            "cpus" => {
+                let thousandths = thousandths("cpus", scalar)?;
+                resources.cpus_thousandths += thousandths;
+                if resource.revocable.is_some() {
+                    resources.cpus_revocable_thousandths += thousandths;
+                }
+            }
+            "mem" => resources.memory_bytes += bytes("mem", scalar)?,
+            "ports" => {
+                for range in resource.ranges.iter().flat_map(|ranges| &ranges.range) {
+                    let port = |number: u64| u16::try_from(number).map_err(|_| format!("ports: {number} is no port"));
+                    resources.ports.push(port(range.begin)?..=port(range.end)?);
+                }
+            }
+            name if devices.iter().any(|unit| unit.resource == name) => {
+                *resources.devices.entry(name.to_owned()).or_default() += whole(name, scalar)?;
+            }
+            // Disk is looked at below, other names are for the framework's own bookkeeping.
+            _ => {}
+        }
+    }
+    resources.disk_bytes = disk_bytes(list)?;
+    resources.ports.sort_unstable_by_key(|ports| *ports.start());
+    Ok(resources)
+}
+
+fn limited(mut resources: Resources, limits: &BTreeMap<String, v1::value::Scalar>) -> Result<Resources, String> {
+    for (name, limit) in limits {
+        let value = limit.value;
+        match name.as_str() {
+            "cpus" if value == f64::INFINITY => resources.cpus_limit = Limit::Unlimited,
+            "cpus" => resources.cpus_limit = Limit::At(thousandths("limits.cpus", value)?),
+            "mem" if value == f64::INFINITY => resources.memory_limit = Limit::Unlimited,
+            "mem" => resources.memory_limit = Limit::At(bytes("limits.mem", value)?),
+            _ => return Err(format!("limits: `{name}` cannot be limited; cpus and mem are accepted")),
+        }
+    }
+    Ok(resources)
+}
+
+/// How much the sandbox of a task may hold; none where it does not say. Volumes of disks do not count.
+///
+/// # Errors
+/// An amount that makes no sense.
+pub(crate) fn disk_bytes(resources: &[v1::Resource]) -> Result<Option<u64>, String> {
+    let own = resources
+        .iter()
+        .filter(|resource| resource.name == "disk" && resource.disk.is_none());
+    let mut total: Option<u64> = None;
+    for resource in own {
+        let bytes = bytes("disk", resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value))?;
+        total = Some(total.unwrap_or(0).saturating_add(bytes));
+    }
+    Ok(total.filter(|bytes| *bytes > 0))
+}
+
+/// How much the sandbox of an executor may hold; none where neither it nor a task of it says.
+///
+/// # Errors
+/// An amount that makes no sense.
+pub(crate) fn disk_bytes_of(parts: &[Part]) -> Result<Option<u64>, String> {
+    let mut total: Option<u64> = None;
+    for part in parts {
+        if let Some(bytes) = disk_bytes(&part.resources)? {
+            total = Some(total.unwrap_or(0).saturating_add(bytes));
+        }
+    }
+    Ok(total.map(|bytes| bytes.max(EXECUTOR_DISK_BYTES_MIN)))
+}
+
+/// Devices are handed out whole.
+fn whole(name: &str, value: f64) -> Result<u64, String> {
+    match in_range(name, value)? {
+        value if value.fract() == 0.0 => Ok(value as u64),
+        value => Err(format!("{name}: {value} is not a whole number of devices")),
+    }
+}
+
+fn thousandths(field: &str, value: f64) -> Result<u64, String> {
+    in_range(field, value).map(|value| (value * 1000.0).round() as u64)
+}
+
+fn bytes(field: &str, mebibytes: f64) -> Result<u64, String> {
+    in_range(field, mebibytes).map(|value| ((value * 1000.0).round() as u64).saturating_mul(1 << 20) / 1000)
+}
+
+fn in_range(field: &str, value: f64) -> Result<f64, String> {
+    if (0.0..=1e12).contains(&value) {
+        Ok(value)
+    } else {
+        Err(format!("{field}: {value} must be from 0 to 1e12"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_proto::v1::value::{Range, Ranges, Scalar, Type};
+
+    use std::net::IpAddr;
+    use std::path::Path;
+
+    use super::*;
+    use crate::spec::{Confinement, User};
+
+    fn spec(task: &v1::TaskInfo) -> Result<ContainerSpec, String> {
+        let user = User {
+            uid: 1,
+            gid: 2,
+            groups: vec![],
+        };
+        let host = Host {
+            hostname: "h",
+            address: IpAddr::from([10, 0, 0, 7]),
+            role: "web",
+            sandbox: Path::new("/s"),
+            user: &user,
+            user_name: "ada",
+            root_allowed: false,
+            confinement: &Confinement::default(),
+            volumes: &[],
+            devices: &[DeviceUnit {
+                resource: "gpus".into(),
+                nodes: vec![],
+            }],
+            executor_id: None,
+            size: None,
+            more: &[],
+            image: None,
+        };
+        container(&ContainerId("pod.c".into()), "f", task, host)
+    }
+
+    fn scalar(name: &str, value: f64) -> v1::Resource {
+        v1::Resource {
+            name: name.into(),
+            r#type: Type::Scalar.into(),
+            scalar: Some(Scalar { value }),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn resources_add_up_and_ports_have_variables() {
+        let ports = v1::Resource {
+            name: "ports".into(),
+            r#type: Type::Ranges.into(),
+            ranges: Some(Ranges {
+                range: vec![
+                    Range {
+                        begin: 31_005,
+                        end: 31_006,
+                    },
+                    Range {
+                        begin: 31_001,
+                        end: 31_001,
+                    },
+                ],
+            }),
+            ..Default::default()
+        };
+        let task = v1::TaskInfo {
+            resources: vec![scalar("cpus", 0.1), scalar("cpus", 0.2), scalar("mem", 32.5), ports],
+            limits: BTreeMap::from([("mem".to_owned(), Scalar { value: f64::INFINITY })]),
+            ..Default::default()
+        };
+        let spec = spec(&task).unwrap();
+        assert_eq!(spec.resources.cpus_thousandths, 300);
+        assert_eq!(spec.resources.memory_bytes, 34_078_720);
+        assert_eq!(spec.resources.memory_limit, Limit::Unlimited);
+        let value = |name: &str| {
+            spec.environment
+                .iter()
+                .find(|(own, _)| own == name)
+                .map(|(_, value)| value.as_str())
+        };
+        assert_eq!(value("PORT0"), Some("31001"));
+        assert_eq!(value("PORTS"), Some("31001,31005,31006"));
+        assert_eq!(value("HOME"), Some("/s"));
+        assert_eq!(value("MESOS_ALLOCATION_ROLE"), Some("web"));
+        assert_eq!(value("MESOS_CONTAINER_IP"), Some("10.0.0.7"));
+    }
+
+    #[test]
+    fn a_task_may_name_any_one_resource() {
+        let task = |resources| v1::TaskInfo {
+            resources,
+            ..Default::default()
+        };
+        let disk = spec(&task(vec![scalar("disk", 0.0)])).unwrap().resources;
+        assert_eq!((disk.memory_bytes, disk.cpus_thousandths), (32 << 20, 100));
+        let cpus = spec(&task(vec![scalar("cpus", 0.01)])).unwrap().resources;
+        assert_eq!((cpus.memory_bytes, cpus.cpus_thousandths), (32 << 20, 10));
+    }
+
+    #[test]
+    fn the_role_is_that_of_the_resources() {
+        let mut framework = v1::FrameworkInfo {
+            roles: vec!["a".into(), "b".into()],
+            ..Default::default()
+        };
+        let allocated = v1::Resource {
+            allocation_info: Some(v1::resource::AllocationInfo { role: Some("b".into()) }),
+            ..scalar("cpus", 1.0)
+        };
+        assert_eq!(role(&[allocated], &framework), "b");
+        assert_eq!(role(&[], &framework), "");
+        framework.roles.truncate(1);
+        assert_eq!(role(&[], &framework), "a");
+        assert_eq!(role(&[], &v1::FrameworkInfo::default()), "*");
+    }
+
+    #[test]
+    fn devices_are_whole() {
+        let task = |gpus| v1::TaskInfo {
+            resources: vec![scalar("mem", 32.0), scalar("gpus", gpus), scalar("bananas", 0.5)],
+            ..Default::default()
+        };
+        assert_eq!(
+            spec(&task(2.0)).unwrap().resources.devices,
+            BTreeMap::from([("gpus".to_owned(), 2)])
+        );
+        assert!(spec(&task(0.5)).unwrap_err().starts_with("gpus: 0.5 is not a whole"));
+    }
+
+    #[test]
+    fn an_executor_holds_the_sum_of_its_parts() {
+        let part = |cpus, mem, limits| Part {
+            resources: vec![scalar("cpus", cpus), scalar("mem", mem)],
+            limits,
+        };
+        let limits = BTreeMap::from([("cpus".to_owned(), Scalar { value: 2.0 })]);
+        let parts = [part(0.5, 32.0, BTreeMap::new()), part(1.0, 64.0, limits)];
+        let both = sum(&parts, 100, &[]).unwrap();
+        assert_eq!((both.cpus_thousandths, both.cpus_limit), (1500, Limit::At(2500)));
+        assert_eq!((both.memory_bytes, both.memory_limit), (96 << 20, Limit::At(96 << 20)));
+        assert_eq!(both.pids_max, Some(200));
+        let unlimited = BTreeMap::from([("mem".to_owned(), Scalar { value: f64::INFINITY })]);
+        let both = sum(&[parts[0].clone(), part(0.1, 1.0, unlimited)], 1, &[]).unwrap();
+        assert_eq!((both.memory_limit, both.cpus_limit), (Limit::Unlimited, Limit::At(600)));
+        let nothing = sum(&[Part::default()], 1, &[]).unwrap();
+        assert_eq!(nothing.memory_limit, Limit::At(EXECUTOR_MEMORY_BYTES_MIN));
+    }
+
+    #[test]
+    fn a_resource_that_makes_no_sense_is_named() {
+        for value in [-1.0, f64::NAN, f64::INFINITY] {
+            let task = v1::TaskInfo {
+                resources: vec![scalar("mem", value)],
+                ..Default::default()
+            };
+            assert!(spec(&task).unwrap_err().starts_with("mem:"));
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Runs a command in the container. It ends with the check, with all that it started.
+
+use std::fs::File;
+use std::os::fd::OwnedFd;
+
+use proffer_proto::v1;
+use tokio::io::unix::AsyncFd;
+
+use super::{Output, Result};
+use crate::container::containerizer::Streams;
+use crate::container::shell;
+use crate::core::checks::{CheckOrder, Seen};
+use crate::launch::launcher::Launcher;
+use crate::launch::task_environment;
+
+pub(super) async fn ask(launcher: &Launcher, order: &CheckOrder, command: &v1::CommandInfo, output: &Output) -> Result {
+    let described = launcher.describe(&order.container, &order.framework, &order.task, None);
+    let mut container = described.map_err(|failure| failure.message)?;
+    task_environment::override_variables(&mut container.environment, command);
+    container.argv = shell::argv_in(&container, command)?;
+    let entered = launcher.containerizer.enter(&container, Streams::Pipes).await;
+    let mut program = entered.map_err(|error| format!("{} failed: {}", error.stage, error.reason))?;
+    drop(program.input.take());
+    // Read to the end: a program that cannot write would not end.
+    let [stdout, stderr] = [program.output.take(), program.errors.take()].map(|stream| read(stream, output));
+    let exit = tokio::join!(stdout, stderr, program.wait()).2;
+    match (exit.code, exit.signal) {
+        (Some(0), _) => Ok((Seen::ExitCode(0), String::new())),
+        (Some(code), _) => Ok((Seen::ExitCode(code), format!("exited with code {code}"))),
+        (None, Some(signal)) => Err(format!("ended by signal {signal}")),
+        (None, None) => Err("ended with its container".into()),
+    }
+}
+
+async fn read(stream: Option<OwnedFd>, output: &Output) {
+    let Some(stream) = stream else { return };
+    if rustix::io::ioctl_fionbio(&stream, true).is_err() {
+        return;
+    }
+    #[allow(
+        deprecated,
+        reason = "its successor is unsafe for descriptors that are not owned; this one is"
+    )]
+    let Ok(stream) = AsyncFd::new(File::from(stream)) else {
+        return;
+    };
+    let mut buffer = [0; 4096];
+    while let Ok(mut ready) = stream.readable().await {
+        match ready.try_io(|stream| Ok(rustix::io::read(stream.get_ref(), &mut buffer)?)) {
+            Ok(Ok(length @ 1..)) => output.push(&buffer[..length]),
+            Ok(_ended) => return,
+            Err(_not_yet) => {}
+        }
+    }
+}

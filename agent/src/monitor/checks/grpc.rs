@@ -1,0 +1,77 @@
+//! Asks by the gRPC health checking protocol (`grpc.health.v1`).
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use hyper_util::rt::TokioIo;
+use tonic::Code;
+use tonic::client::Grpc;
+use tonic::transport::Endpoint;
+use tonic_prost::ProstCodec;
+
+use super::{Output, Result, connect};
+use crate::container::cgroups::Hierarchy;
+use crate::core::checks::Seen;
+
+/// `grpc.health.v1.HealthCheckRequest`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct HealthCheckRequest {
+    #[prost(string, tag = "1")]
+    pub(super) service: String,
+}
+
+/// `grpc.health.v1.HealthCheckResponse`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct HealthCheckResponse {
+    #[prost(int32, tag = "1")]
+    pub(super) status: i32,
+}
+
+/// `SERVING`.
+const SERVING: i32 = 1;
+
+pub(super) async fn ask(address: (IpAddr, u16), service: &str, tree: Option<&Hierarchy>, output: &Output) -> Result {
+    let mut stream = Some(TokioIo::new(connect(address, tree).await?));
+    let address = SocketAddr::from(address);
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
+    // There is one connection: a channel that loses it would make others by itself.
+    let dial = move |_| {
+        let stream = stream
+            .take()
+            .ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset));
+        std::future::ready(stream)
+    };
+    let channel = proffer_http::channel::open_by(endpoint, dial).await;
+    let channel = channel.map_err(|error| format!("{address}: {}", cause(&error)))?;
+    let mut client = Grpc::new(channel);
+    client.ready().await.map_err(|error| format!("{address}: {error}"))?;
+    let path = http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    let request = tonic::Request::new(HealthCheckRequest {
+        service: service.to_owned(),
+    });
+    let codec: ProstCodec<HealthCheckRequest, HealthCheckResponse> = ProstCodec::default();
+    match client.unary(request, path, codec).await {
+        Ok(answer) => {
+            let status = answer.into_inner().status;
+            let serves = status == SERVING;
+            let message = if serves {
+                "SERVING".into()
+            } else {
+                format!("not SERVING: status {status}")
+            };
+            Ok((Seen::Serving(serves), message))
+        }
+        // What the protocol answers for a service that it does not know.
+        Err(status) if status.code() == Code::NotFound => {
+            Ok((Seen::Serving(false), format!("service {service:?} is not known")))
+        }
+        Err(status) => {
+            output.push(status.message().as_bytes());
+            Err(format!("{address}: {}", status.code()))
+        }
+    }
+}
+
+fn cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}

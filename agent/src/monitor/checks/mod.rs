@@ -1,0 +1,120 @@
+//! Makes the checks that the core orders: commands in containers, and questions to ports of this host.
+
+mod command;
+mod grpc;
+mod http;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use proffer_units::format_duration;
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, mpsc};
+
+use crate::auth::caller::is_outside;
+use crate::container::cgroups::Hierarchy;
+use crate::core::Input;
+use crate::core::checks::{CheckAnswer, CheckOrder, Probe, Seen};
+use crate::event::Event;
+use crate::launch::launcher::Launcher;
+
+/// How many commands run at once: more would only delay each other, and launches. The others wait before their time counts.
+static COMMANDS: Semaphore = Semaphore::const_new(16);
+/// How many questions are under way at once.
+static QUESTIONS: Semaphore = Semaphore::const_new(256);
+/// The limit of a check's message, and that of its output.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// The result, and a message that holds nothing of the task's output.
+type Result = std::result::Result<(Seen, String), String>;
+
+/// The beginning of what a check printed, or of a server's error text. It outlasts a timeout.
+#[derive(Debug, Default)]
+struct Output(Mutex<Vec<u8>>);
+
+impl Output {
+    fn push(&self, bytes: &[u8]) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MESSAGE_BYTES_MAX.saturating_sub(kept.len());
+        kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    }
+
+    fn into_text(self) -> String {
+        let kept = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&kept).trim().to_owned()
+    }
+}
+
+/// Makes a check and tells the driver.
+pub(crate) fn run(launcher: &Arc<Launcher>, order: Box<CheckOrder>, events: &mpsc::Sender<Event>) {
+    let (launcher, events) = (Arc::clone(launcher), events.clone());
+    tokio::spawn(async move {
+        let output = Output::default();
+        let (seen, mut message) = make(&launcher, &order, &output).await;
+        let end = (0..=MESSAGE_BYTES_MAX.min(message.len()))
+            .rev()
+            .find(|at| message.is_char_boundary(*at));
+        message.truncate(end.unwrap_or(0));
+        let answer = CheckAnswer {
+            number: order.number,
+            seen,
+            message,
+            output: output.into_text(),
+        };
+        let checked = Input::Checked(order.container, order.kind, answer);
+        let _ = events.send(Event::Input(checked)).await;
+    });
+}
+
+async fn make(launcher: &Launcher, order: &CheckOrder, output: &Output) -> (Seen, String) {
+    let permits = match order.probe {
+        Probe::Command(_) => &COMMANDS,
+        _ => &QUESTIONS,
+    };
+    let _permit = permits.acquire().await;
+    let tree = launcher.containerizer.tree();
+    let ask = async {
+        match &order.probe {
+            Probe::Command(command) => command::ask(launcher, order, command, output).await,
+            Probe::Http { tls, address, path, .. } => http::ask(*tls, *address, path, tree).await,
+            Probe::Tcp { address } => match connect(*address, tree).await {
+                Ok(_connected) => Ok((Seen::Connected(true), String::new())),
+                Err(problem) => Ok((Seen::Connected(false), problem)),
+            },
+            Probe::Grpc { address, service } => grpc::ask(*address, service, tree, output).await,
+        }
+    };
+    let (seen, message) = within(order.timeout, ask).await;
+    match (seen, &order.probe) {
+        (Seen::Nothing, Probe::Tcp { .. }) => (Seen::Connected(false), message),
+        (seen, _) => (seen, message),
+    }
+}
+
+/// What a question gives within its time, from the connection to the answer. Nothing of it goes on afterwards.
+/// A pause of the agent does not fail a check.
+async fn within(limit: Duration, ask: impl Future<Output = Result>) -> (Seen, String) {
+    match proffer_http::timeout(limit, ask).await {
+        Ok(Ok(seen)) => seen,
+        Ok(Err(problem)) => (Seen::Nothing, problem),
+        Err(_) => (Seen::Nothing, format!("no answer within {}", format_duration(limit))),
+    }
+}
+
+/// Connects to a port of a task. Who had the port before may still answer there, while the task cannot bind it: that is no sign of life.
+async fn connect((host, port): (IpAddr, u16), tree: Option<&Hierarchy>) -> std::result::Result<TcpStream, String> {
+    let address = SocketAddr::new(host, port);
+    let connected = TcpStream::connect(address).await;
+    let stream = connected.map_err(|error: io::Error| format!("cannot connect to {address}: {error}"))?;
+    match stream.local_addr() {
+        Ok(own) if is_outside(address, own, tree) => {
+            Err(format!("{address} is served by a process outside of all containers"))
+        }
+        _ => Ok(stream),
+    }
+}

@@ -1,0 +1,223 @@
+//! What is done now and then: old sandboxes are removed, and directories that no kernel limits are looked through.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use proffer_images::Reclaim;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::core::{Core, Input};
+use crate::event::Event;
+use crate::launch::launcher::{Launcher, sandbox_path};
+use crate::launch::task_spec;
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::layout::{Layout, SHARED};
+use crate::storage::disk::du::{self, INTERVAL};
+use crate::storage::sandbox::gc;
+
+/// How often old sandboxes are looked for.
+const GC_INTERVAL: Duration = Duration::from_secs(60);
+/// Looking through directories takes no more than one part in so many of the time.
+const BUSY_SHARE: u32 = 10;
+
+/// Removes the sandboxes of finished containers: periodically, and when a pull needs their space.
+#[derive(Debug, Clone)]
+struct Sandboxes {
+    /// Weak, because the launcher's image store holds this.
+    launcher: Weak<Launcher>,
+    events: mpsc::WeakSender<Event>,
+    /// One removal at a time.
+    removing: Arc<Mutex<()>>,
+}
+
+impl Sandboxes {
+    /// Removes those that are too old for a disk with this share `used`, until `is_enough`. Blocks.
+    fn remove(&self, used: f64, is_enough: &dyn Fn() -> bool) -> Option<u64> {
+        let _alone = self.removing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (answer, answered) = oneshot::channel();
+        let look = Event::Inspect(Box::new(move |core: &Core| {
+            let tasks = core
+                .tasks()
+                .map(|(_, task)| task.container.pod().unwrap_or_else(|| task.container.clone()));
+            let executors = core.executors().map(|(_, executor)| executor.container.clone());
+            let live: HashSet<String> = tasks.chain(executors).map(|container| container.0).collect();
+            let _ = answer.send(live);
+        }));
+        self.events.upgrade()?.blocking_send(look).ok()?;
+        let live = answered.blocking_recv().ok()?;
+        let launcher = self.launcher.upgrade()?;
+        let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
+        let removed = gc::remove_old(&launcher.layout, &launcher.disk, &live, age_max, is_enough);
+        if removed > 0 {
+            tracing::info!(removed, "old sandboxes removed");
+        }
+        Some(removed)
+    }
+}
+
+impl Reclaim for Sandboxes {
+    fn reclaim(&self, has_space: &dyn Fn() -> bool) -> u64 {
+        self.remove(1.0, has_space).unwrap_or(0)
+    }
+}
+
+/// Removes old sandboxes and unused images, the sooner the fuller the disk, for as long as the agent runs.
+pub(crate) async fn collect_garbage(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
+    let sandboxes = Sandboxes {
+        launcher: Arc::downgrade(&launcher),
+        events: events.downgrade(),
+        removing: Arc::default(),
+    };
+    launcher.images.store().reclaim_from(Box::new(sandboxes.clone()));
+    let gc_interval = GC_INTERVAL.min(launcher.config.gc_delay).max(Duration::from_secs(1));
+    let mut gc = tokio::time::interval(gc_interval);
+    let mut was_full = false;
+    loop {
+        gc.tick().await;
+        let (owner, sandboxes) = (Arc::clone(&launcher), sandboxes.clone());
+        let used = tokio::task::spawn_blocking(move || collect(&owner, &sandboxes));
+        let used = used.await.ok().flatten();
+        let is_full = used.is_some_and(|used| used + launcher.config.gc_headroom >= 1.0);
+        if is_full != was_full {
+            say_full(launcher.layout.work_dir(), is_full);
+            was_full = is_full;
+        }
+    }
+}
+
+/// Once each time that it comes to that.
+fn say_full(work_dir: &Path, is_full: bool) {
+    let free_mebibytes = gc::room(work_dir).unwrap_or_default().free_bytes >> 20;
+    let disk = work_dir.display();
+    match is_full {
+        true => tracing::warn!(
+            %disk,
+            free_mebibytes,
+            "the disk is nearly full: tasks may fail to write, and to start; their sandboxes are removed soon after they end. Make room, \
+             or give --resources a smaller `disk`"
+        ),
+        false => tracing::info!(%disk, free_mebibytes, "the disk has room again"),
+    }
+}
+
+/// Removes old images and sandboxes, and returns the share of the disk that was used before.
+fn collect(launcher: &Launcher, sandboxes: &Sandboxes) -> Option<f64> {
+    launcher.persistent.reserve_all(&launcher.layout);
+    let measured = gc::used(launcher.layout.work_dir()).ok();
+    // Nothing is removed early from a disk that cannot be measured.
+    let used = measured.unwrap_or(0.0);
+    let age_max = gc::age_max(launcher.config.gc_delay, launcher.config.gc_headroom, used);
+    match launcher.images.remove_old(age_max) {
+        Ok(0) => {}
+        Ok(images) => tracing::info!(images, "unused images removed"),
+        Err(error) => tracing::warn!(%error, "unused images cannot be removed"),
+    }
+    sandboxes.remove(used, &|| false)?;
+    measured
+}
+
+/// Looks through the sandboxes and volumes that no kernel limits, for as long as the agent runs.
+pub(crate) async fn watch_disks(launcher: Arc<Launcher>, events: mpsc::Sender<Event>) {
+    if launcher.disk.name().is_none() {
+        return;
+    }
+    let mut pause = INTERVAL;
+    let mut held = HashMap::new();
+    loop {
+        tokio::time::sleep(pause).await;
+        let (answer, answered) = oneshot::channel();
+        let looking = Arc::clone(&launcher);
+        let look = move |core: &Core| drop(answer.send(limited(core, &looking.layout)));
+        let look = Event::Inspect(Box::new(look));
+        if events.send(look).await.is_err() {
+            return;
+        }
+        let Ok(limited) = answered.await else { return };
+        let began = Instant::now();
+        let owner = Arc::clone(&launcher);
+        let before = std::mem::take(&mut held);
+        let found = tokio::task::spawn_blocking(move || {
+            let (mut held, mut beyond) = (HashMap::new(), Vec::new());
+            for limited in limited {
+                let Some(used) = measured(&owner, &limited) else {
+                    continue;
+                };
+                // What an executor holds by right is not too much because a task of it has ended.
+                if used > limited.bytes.max(before.get(&limited.directory).copied().unwrap_or(0)) {
+                    beyond.push((limited.container, used));
+                } else {
+                    held.insert(limited.directory, used);
+                }
+            }
+            (held, beyond)
+        });
+        let (holding, beyond) = found.await.unwrap_or_default();
+        held = holding;
+        for (container, used_bytes) in beyond {
+            tracing::info!(container_id = %container, used_bytes, "a task holds more than its disk");
+            let _ = events.send(Event::Input(Input::DiskExceeded(container))).await;
+        }
+        // The time may include a pause of the agent or of the disk.
+        pause = (began.elapsed() * BUSY_SHARE).clamp(INTERVAL, 20 * INTERVAL);
+    }
+}
+
+/// A directory with a limit.
+struct Limited {
+    /// Of the task, the executor or the pod.
+    container: ContainerId,
+    directory: PathBuf,
+    /// Whether that is a volume, and no sandbox.
+    is_volume: bool,
+    bytes: u64,
+}
+
+fn limited(core: &Core, layout: &Layout) -> Vec<Limited> {
+    let running = core.tasks().filter(|(_, task)| task.pid().is_some());
+    let tasks = running.flat_map(|(name, task)| {
+        let limited = |is_volume, directory, bytes| Limited {
+            container: task.container.clone(),
+            directory,
+            is_volume,
+            bytes,
+        };
+        let sandbox = sandbox_path(layout, &name.framework, &task.info, &task.container).ok();
+        let bytes = task_spec::disk_bytes(&task.info.resources).ok().flatten();
+        let sandbox = sandbox.zip(bytes).map(|(path, bytes)| limited(false, path, bytes));
+        let volumes = core.volumes_of(&task.info).into_iter().filter_map(move |volume| {
+            let path = layout.volume(&volume.role, &volume.id, volume.lineage, volume.since);
+            Some(limited(true, path.ok()?, volume.bytes))
+        });
+        sandbox.into_iter().chain(volumes).collect::<Vec<_>>()
+    });
+    let executors = core.executors().filter_map(|(name, executor)| {
+        let container = executor.container.clone();
+        let sandbox = layout.sandbox(&name.framework, &name.executor, container.as_str());
+        let sandbox = sandbox.ok()?;
+        let (directory, bytes) = match executor.is_pod() {
+            true => (sandbox.join(SHARED), task_spec::disk_bytes(&executor.info.resources)),
+            false => (sandbox, task_spec::disk_bytes_of(&core.size(name)?.parts)),
+        };
+        Some(Limited {
+            container,
+            directory,
+            is_volume: false,
+            bytes: bytes.ok()??,
+        })
+    });
+    tasks.chain(executors).collect()
+}
+
+/// How much a directory holds that no kernel limits.
+fn measured(launcher: &Launcher, limited: &Limited) -> Option<u64> {
+    let disk = match limited.is_volume {
+        true => launcher.persistent.disk(),
+        false => &launcher.disk,
+    };
+    if disk.is_limited(&limited.directory) {
+        return None;
+    }
+    du::measure(&limited.directory).ok()
+}

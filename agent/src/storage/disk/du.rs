@@ -1,0 +1,136 @@
+//! The last resort: sandboxes and volumes are looked through now and then, and a task beyond its limit is ended.
+
+use std::collections::HashSet;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::{BackEnd, Limit, Unusable, make_plain};
+use crate::storage::confined_path;
+
+pub(super) const NAME: &str = "du";
+/// A block of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+/// How often sandboxes are looked through, where that takes no longer than the part that it may take.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+/// Nobody needs to go deeper: who does holds more than any limit.
+const DEPTH_MAX: u32 = 256;
+
+#[derive(Debug)]
+pub(super) struct Du;
+
+impl BackEnd for Du {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn probe(&self, _: &Path) -> Result<String, Unusable> {
+        Ok(format!(
+            "no limit is enforced by the kernel: sandboxes and volumes are looked through every {} seconds, and tasks beyond their limit ended",
+            INTERVAL.as_secs()
+        ))
+    }
+
+    fn make(&self, sandbox: &Path, _: Limit) -> io::Result<()> {
+        make_plain(sandbox)
+    }
+
+    fn resize(&self, _: &Path, _: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn has(&self, _: &Path) -> bool {
+        false
+    }
+
+    fn used(&self, _: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
+    fn remove(&self, sandbox: &Path) -> io::Result<()> {
+        super::remove::remove(sandbox)
+    }
+}
+
+/// What a directory and all below it take, in bytes. Links are not followed, other file systems not entered, and a file with
+/// several names is counted once.
+pub(crate) fn measure(directory: &Path) -> io::Result<u64> {
+    measure_within(directory, Duration::MAX).map(|(total, _)| total)
+}
+
+/// The same, as far as it was counted within a time; whether that is all.
+pub(crate) fn measure_within(directory: &Path, time: Duration) -> io::Result<(u64, bool)> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let root = rustix::fs::open(directory, flags, Mode::empty())?;
+    let (mut total, mut seen) = (0, HashSet::new());
+    let until = Instant::now().checked_add(time);
+    let is_all = add(&root, 0, until, &mut total, &mut seen)?;
+    Ok((total, is_all))
+}
+
+/// Whether all was counted in time.
+fn add(
+    directory: &OwnedFd,
+    depth: u32,
+    until: Option<Instant>,
+    total: &mut u64,
+    seen: &mut HashSet<u64>,
+) -> io::Result<bool> {
+    if until.is_some_and(|until| Instant::now() >= until) {
+        return Ok(false);
+    }
+    for entry in Dir::read_from(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if matches!(name.to_bytes(), b"." | b"..") {
+            continue;
+        }
+        let status = match rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            // It was removed meanwhile.
+            Err(Errno::NOENT) => continue,
+            result => result?,
+        };
+        if status.st_nlink > 1 && !FileType::from_raw_mode(status.st_mode).is_dir() && !seen.insert(status.st_ino) {
+            continue;
+        }
+        let bytes = u64::try_from(status.st_blocks).unwrap_or(0).saturating_mul(BLOCK_BYTES);
+        *total = total.saturating_add(bytes);
+        if FileType::from_raw_mode(status.st_mode).is_dir() {
+            if depth >= DEPTH_MAX {
+                *total = u64::MAX;
+                return Ok(true);
+            }
+            let path = std::ffi::OsStr::from_bytes(name.to_bytes());
+            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
+            // What cannot be entered is another file system, or gone.
+            if let Ok(inner) = confined_path::resolve(directory.as_fd(), Path::new(path), flags, Mode::empty())
+                && !add(&inner, depth + 1, until, total, seen)?
+            {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_lies_in_a_directory_is_counted_once() {
+        let directory = tempfile::tempdir_in("/var/tmp").unwrap();
+        let inner = directory.path().join("a/b");
+        std::fs::create_dir_all(&inner).unwrap();
+        std::fs::write(inner.join("file"), vec![1; 1 << 20]).unwrap();
+        std::fs::hard_link(inner.join("file"), inner.join("again")).unwrap();
+        std::os::unix::fs::symlink("/", inner.join("link")).unwrap();
+        let used = measure(directory.path()).unwrap();
+        assert!((1 << 20..=(1 << 20) + (64 << 10)).contains(&used), "{used}");
+    }
+}

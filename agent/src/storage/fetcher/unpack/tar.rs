@@ -1,0 +1,52 @@
+//! Tar archives.
+
+use std::ffi::OsStr;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use proffer_images::tar::{Entry, Kind, Reader};
+
+use super::{Budget, named, path_of};
+use crate::storage::confined_path::Destination;
+
+pub(super) fn unpack(input: impl Read, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+    let mut archive = Reader::new(input);
+    let mut is_empty = true;
+    while let Some(entry) = archive.next_entry()? {
+        is_empty = false;
+        budget.entry()?;
+        one(&entry, &mut archive, destination, budget).map_err(|error| named(&entry.name, &error))?;
+    }
+    if is_empty {
+        return Err(io::Error::other("has no entries: is it a tar archive?"));
+    }
+    archive.finish()
+}
+
+fn one(entry: &Entry, content: &mut impl Read, destination: &Destination, budget: &mut Budget<'_>) -> io::Result<()> {
+    let path = path_of(&entry.name)?;
+    if entry.kind == Kind::Directory {
+        return destination.directory(&path);
+    }
+    if path.as_os_str().is_empty() {
+        return Err(io::Error::other("has no name"));
+    }
+    if matches!(entry.kind, Kind::Symlink | Kind::HardLink) && entry.link.is_empty() {
+        return Err(io::Error::other("is a link that leads nowhere"));
+    }
+    match entry.kind {
+        Kind::File if entry.sparse.is_some() => Err(io::Error::other("is a sparse file, which is not unpacked")),
+        Kind::File => {
+            let mut file = destination.replace(&path)?;
+            budget.copy(content, &mut file)?;
+            destination.give(&file, entry.mode | 0o600)
+        }
+        Kind::Symlink => destination.symlink(&path, Path::new(OsStr::from_bytes(&entry.link))),
+        Kind::HardLink => destination.hard_link(&path, &path_of(&entry.link)?),
+        Kind::CharacterDevice | Kind::BlockDevice | Kind::Fifo => {
+            Err(io::Error::other("is a device or a pipe, which are not unpacked"))
+        }
+        Kind::Directory | Kind::Other => Err(io::Error::other("is of a kind that is not known")),
+    }
+}

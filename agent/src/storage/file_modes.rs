@@ -1,0 +1,180 @@
+//! The modes of the work directory and the runtime directory, and the parts of them that no task may be given.
+
+use std::collections::HashSet;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use proffer_files::modes::{self, PRIVATE_DIRECTORY, PRIVATE_FILE, PUBLIC_DIRECTORY};
+use rustix::fs::Mode;
+
+use crate::spec::ContainerId;
+use crate::storage::checkpoint::layout::{Layout, TASKS};
+
+/// A directory that others can pass through, but not list.
+pub(crate) const UNLISTED: u32 = 0o711;
+/// Directories of the runtime directory.
+const RUNTIME: [&str; 4] = ["containers", "devices", "networks", "secrets"];
+
+/// Replaces the inherited umask, so that each file gets the mode that its creator names, 0644 or 0755 by default. That includes
+/// the files of images, and those of plugins and other child processes.
+pub(crate) fn set_umask() {
+    rustix::process::umask(Mode::from_raw_mode(0o022));
+}
+
+/// Sets the modes of all that exists at the start. The containers that run keep the path to their sandboxes: an earlier agent may
+/// have started them without a private view of it.
+pub(crate) fn correct(layout: &Layout, runtime: &Path, running: &HashSet<ContainerId>, is_private: bool) {
+    for directory in [layout.work_dir(), runtime] {
+        report(directory, modes::deny_writing(directory));
+    }
+    let directories = layout.private_directories().into_iter();
+    for directory in directories.chain(RUNTIME.map(|name| runtime.join(name))) {
+        report(&directory, modes::set(&directory, PRIVATE_DIRECTORY));
+    }
+    // Whoever can open a lock file can take the lock.
+    for file in [layout.lock(), layout.disk_of_others(), runtime.join("lock")] {
+        report(&file, modes::set(&file, PRIVATE_FILE));
+    }
+    let pods: HashSet<ContainerId> = running.iter().filter_map(ContainerId::pod).collect();
+    let (sandboxes, open) = (layout.sandboxes(), if is_private { UNLISTED } else { PUBLIC_DIRECTORY });
+    report(&sandboxes, modes::set(&sandboxes, open));
+    for framework in subdirectories(&sandboxes) {
+        report(&framework, modes::set(&framework, open));
+        for task in subdirectories(&framework) {
+            report(&task, correct_task(&task, running, &pods, is_private));
+        }
+    }
+}
+
+/// Corrects the parent of a task's or a pod's sandboxes.
+fn correct_task(
+    task: &Path,
+    running: &HashSet<ContainerId>,
+    pods: &HashSet<ContainerId>,
+    is_private: bool,
+) -> io::Result<()> {
+    let mode = task.metadata()?.mode() & 0o777;
+    if mode == PRIVATE_DIRECTORY {
+        return Ok(());
+    }
+    let is_one_of = |ids: &HashSet<ContainerId>, sandbox: &Path| {
+        let name = sandbox.file_name().unwrap_or_default();
+        ids.contains(&ContainerId(name.to_string_lossy().into_owned()))
+    };
+    if let Some(pod) = subdirectories(task).find(|sandbox| is_one_of(pods, sandbox)) {
+        let tasks = pod.join(TASKS);
+        report(&tasks, modes::deny_writing(&tasks));
+    }
+    let is_in_use = subdirectories(task).any(|sandbox| is_one_of(running, &sandbox) || is_one_of(pods, &sandbox));
+    match (is_private, is_in_use) {
+        (true, false) => modes::set(task, PRIVATE_DIRECTORY),
+        (true, true) => modes::set(task, mode & UNLISTED),
+        (false, _) => modes::deny_writing(task),
+    }
+}
+
+fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    directories.map(|entry| entry.path())
+}
+
+fn report(path: &Path, result: io::Result<()>) {
+    if let Err(error) = result
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot set the file mode; tasks may have access to it");
+    }
+}
+
+/// Refuses a path without links that lies among the sandboxes, volumes, images, downloads or secrets of an agent. Only the
+/// directories below `allowed` count. File permissions are not enough here, because teams share Unix users.
+///
+/// A work directory is recognized by its contents. That covers the other agents of this host, and bind mounts of it.
+///
+/// # Errors
+/// The path is in such a directory.
+pub(crate) fn refuse_agent_data(path: &Path, allowed: &Path) -> io::Result<()> {
+    let mut below = path.ancestors().take_while(|directory| *directory != allowed);
+    match below.find(|directory| is_agent_data(directory)) {
+        Some(directory) => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!("{} holds the data of other tasks", directory.display()),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn is_agent_data(directory: &Path) -> bool {
+    let Some(parent) = directory.parent() else {
+        return false;
+    };
+    let layout = Layout::new(parent);
+    let is_named = directory == layout.sandboxes() || layout.private_directories().iter().any(|own| own == directory);
+    if is_named && layout.journal().exists() && layout.sandboxes().exists() {
+        return true;
+    }
+    let is_named = RUNTIME.iter().any(|name| directory.ends_with(name));
+    is_named
+        && ["lock", "containers", "secrets"]
+            .iter()
+            .all(|name| parent.join(name).exists())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_earlier_agent_left_open_is_closed_but_for_running_tasks() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name);
+        let expected = [
+            ("work", 0o755),
+            ("work/volumes", 0o700),
+            ("work/networks", 0o700),
+            ("work/sandboxes", 0o711),
+            ("work/sandboxes/f", 0o711),
+            ("work/sandboxes/f/ended", 0o700),
+            ("work/sandboxes/f/ended/c1", 0o777),
+            ("work/sandboxes/f/runs", 0o711),
+            ("work/sandboxes/f/runs/c2", 0o777),
+            ("run", 0o755),
+            ("run/containers", 0o700),
+        ];
+        for (name, _) in expected {
+            modes::create_directory(&path(name), 0o777).unwrap();
+        }
+        let (layout, running) = (Layout::new(path("work")), HashSet::from([ContainerId("c2".into())]));
+        let mode = |name| path(name).metadata().unwrap().mode() & 0o777;
+        correct(&layout, &path("run"), &running, false);
+        assert_eq!(["work/sandboxes", "work/sandboxes/f/ended"].map(mode), [0o755; 2]);
+        correct(&layout, &path("run"), &running, true);
+        assert_eq!(expected.map(|(name, _)| (name, mode(name))), expected);
+    }
+
+    #[test]
+    fn the_data_of_any_agent_is_refused_unless_the_operator_names_it() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().join(name);
+        for name in ["w/sandboxes", "w/journal", "r/lock", "r/containers", "r/secrets"] {
+            std::fs::create_dir_all(path(name)).unwrap();
+        }
+        let is_refused = |name: &str| refuse_agent_data(&path(name), top.path()).is_err();
+        for name in [
+            "w/sandboxes",
+            "w/sandboxes/f/t",
+            "w/volumes/a",
+            "w/layers/1",
+            "w/fetched/a",
+            "r/secrets/c/0",
+        ] {
+            assert!(is_refused(name), "{name}");
+        }
+        for name in ["w", "w/data/a", "images/a", "secrets/a"] {
+            assert!(!is_refused(name), "{name}");
+        }
+        assert!(refuse_agent_data(&path("w/sandboxes/f"), &path("w/sandboxes")).is_ok());
+    }
+}

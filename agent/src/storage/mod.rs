@@ -1,0 +1,9 @@
+//! Storage in the work directory: the checkpoint journal, sandboxes, disk quotas and fetched artifacts.
+
+pub mod checkpoint;
+pub(crate) mod confined_path;
+pub mod disk;
+pub(crate) mod fetcher;
+pub(crate) mod file_lock;
+pub(crate) mod file_modes;
+pub(crate) mod sandbox;

@@ -1,0 +1,174 @@
+//! The sandbox of a task: made before its container, read while it runs, bounded, and removed when it is old.
+
+pub(crate) mod files;
+pub(crate) mod gc;
+mod stream;
+pub(crate) mod watch;
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use proffer_files::modes::{self, PRIVATE_DIRECTORY};
+use rustix::fs::Mode;
+
+use crate::spec::{ContainerSpec, User};
+use crate::storage::checkpoint::layout::{SHARED, TASKS};
+use crate::storage::disk::{Disk, Limit};
+use crate::storage::file_modes::UNLISTED;
+
+/// A step of making a sandbox failed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {action} {}: {source}", path.display())]
+pub(crate) struct Error {
+    action: &'static str,
+    path: PathBuf,
+    source: io::Error,
+}
+
+/// Who can pass through the directory that holds a sandbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Parent {
+    /// Only the agent. The container reaches the sandbox through a mount.
+    Private,
+    /// The task's user too.
+    Open,
+}
+
+/// Makes the sandbox, owned by the user, with a limit. A sandbox that is there already is an error: a container is launched once.
+///
+/// # Errors
+/// The step that failed.
+pub(crate) fn make(
+    sandbox: &Path,
+    parent: Parent,
+    user: &User,
+    disk: &Disk,
+    limit: Option<Limit>,
+) -> Result<(), Error> {
+    let failed = |action, path: &Path| {
+        let path = path.to_owned();
+        move |source| Error { action, path, source }
+    };
+    disk.make(sandbox, limit).map_err(failed("make", sandbox))?;
+    set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
+    // Last, so that nobody but the agent can touch what is made in it.
+    let directory = File::open(sandbox).map_err(failed("open", sandbox))?;
+    rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750))
+        .map_err(|errno| failed("open up", sandbox)(errno.into()))?;
+    own(&directory, user).map_err(failed("give away", sandbox))
+}
+
+/// Lets every user of a container enter its sandbox, and still no other user of the host. Only for a container of an image, which
+/// reaches its sandbox through a mount and not by the host's path.
+///
+/// # Errors
+/// A mode or group cannot be changed.
+pub(crate) fn share(spec: &ContainerSpec) -> io::Result<()> {
+    let chmod = |path: &Path, mode| rustix::fs::chmod(path, Mode::from_raw_mode(mode));
+    let Some(pod) = spec.shared.as_deref().and_then(Path::parent) else {
+        chmod(spec.sandbox.parent().ok_or(io::ErrorKind::NotFound)?, 0o700)?;
+        return Ok(chmod(&spec.sandbox, 0o755)?);
+    };
+    // The other tasks of a pod need the path. It admits only the pod's group, so that group is denied.
+    let group = std::fs::metadata(pod)?.gid();
+    if group == spec.user.gid {
+        return Ok(chmod(&spec.sandbox, 0o755)?);
+    }
+    chmod(&spec.sandbox, 0o700)?;
+    std::os::unix::fs::chown(&spec.sandbox, None, Some(group))?;
+    Ok(chmod(&spec.sandbox, 0o705)?)
+}
+
+/// Closes the parent, or admits the group of the task's user if it was closed for an earlier task of the same id.
+fn set_parent(sandbox: &Path, wanted: Parent, user: &User) -> io::Result<()> {
+    let parent = sandbox.parent().ok_or(io::ErrorKind::NotFound)?;
+    if wanted == Parent::Private {
+        modes::set(parent, PRIVATE_DIRECTORY)?;
+        return modes::set(parent.parent().ok_or(io::ErrorKind::NotFound)?, UNLISTED);
+    }
+    if std::fs::metadata(parent)?.mode() & 0o001 != 0 || !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    std::os::unix::fs::chown(parent, None, Some(user.gid))?;
+    Ok(rustix::fs::chmod(parent, Mode::from_raw_mode(0o750))?)
+}
+
+/// Gives a sandbox that was made for somebody else, and the file of that name in it, to the user. Nothing of the user ran yet.
+///
+/// # Errors
+/// The step that failed.
+pub(crate) fn give(sandbox: &Path, file: &Path, user: &User) -> Result<(), Error> {
+    let failed = |source| Error {
+        action: "give away",
+        path: sandbox.to_owned(),
+        source,
+    };
+    let directory = File::open(sandbox).map_err(failed)?;
+    let (uid, gid) = (rustix::fs::Uid::from_raw(user.uid), rustix::fs::Gid::from_raw(user.gid));
+    let flags = rustix::fs::AtFlags::SYMLINK_NOFOLLOW;
+    match rustix::fs::chownat(&directory, file, Some(uid), Some(gid), flags) {
+        Err(rustix::io::Errno::NOENT) => {}
+        result => result.map_err(|errno| failed(errno.into()))?,
+    }
+    own(&directory, user).map_err(failed)
+}
+
+/// Makes the sandbox of a pod, and in it what its tasks share, which alone the limit is for: its tasks' users may enter both by
+/// their group, but what is in them is the agent's. What is there already is no error; two calls for one pod at a time are.
+///
+/// # Errors
+/// The step that failed.
+pub(crate) fn make_pod(
+    sandbox: &Path,
+    parent: Parent,
+    user: &User,
+    disk: &Disk,
+    limit: Option<Limit>,
+) -> Result<(), Error> {
+    let failed = |action, path: &Path| {
+        let path = path.to_owned();
+        move |source| Error { action, path, source }
+    };
+    // The running tasks of a pod that an earlier agent made may need the path as it is.
+    if let Some(directory) = sandbox.parent().filter(|_| parent == Parent::Open || !sandbox.exists()) {
+        std::fs::create_dir_all(directory).map_err(failed("make the parent of", sandbox))?;
+        set_parent(sandbox, parent, user).map_err(failed("set the mode of the parent of", sandbox))?;
+    }
+    let shared = sandbox.join(SHARED);
+    for (path, made) in [
+        (sandbox, DirBuilder::new().mode(0o750).create(sandbox)),
+        (&shared, disk.make(&shared, limit)),
+    ] {
+        match made {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
+            result => result.map_err(failed("make", path))?,
+        }
+        let directory = File::open(path).map_err(failed("open", path))?;
+        let opened = rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o750));
+        opened.map_err(|errno| failed("open up", path)(errno.into()))?;
+        if rustix::process::geteuid().is_root() {
+            let given = std::os::unix::fs::fchown(&directory, None, Some(user.gid));
+            given.map_err(failed("give away", path))?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether it is the sandbox of a pod, in which those of its tasks are. What a task calls so in its own is its own affair.
+fn is_pod(sandbox: &Path) -> bool {
+    let agent = rustix::process::geteuid().as_raw();
+    let is_agents = |path: &Path| {
+        let metadata = std::fs::symlink_metadata(path);
+        metadata.is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == agent)
+    };
+    is_agents(sandbox) && is_agents(&sandbox.join(TASKS))
+}
+
+fn own(file: &File, user: &User) -> io::Result<()> {
+    if rustix::process::geteuid().as_raw() == user.uid && rustix::process::getegid().as_raw() == user.gid {
+        return Ok(());
+    }
+    std::os::unix::fs::fchown(file, Some(user.uid), Some(user.gid))
+}
