@@ -172,7 +172,7 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
         let framework = &leader.frameworks[offer.framework];
         let agent = &leader.agents[offer.agent];
         let listed = leader.agent_usage[offer.agent].offers.contains(number);
-        if !listed || !leader.bidders[offer.framework].offers.contains(number) {
+        if !listed || !leader.framework_allocations[offer.framework].offers.contains(number) {
             return Err(format!("{number:?} is not listed with its agent and framework"));
         }
         if framework.stream().is_none() {
@@ -190,7 +190,7 @@ fn exclusive(leader: &LeaderState) -> Result<(), String> {
     let by_framework: usize = leader
         .frameworks
         .iter()
-        .map(|(slot, _)| leader.bidders[slot].offers.len())
+        .map(|(slot, _)| leader.framework_allocations[slot].offers.len())
         .sum();
     if by_agent != leader.offers.len() || by_framework != leader.offers.len() {
         return Err("an ended offer is still listed".to_owned());

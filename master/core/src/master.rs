@@ -284,7 +284,7 @@ fn tick(leading: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Offers => offers::expire(leading, step),
             Timer::Trust(framework) => offer_hoarding::try_again(leading, step, framework),
             Timer::Gang(gang) => gangs::deadline(leading, step, gang),
-            Timer::GangLook => gangs::look_everywhere(leading),
+            Timer::GangScan => gangs::request_full_scan(leading),
             Timer::Revocable => revocable::look(leading),
             Timer::Recall(agent) => revocable::due(leading, step, agent),
             Timer::InverseOffer(agent, framework) => evacuation::expired(leading, agent, framework),

@@ -176,7 +176,7 @@ impl Master {
                 framework::Phase::Away { recovered: true } => known.recovered += 1,
                 framework::Phase::Away { recovered: false } => known.disconnected += 1,
             }
-            if leader.bidders[slot].trust.last_until().is_some() || framework.is_behind {
+            if leader.framework_allocations[slot].trust.last_until().is_some() || framework.is_behind {
                 known.held_back += 1;
                 metrics.held_back.push(framework.id.clone());
             }

@@ -18,7 +18,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 /// The resources in use on one agent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AgentUsage {
-    /// The sum of the agent's offers, tasks that hold resources, executors, orphans and held resources.
+    /// The sum of the agent's offers, tasks that hold resources, executors, orphans and parked resources.
     pub(crate) used: Resources,
     /// The resources that back the revocable part of `used`.
     pub(crate) backing: Resources,

@@ -1,7 +1,6 @@
-//! What the market does at the end of each step: everything that is free goes to whom it is due, and what others wait for is
-//! taken back.
+//! The allocation cycle, which runs at the end of every step: offer free resources, rescind hoarded offers and preempt.
 //!
-//! No policy offers what it took back: each says whether something is free now, and it is offered here.
+//! A policy never offers the resources that it frees. It returns true, and this module offers them.
 
 use crate::allocation::allocator::Decision;
 use crate::allocation::offers::{self, Made};
@@ -10,10 +9,11 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// More offers than these come in several events: a message has a limit at the reader.
+/// Larger batches are split into several events, because schedulers limit the message size.
 const OFFERS_IN_EVENT_MAX: usize = 512;
 
-/// Gangs come first, then everybody in the order of the policy; then what is held in vain, or lent, goes to those who wait for it.
+/// Serves gangs first, then all frameworks in policy order. Then reassigns hoarded and lent resources to the frameworks
+/// that wait for them.
 pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     evacuation::review(allocation, step);
     quota::review(allocation, step);
@@ -21,14 +21,14 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     gangs::review(allocation, step);
     let mut made = Made::new();
     offer(allocation, step, &mut made);
-    let stirred = allocation.allocator.take_demand_changed();
-    let mut held = offer_hoarding::find(allocation, step, stirred);
+    let demand_changed = allocation.allocator.take_demand_changed();
+    let mut held = offer_hoarding::find(allocation, step, demand_changed);
     while offer_hoarding::take_back(allocation, step, &mut held) {
         gangs::review(allocation, step);
         offer(allocation, step, &mut made);
     }
-    optimistic::review(allocation, step, stirred, &mut made);
-    if let Some(look) = revocable::begin(allocation, step, stirred) {
+    optimistic::review(allocation, step, demand_changed, &mut made);
+    if let Some(look) = revocable::begin(allocation, step, demand_changed) {
         if revocable::free(allocation, step, &look) {
             offer(allocation, step, &mut made);
         }
@@ -36,15 +36,15 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
             offer(allocation, step, &mut made);
         }
         if revocable::lend(allocation, step, &look, &mut made) {
-            // What others are cut to may be other numbers and strings now, which they did not refuse.
+            // Quota may now cut other ports or set items for the other frameworks, which their filters do not cover.
             offer(allocation, step, &mut made);
         }
         revocable::end(allocation, step);
     }
-    tell(allocation, step, made);
+    send_offers(allocation, step, made);
 }
 
-/// Makes offers of what the allocator decides.
+/// Turns the allocator's decisions into offers.
 fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut Made) {
     let mut decisions = std::mem::take(&mut allocation.decisions);
     allocation.allocator.allocate(&mut decisions);
@@ -69,7 +69,7 @@ fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut Made) {
     allocation.decisions = decisions;
 }
 
-fn tell(allocation: &Allocation, step: &mut Step<'_>, made: Made) {
+fn send_offers(allocation: &Allocation, step: &mut Step<'_>, made: Made) {
     for (framework, mut offers) in made {
         while !offers.is_empty() {
             let rest = offers.split_off(offers.len().min(OFFERS_IN_EVENT_MAX));
@@ -79,7 +79,7 @@ fn tell(allocation: &Allocation, step: &mut Step<'_>, made: Made) {
     }
 }
 
-/// Sets the timers for what has to be looked at again.
+/// Sets the timers for filter expiry and for offer deadlines.
 pub(crate) fn set_timers(allocation: &mut Allocation, step: &Step<'_>) {
     match allocation.allocator.next_expiry() {
         Some(at) if allocation.timers.at(Timer::Filters) != Some(at) => allocation.timers.set(Timer::Filters, at),

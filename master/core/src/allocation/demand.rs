@@ -1,7 +1,8 @@
-//! What frameworks say they wait for, as shapes and how often.
+//! Declared demand: the resource shapes and counts that a framework has requested.
 //!
-//! The latest REQUEST counts, whole: one that asks for nothing takes the demand back. While there is demand, only agents on which
-//! a shape fits are offered, and none when all of it is met. A launched task meets one shape that fits into it.
+//! Each REQUEST replaces the previous one, and an empty one withdraws the demand. While a framework has declared
+//! demand, it is offered only agents on which a shape fits, and none once all demand is met. A launched task satisfies
+//! one instance of a shape that fits into it.
 
 use proffer_proto::resources::Resources;
 
@@ -9,28 +10,28 @@ use crate::allocation::allocator::{Quantities, Shape};
 use crate::allocation::{Allocation, framework_roles};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 
-/// What a framework waits for.
+/// The declared demand of one framework.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Demand {
-    wanted: Vec<Wanted>,
+    wanted: Vec<RequestedShape>,
 }
 
-/// So much of it.
+/// One requested shape.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
-    /// For this role only.
+pub(crate) struct RequestedShape {
+    /// Restricts the shape to one role.
     pub(crate) role: Option<String>,
     pub(crate) shape: Shape,
 }
 
-impl Wanted {
+impl RequestedShape {
     fn is_for(&self, role: &str) -> bool {
         self.role.as_deref().is_none_or(|own| own == role)
     }
 }
 
 impl Demand {
-    /// What is left of it for a role.
+    /// Returns the unmet shapes that apply to a role.
     pub(super) fn of(&self, role: &str) -> Vec<Shape> {
         let wanted = self.wanted.iter();
         let wanted = wanted.filter(|wanted| wanted.is_for(role) && wanted.shape.count > 0);
@@ -38,24 +39,24 @@ impl Demand {
     }
 }
 
-/// What the framework waits for in the role; `None` where it did not say.
+/// Returns the unmet demand of a framework role, or `None` if the framework declared none.
 pub(crate) fn wanted(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Option<Vec<Shape>> {
     let framework_role = &allocation.framework_roles[framework_role];
     Some(
-        allocation.bidders[framework_role.framework]
+        allocation.framework_allocations[framework_role.framework]
             .demand
             .as_ref()?
             .of(&framework_role.role),
     )
 }
 
-/// From now on the framework waits for this, and for nothing else.
-pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, wanted: Vec<Wanted>) {
-    allocation.bidders[slot].demand = (!wanted.is_empty()).then_some(Demand { wanted });
+/// Replaces the framework's demand.
+pub(crate) fn declare(allocation: &mut Allocation, slot: FrameworkSlot, wanted: Vec<RequestedShape>) {
+    allocation.framework_allocations[slot].demand = (!wanted.is_empty()).then_some(Demand { wanted });
     framework_roles::refresh_preferences(allocation, slot);
 }
 
-/// A task was launched for the claim: it meets one of the shapes.
+/// Counts a launched task against one matching shape.
 pub(crate) fn met(
     allocation: &mut Allocation,
     framework_role: FrameworkRoleSlot,
@@ -64,7 +65,7 @@ pub(crate) fn met(
 ) {
     let framework_role = &allocation.base.framework_roles[framework_role];
     let (slot, role) = (framework_role.framework, &framework_role.role);
-    let Some(demand) = &mut allocation.bidders[slot].demand else {
+    let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
         return;
     };
     let has = Quantities::of(resources);
@@ -81,11 +82,11 @@ pub(crate) fn met(
     }
 }
 
-/// The agent is gone: nobody waits for it any more.
+/// Drops the shapes that name a removed agent.
 pub(crate) fn forget_agent(allocation: &mut Allocation, agent: AgentSlot) {
     let slots: Vec<FrameworkSlot> = allocation.frameworks.iter().map(|(slot, _)| slot).collect();
     for slot in slots {
-        let Some(demand) = &mut allocation.bidders[slot].demand else {
+        let Some(demand) = &mut allocation.framework_allocations[slot].demand else {
             continue;
         };
         let before = demand.wanted.len();

@@ -1,4 +1,5 @@
-//! Who is asked to leave an agent before its machine goes: everybody who has tasks there, once, and again after a refusal.
+//! Agent evacuation before maintenance. Every framework with tasks on the agent gets one inverse offer, and another
+//! when the filter of its answer expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,71 +11,71 @@ use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// The agents whose machines will not be available.
+/// The agents with scheduled maintenance.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Leaving {
-    /// When they will not be.
+pub(crate) struct Evacuations {
+    /// The maintenance window of each agent.
     windows: BTreeMap<AgentSlot, v1::Unavailability>,
-    /// Agents at which it is not known who has to be asked.
+    /// Agents whose inverse offers must be recomputed.
     dirty: BTreeSet<AgentSlot>,
 }
 
-impl Leaving {
-    /// When an agent will not be available.
+impl Evacuations {
+    /// Returns an agent's maintenance window.
     pub(crate) fn window(&self, agent: AgentSlot) -> Option<v1::Unavailability> {
         self.windows.get(&agent).copied()
     }
 
-    /// Whether all agents will be available.
+    /// Returns true if no maintenance is scheduled.
     pub(crate) fn is_empty(&self) -> bool {
         self.windows.is_empty()
     }
 }
 
-/// An agent will not be available at another time than before, or will be.
+/// Sets, changes or clears an agent's maintenance window.
 pub(crate) fn plan(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     slot: AgentSlot,
     window: Option<v1::Unavailability>,
 ) {
-    // Offers say when their agent goes; what they said is not true any more.
+    // Outstanding offers carry the old window.
     offers::rescind_agent(allocation, step, slot);
     inverse_offers::rescind_agent(allocation, step, slot, About::Maintenance);
     match window {
-        Some(window) => allocation.leaving.windows.insert(slot, window),
-        None => allocation.leaving.windows.remove(&slot),
+        Some(window) => allocation.evacuations.windows.insert(slot, window),
+        None => allocation.evacuations.windows.remove(&slot),
     };
     touch(allocation, slot);
 }
 
-/// Tasks of an agent came or went.
+/// Marks an agent dirty after its tasks changed.
 pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
-    if allocation.leaving.windows.contains_key(&agent) {
-        allocation.leaving.dirty.insert(agent);
+    if allocation.evacuations.windows.contains_key(&agent) {
+        allocation.evacuations.dirty.insert(agent);
     }
 }
 
-/// A framework is to be asked again.
+/// Handles the expiry of an inverse offer filter: the framework gets a new inverse offer.
 pub(crate) fn expired(allocation: &mut Allocation, agent: AgentSlot, framework: FrameworkSlot) {
     inverse_offers::forget(allocation, (agent, framework, About::Maintenance));
     touch(allocation, agent);
 }
 
-/// Everybody is to be looked at again: a framework's stream ended, or is new.
+/// Marks all agents dirty after a framework connected or disconnected.
 pub(crate) fn touch_all(allocation: &mut Allocation) {
-    let windows = allocation.leaving.windows.keys();
-    allocation.leaving.dirty.extend(windows);
+    let windows = allocation.evacuations.windows.keys();
+    allocation.evacuations.dirty.extend(windows);
 }
 
-/// Asks who has not been asked, and takes back what nobody needs to answer any more.
+/// Sends missing inverse offers, and rescinds obsolete ones.
 pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
-    if allocation.leaving.dirty.is_empty() {
+    if allocation.evacuations.dirty.is_empty() {
         return;
     }
     let mut made: BTreeMap<FrameworkSlot, Vec<v1::InverseOffer>> = BTreeMap::new();
-    for agent in std::mem::take(&mut allocation.leaving.dirty) {
-        let Some(window) = allocation.leaving.window(agent) else {
+    for agent in std::mem::take(&mut allocation.evacuations.dirty) {
+        let Some(window) = allocation.evacuations.window(agent) else {
             continue;
         };
         let tasks = allocation.agents[agent]
@@ -101,9 +102,9 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     }
 }
 
-/// An agent is removed.
+/// Drops the state of a removed agent.
 pub(crate) fn forget_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     inverse_offers::rescind_agent(allocation, step, agent, About::Maintenance);
-    allocation.leaving.windows.remove(&agent);
-    allocation.leaving.dirty.remove(&agent);
+    allocation.evacuations.windows.remove(&agent);
+    allocation.evacuations.dirty.remove(&agent);
 }

@@ -1,4 +1,4 @@
-//! Claims: the roles of frameworks, each with what it wants to be offered.
+//! Framework roles: keeps the allocator in sync with each framework's roles, preferences and suppression.
 
 use std::collections::BTreeSet;
 
@@ -13,31 +13,31 @@ use crate::state::framework::FrameworkRole;
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 
-/// What is known of a framework as somebody who is offered something.
+/// The allocation state of one framework.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Bidder {
+pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
     pub(crate) trust: Trust,
     pub(crate) terms: Terms,
-    /// What it asked for by REQUEST; unset where it did not.
+    /// The demand declared by REQUEST, if any.
     pub(crate) demand: Option<Demand>,
 }
 
-/// A scheduler subscribes: it is told what there is, whatever the one before asked for and refused.
+/// Handles a new subscription: clears the demand and the offer filters of the previous scheduler.
 pub(crate) fn begin(allocation: &mut Allocation, slot: FrameworkSlot, info: v1::FrameworkInfo, terms: Terms) {
-    allocation.bidders[slot].demand = None;
+    allocation.framework_allocations[slot].demand = None;
     describe(allocation, slot, info, terms);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.revive(*framework_role);
     }
 }
 
-/// Takes a new description over. Roles that are left keep what they hold, and get nothing more.
+/// Applies a new `FrameworkInfo`. A role that the framework has left keeps its allocation, but gets no more offers.
 pub(crate) fn describe(allocation: &mut Allocation, slot: FrameworkSlot, info: v1::FrameworkInfo, terms: Terms) {
     let roles = offer_preferences::roles_of(&info);
     let suppressed = terms.suppressed.clone();
     allocation.frameworks[slot].info = info;
-    allocation.bidders[slot].terms = terms;
+    allocation.framework_allocations[slot].terms = terms;
     let base = &mut allocation.base;
     for framework_role in base.frameworks[slot].framework_roles.values() {
         base.framework_roles[*framework_role].subscribed = false;
@@ -53,7 +53,7 @@ pub(crate) fn describe(allocation: &mut Allocation, slot: FrameworkSlot, info: v
     refresh(allocation, slot);
 }
 
-/// The claim of a role, which is made if there is none.
+/// Returns the framework role, creating it if necessary.
 pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, role: &str) -> FrameworkRoleSlot {
     if let Some(framework_role) = allocation.frameworks[slot].framework_roles.get(role) {
         return *framework_role;
@@ -72,15 +72,19 @@ pub(crate) fn framework_role(allocation: &mut Allocation, slot: FrameworkSlot, r
     framework_role
 }
 
-/// Tells the allocator anew what the framework's roles want.
+/// Sends the preferences of all the framework's roles to the allocator.
 pub(crate) fn refresh_preferences(allocation: &mut Allocation, slot: FrameworkSlot) {
     for (role, framework_role) in &allocation.base.frameworks[slot].framework_roles {
-        let preferences = offer_preferences::of(&allocation.base.frameworks[slot], &allocation.bidders[slot], role);
+        let preferences = offer_preferences::of(
+            &allocation.base.frameworks[slot],
+            &allocation.framework_allocations[slot],
+            role,
+        );
         allocation.allocator.put_framework_role(*framework_role, preferences);
     }
 }
 
-/// Tells the allocator which roles of the framework want offers.
+/// Activates or deactivates the framework's roles in the allocator.
 pub(crate) fn refresh(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
     let served = framework.stream().is_some() && !framework.is_behind && !framework.removing;
@@ -93,12 +97,12 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: FrameworkSlot) {
     optimistic::enroll(allocation, slot);
 }
 
-/// Forgets what was refused of a claim's offers.
+/// Removes the offer filters of a framework role.
 pub(crate) fn revive(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
     allocation.allocator.revive(framework_role);
 }
 
-/// Something that a claim held is nobody's until it is free.
+/// Stops charging resources to a framework role although they are not free yet.
 pub(crate) fn disown(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, resources: &Resources) {
     allocation.allocator.credit(framework_role, resources);
 }

@@ -9,7 +9,6 @@ pub(crate) mod demand;
 pub(crate) mod evacuation;
 pub(crate) mod framework_roles;
 pub(crate) mod gangs;
-pub(crate) mod held_resources;
 pub(crate) mod inverse_offers;
 pub(crate) mod launch;
 mod offer_clock;
@@ -17,6 +16,7 @@ pub(crate) mod offer_hoarding;
 pub(crate) mod offer_preferences;
 pub(crate) mod offers;
 pub(crate) mod optimistic;
+pub(crate) mod parked_resources;
 pub(crate) mod quota;
 pub(crate) mod revocable;
 pub(crate) mod task_resources;
@@ -36,15 +36,15 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use agent_usage::AgentUsage;
 use allocator::{AgentDescription, Decision, HierarchicalAllocator};
-use evacuation::Leaving;
-use framework_roles::Bidder;
+use evacuation::Evacuations;
+use framework_roles::FrameworkAllocation;
 use gangs::Gangs;
-use held_resources::Parked;
 use inverse_offers::InverseOffers;
 use offer_clock::OfferClock;
 use offer_hoarding::Hoarding;
 use offers::Offer;
 use optimistic::Optimistic;
+use parked_resources::ParkedResources;
 use quota::Unheard;
 use revocable::Revocable;
 
@@ -56,13 +56,13 @@ pub(crate) struct Allocation {
     pub(crate) base: BaseState,
     allocator: HierarchicalAllocator,
     pub(crate) agent_usage: Beside<AgentSlot, AgentUsage>,
-    pub(crate) bidders: Beside<FrameworkSlot, Bidder>,
+    pub(crate) framework_allocations: Beside<FrameworkSlot, FrameworkAllocation>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
     pub(crate) offer_clock: OfferClock,
-    pub(crate) parked: BTreeMap<ParkedNumber, Parked>,
+    pub(crate) parked: BTreeMap<ParkedNumber, ParkedResources>,
     pub(crate) gangs: Gangs,
     inverse: InverseOffers,
-    pub(crate) leaving: Leaving,
+    pub(crate) evacuations: Evacuations,
     hoarding: Hoarding,
     revocable: Revocable,
     optimistic: Optimistic,
@@ -94,13 +94,13 @@ impl Allocation {
             base,
             allocator,
             agent_usage: Beside::default(),
-            bidders: Beside::default(),
+            framework_allocations: Beside::default(),
             offers: BTreeMap::new(),
             offer_clock: OfferClock::default(),
             parked: BTreeMap::new(),
             gangs: Gangs::default(),
             inverse: InverseOffers::default(),
-            leaving: Leaving::default(),
+            evacuations: Evacuations::default(),
             hoarding: Hoarding::default(),
             revocable: Revocable::default(),
             optimistic: Optimistic::default(),
@@ -113,11 +113,11 @@ impl Allocation {
     pub(crate) fn picture(&self) -> Self {
         Allocation {
             agent_usage: self.agent_usage.picture(),
-            bidders: self.bidders.picture(),
+            framework_allocations: self.framework_allocations.picture(),
             offers: self.offers.clone(),
             parked: self.parked.clone(),
             inverse: self.inverse.clone(),
-            leaving: self.leaving.clone(),
+            evacuations: self.evacuations.clone(),
             revocable: self.revocable.picture(),
             optimistic: self.optimistic.picture(),
             ..Allocation::new(self.base.picture(), &Config::default())
@@ -185,7 +185,7 @@ pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -
     let id = framework.id.clone();
     let slot = allocation.frameworks.insert(framework);
     allocation.framework_ids.insert(id, slot);
-    allocation.bidders.reset(slot);
+    allocation.framework_allocations.reset(slot);
     slot
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot)
     allocation.timers.cancel(Timer::Trust(slot));
     optimistic::forget(allocation, slot);
     let framework = allocation.frameworks.remove(slot)?;
-    allocation.bidders.reset(slot);
+    allocation.framework_allocations.reset(slot);
     allocation.framework_ids.remove(&framework.id);
     for framework_role in framework.framework_roles.values() {
         revocable::forget_framework_role(allocation, *framework_role);

@@ -46,7 +46,7 @@ pub(crate) struct Hoarding {
     /// Offers up to this one have been held for the patience, or a trial's part of it.
     aged: OfferNumber,
     /// Somebody may wait for them since they were looked at.
-    stirred: bool,
+    demand_changed: bool,
     /// They are not looked at again before this for that.
     next: Timestamp,
     /// The first trial that is held longer than the patience ends then.
@@ -59,7 +59,7 @@ impl Default for Hoarding {
     fn default() -> Self {
         Hoarding {
             aged: OfferNumber(0),
-            stirred: false,
+            demand_changed: false,
             next: Timestamp::default(),
             trial_ends: None,
             next_trial: Timestamp::default(),
@@ -112,7 +112,7 @@ impl Trust {
 
 /// Tells the allocator when the framework's claims are served.
 pub(crate) fn apply(allocation: &mut Allocation, slot: FrameworkSlot) {
-    let turn = allocation.bidders[slot].trust.turn();
+    let turn = allocation.framework_allocations[slot].trust.turn();
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.set_priority(*framework_role, turn);
     }
@@ -127,7 +127,7 @@ pub(crate) fn made(
     in_turn: bool,
 ) -> Option<Duration> {
     let patience = step.config.offer_patience?;
-    let trust = &mut allocation.bidders[slot].trust;
+    let trust = &mut allocation.framework_allocations[slot].trust;
     if !in_turn || trust.standing != Standing::Trial(None) {
         return Some(patience);
     }
@@ -142,13 +142,13 @@ pub(crate) fn answered(allocation: &mut Allocation, step: &mut Step<'_>, number:
     let Some(patience) = step.config.offer_patience else {
         return;
     };
-    if allocation.bidders[offer.framework].trust.standing != Standing::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].trust.standing != Standing::Trial(Some(number)) {
         return;
     }
     if step.now > offer.made.plus(patience) && offers::is_held_for(allocation, step, offer, patience) {
         return pay(allocation, step, offer, patience);
     }
-    let trust = &mut allocation.bidders[offer.framework].trust;
+    let trust = &mut allocation.framework_allocations[offer.framework].trust;
     trust.standing = Standing::Trusted;
     trust.restored = step.now;
     allocation.hoarding.next_trial = step.now;
@@ -160,7 +160,7 @@ pub(crate) fn unanswered(allocation: &mut Allocation, step: &mut Step<'_>, numbe
     let Some(patience) = step.config.offer_patience else {
         return;
     };
-    if allocation.bidders[offer.framework].trust.standing == Standing::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].trust.standing == Standing::Trial(Some(number)) {
         pay(allocation, step, offer, patience);
     }
 }
@@ -183,13 +183,17 @@ pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: Offe
 /// The offer of a trial was held for longer than the patience.
 fn pay(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offer, patience: Duration) {
     let held = Duration::from_millis(step.now.0.saturating_sub(offer.made.0));
-    let held = held.min(allocation.bidders[offer.framework].trust.allowance(patience));
+    let held = held.min(
+        allocation.framework_allocations[offer.framework]
+            .trust
+            .allowance(patience),
+    );
     come_last(allocation, offer.framework, step.now.plus(held * PRICE));
 }
 
 /// An offer of the framework is rescinded early.
 fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, number: OfferNumber, patience: Duration) {
-    let trust = &mut allocation.bidders[slot].trust;
+    let trust = &mut allocation.framework_allocations[slot].trust;
     match trust.standing {
         Standing::Trusted if step.now >= trust.restored.plus(FORGIVEN) => trust.strikes = 0,
         Standing::Trusted => {}
@@ -203,7 +207,7 @@ fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, num
 }
 
 fn come_last(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
-    allocation.bidders[slot].trust.standing = Standing::Last(until);
+    allocation.framework_allocations[slot].trust.standing = Standing::Last(until);
     allocation.timers.set(Timer::Trust(slot), until);
     apply(allocation, slot);
 }
@@ -216,7 +220,7 @@ pub(crate) fn try_again(allocation: &mut Allocation, step: &mut Step<'_>, slot: 
     if allocation.frameworks.get(slot).is_none() {
         return;
     }
-    let trust = &mut allocation.bidders[slot].trust;
+    let trust = &mut allocation.framework_allocations[slot].trust;
     let next_trial = allocation.hoarding.next_trial;
     if step.now < next_trial {
         trust.standing = Standing::Last(next_trial);
@@ -241,8 +245,8 @@ pub(crate) fn due(allocation: &Allocation, step: &Step<'_>) -> Option<Timestamp>
     // After that time the offer waits for probes, and each of those is a step.
     let young = young(allocation).map(|(_, offer)| offer.made.plus(patience));
     let young = young.filter(|at| *at > step.now);
-    let stirred = (hoarding.stirred && *first <= hoarding.aged).then_some(hoarding.next);
-    let all = [deadline, young, stirred, hoarding.trial_ends];
+    let demand_changed = (hoarding.demand_changed && *first <= hoarding.aged).then_some(hoarding.next);
+    let all = [deadline, young, demand_changed, hoarding.trial_ends];
     all.into_iter().flatten().min()
 }
 
@@ -251,7 +255,7 @@ pub(crate) fn due(allocation: &Allocation, step: &Step<'_>) -> Option<Timestamp>
 fn is_contended(allocation: &Allocation) -> bool {
     match allocation.allocator.only_active_framework_role() {
         Some(framework_role) => {
-            allocation.bidders[allocation.framework_roles[framework_role].framework]
+            allocation.framework_allocations[allocation.framework_roles[framework_role].framework]
                 .offers
                 .len()
                 < allocation.offers.len()
@@ -275,11 +279,11 @@ pub(super) struct Held {
 }
 
 /// Finds the offers that are held too long, where that may have changed.
-pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, stirred: bool) -> Held {
+pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> Held {
     let Some(patience) = step.config.offer_patience else {
         return Held::default();
     };
-    allocation.hoarding.stirred |= stirred;
+    allocation.hoarding.demand_changed |= demand_changed;
     if !is_contended(allocation) {
         return Held::default();
     }
@@ -293,15 +297,15 @@ pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, stirred: bool) 
     let hoarding = &mut allocation.hoarding;
     let first = allocation.offers.first_key_value().map(|(number, _)| *number);
     if first.is_none_or(|first| first > hoarding.aged) {
-        hoarding.stirred = false;
+        hoarding.demand_changed = false;
         hoarding.trial_ends = None;
         return Held::default();
     }
     let trial_ended = hoarding.trial_ends.is_some_and(|at| at <= step.now);
-    if !aged && !trial_ended && (!hoarding.stirred || step.now < hoarding.next) {
+    if !aged && !trial_ended && (!hoarding.demand_changed || step.now < hoarding.next) {
         return Held::default();
     }
-    hoarding.stirred = false;
+    hoarding.demand_changed = false;
     hoarding.next = step.now.plus(patience / 4);
     list(allocation, step)
 }

@@ -11,7 +11,7 @@ use proffer_proto::v1::{self, scheduler};
 
 use crate::allocation::Allocation;
 use crate::allocation::allocator::{Constraints, OfferPreferences, Quantities};
-use crate::allocation::framework_roles::Bidder;
+use crate::allocation::framework_roles::FrameworkAllocation;
 use crate::state::framework::Framework;
 use crate::state::slots::FrameworkSlot;
 
@@ -67,11 +67,15 @@ pub(crate) fn minimum(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantitie
 
 /// What the allocator has to know of a role.
 pub(super) fn of_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) -> OfferPreferences {
-    of(&allocation.frameworks[slot], &allocation.bidders[slot], role)
+    of(
+        &allocation.frameworks[slot],
+        &allocation.framework_allocations[slot],
+        role,
+    )
 }
 
 /// The same of a framework in hand.
-pub(super) fn of(framework: &Framework, bidder: &Bidder, role: &str) -> OfferPreferences {
+pub(super) fn of(framework: &Framework, bidder: &FrameworkAllocation, role: &str) -> OfferPreferences {
     let filters = framework.info.offer_filters.get(role);
     OfferPreferences {
         role: role.to_owned(),

@@ -10,7 +10,7 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
 use crate::allocation::allocator::Decision;
-use crate::allocation::gangs::Loan;
+use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, agent_usage, evacuation, inverse_offers, offer_hoarding, optimistic, revocable};
 use crate::state::config::PlantedBug;
 use crate::state::sequence_numbers::OfferNumber;
@@ -35,7 +35,7 @@ pub(crate) struct Offer {
     /// From then on it is rescinded when somebody waits for it.
     pub(crate) patient_until: Option<Timestamp>,
     /// It is of what a gang holds, and lends.
-    pub(crate) loan: Option<Loan>,
+    pub(crate) loan: Option<BackfillLease>,
 }
 
 /// Offers that were made in a step, to be told at its end.
@@ -78,7 +78,7 @@ pub(crate) fn make(
         loan: None,
     };
     allocation.agent_usage[agent].offers.insert(number);
-    allocation.bidders[framework].offers.insert(number);
+    allocation.framework_allocations[framework].offers.insert(number);
     agent_usage::hold(allocation, agent, &offer.resources);
     allocation.offers.insert(number, offer);
     number
@@ -106,7 +106,7 @@ pub(crate) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
     decision: Decision,
-    loan: Loan,
+    loan: BackfillLease,
 ) -> (FrameworkSlot, v1::Offer) {
     let Decision {
         agent, framework_role, ..
@@ -134,7 +134,7 @@ pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) 
         attributes: agent.info.attributes.clone(),
         url: Some(agent.url()),
         executor_ids: agent.executors_of(&allocation.frameworks[offer.framework].id),
-        unavailability: allocation.leaving.window(offer.agent),
+        unavailability: allocation.evacuations.window(offer.agent),
         allocation_info: Some(v1::resource::AllocationInfo {
             role: Some(role.clone()),
         }),
@@ -185,7 +185,7 @@ pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v
 pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<Offer> {
     let offer = allocation.offers.remove(&number)?;
     allocation.agent_usage[offer.agent].offers.remove(&number);
-    allocation.bidders[offer.framework].offers.remove(&number);
+    allocation.framework_allocations[offer.framework].offers.remove(&number);
     optimistic::ended(allocation, number);
     Some(offer)
 }
@@ -225,14 +225,14 @@ pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, sl
 
 /// Takes all offers to a framework back.
 pub(crate) fn rescind_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
-    for number in allocation.bidders[slot].offers.clone() {
+    for number in allocation.framework_allocations[slot].offers.clone() {
         rescind(allocation, step, number);
     }
 }
 
 /// Takes offers back that are for roles which the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
-    let offers = allocation.bidders[slot].offers.iter();
+    let offers = allocation.framework_allocations[slot].offers.iter();
     let left = offers.filter(|offer| !allocation.framework_roles[allocation.offers[offer].framework_role].subscribed);
     for offer in left.copied().collect::<Vec<_>>() {
         rescind(allocation, step, offer);
@@ -241,7 +241,7 @@ pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, slot
 
 /// Ends all offers to a framework whose scheduler is not there to hear it.
 pub(crate) fn withdraw_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
-    for number in allocation.bidders[slot].offers.clone() {
+    for number in allocation.framework_allocations[slot].offers.clone() {
         if let Some(offer) = take(allocation, number) {
             give_back(allocation, &offer);
             offer_hoarding::unanswered(allocation, step, number, &offer);

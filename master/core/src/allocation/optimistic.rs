@@ -48,7 +48,7 @@ pub(crate) struct Optimistic {
     /// Offers and copies that ended because others had what was in them.
     lost: BTreeMap<OfferNumber, Lost>,
     /// Somebody may want what is offered since it was last asked...
-    stirred: bool,
+    demand_changed: bool,
     /// ...which is not asked before this.
     next: Timestamp,
 }
@@ -129,7 +129,7 @@ pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
         }
     }
     // What it leads with no more is its own alone.
-    let led = allocation.bidders[slot].offers.iter();
+    let led = allocation.framework_allocations[slot].offers.iter();
     let led = led.filter(|number| {
         !allocation
             .optimistic
@@ -204,7 +204,7 @@ fn show(
 ) {
     let framework = allocation.framework_roles[framework_role].framework;
     let offer = &allocation.offers[&number];
-    let is_last = |slot: FrameworkSlot| allocation.bidders[slot].trust.last_until().is_some();
+    let is_last = |slot: FrameworkSlot| allocation.framework_allocations[slot].trust.last_until().is_some();
     // Who is served last sees what nobody else wants.
     if offer.framework_role == framework_role || (is_last(framework) && !is_last(offer.framework)) {
         return;
@@ -251,9 +251,9 @@ fn show(
 }
 
 /// Shows offers to those that may want them only now, and tells of copies that ended.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, stirred: bool, made: &mut Made) {
-    allocation.optimistic.stirred |= stirred;
-    if allocation.optimistic.stirred && allocation.optimistic.framework_roles.len() > 1 {
+pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_changed: bool, made: &mut Made) {
+    allocation.optimistic.demand_changed |= demand_changed;
+    if allocation.optimistic.demand_changed && allocation.optimistic.framework_roles.len() > 1 {
         let shared = allocation
             .offers
             .iter()
@@ -261,7 +261,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, stirred: 
         let shared: Vec<OfferNumber> = shared.map(|(number, _)| *number).collect();
         let framework_roles: Vec<FrameworkRoleSlot> = allocation.optimistic.framework_roles.iter().copied().collect();
         if shared.len() * framework_roles.len() <= QUESTIONS_MAX || step.now >= allocation.optimistic.next {
-            allocation.optimistic.stirred = false;
+            allocation.optimistic.demand_changed = false;
             allocation.optimistic.next = step.now.plus(PAUSE);
             for offer in shared {
                 let shown: BTreeSet<FrameworkRoleSlot> = viewers(allocation, offer).collect();
@@ -284,7 +284,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, stirred: 
 /// When offers are to be shown that could not be at once.
 pub(crate) fn due(allocation: &Allocation) -> Option<Timestamp> {
     let optimistic = &allocation.optimistic;
-    (optimistic.stirred && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
+    (optimistic.demand_changed && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
 }
 
 /// An offer ended: so do its copies, unless they go on with the next.
@@ -369,7 +369,7 @@ fn current(
     let like = |framework_role, agent, resources: &Resources| {
         (framework_role, agent) == (lost.framework_role, lost.agent) && resources.contains(wanted)
     };
-    let own = allocation.bidders[slot].offers.iter();
+    let own = allocation.framework_allocations[slot].offers.iter();
     let mut own = own.filter(|own| {
         let offer = &allocation.offers[own];
         like(offer.framework_role, offer.agent, &offer.resources)

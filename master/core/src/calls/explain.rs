@@ -102,7 +102,7 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
     let framework_role = &leader.framework_roles[slot];
     let framework = &leader.frameworks[framework_role.framework];
     let (mut allocated, mut offered) = (Resources::new(), Resources::new());
-    for offer in leader.bidders[framework_role.framework]
+    for offer in leader.framework_allocations[framework_role.framework]
         .offers
         .iter()
         .map(|number| &leader.offers[number])
@@ -141,7 +141,7 @@ fn framework_role_of(leader: &LeaderState, slot: FrameworkRoleSlot, now: Timesta
             .into_iter()
             .map(|(key, found)| found.into_wire(leader, key))
             .collect(),
-        last_until: leader.bidders[framework_role.framework]
+        last_until: leader.framework_allocations[framework_role.framework]
             .trust
             .last_until()
             .map(Timestamp::to_wire),

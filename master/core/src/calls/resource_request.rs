@@ -5,7 +5,7 @@ use proffer_proto::v1::scheduler::call::Request;
 use proffer_proto::{Rejection, v1};
 
 use crate::allocation::allocator::{Quantities, Shape};
-use crate::allocation::demand::{self, Wanted};
+use crate::allocation::demand::{self, RequestedShape};
 use crate::calls::LeaderState;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -37,7 +37,7 @@ pub(crate) fn request(
     Ok(())
 }
 
-fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<Wanted, Rejection> {
+fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Result<RequestedShape, Rejection> {
     if request.resources.is_empty() {
         return Err(Rejection::new("resources", "is empty", "what is wanted at least"));
     }
@@ -75,7 +75,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, request: &v1::Request) -> Re
     if request.count() == 0 {
         return Err(Rejection::new("count", "is 0", "1 or more"));
     }
-    Ok(Wanted {
+    Ok(RequestedShape {
         role: role.map(str::to_owned),
         shape: Shape {
             agent,

@@ -8,8 +8,8 @@ use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, OperationState, TaskState};
 
-use crate::allocation::held_resources;
 use crate::allocation::launch::Launcher;
+use crate::allocation::parked_resources;
 use crate::cluster::deferred::{Continuation, Deferred};
 use crate::cluster::{Cluster, operation_status};
 use crate::state::sequence_numbers::ParkedNumber;
@@ -102,7 +102,7 @@ pub(crate) fn drop_tasks(
 /// What was held for an ACCEPT is free; its tasks that were killed meanwhile are not launched any more. Says whether its framework
 /// is still there.
 pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, acceptance: &mut Acceptance) -> bool {
-    let Some(parked) = held_resources::unpark(cluster, parked) else {
+    let Some(parked) = parked_resources::unpark(cluster, parked) else {
         return false;
     };
     acceptance.forget(&parked.killed);

@@ -19,7 +19,7 @@ use proffer_proto::v1::scheduler::call::Reconcile;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState, TaskStatus};
 
-use crate::allocation::{gangs, held_resources};
+use crate::allocation::{gangs, parked_resources};
 use crate::cluster::{Cluster, tasks, update_replay};
 use crate::state::agent::Phase;
 use crate::state::effect::Answer;
@@ -43,7 +43,7 @@ pub(crate) fn reconcile(
     }
     step.effects.answer(request, Answer::Accepted);
     if call.tasks.is_empty() {
-        for (task, agent) in held_resources::waiting(cluster, slot) {
+        for (task, agent) in parked_resources::waiting(cluster, slot) {
             let status = waiting(cluster, step, task, agent);
             send::event(cluster, step, slot, scheduler_events::update(status));
         }
@@ -68,7 +68,7 @@ fn waiting(cluster: &Cluster, step: &Step<'_>, task: &v1::TaskId, agent: AgentSl
     let (state, reason) = (TaskState::TaskStaging, Some(Reason::Reconciliation));
     TaskStatus {
         agent_id: Some(cluster.agents[agent].id.clone()),
-        ..events::by_master(step.now, task, state, reason, "the latest state of the task")
+        ..scheduler_events::by_master(step.now, task, state, reason, "the latest state of the task")
     }
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn named(
         Some(known(cluster, step, task))
     } else if let Some(ended) = framework.completed.get(task_id) {
         Some(of_record(step, ended, ended.state()))
-    } else if let Some((task, agent)) = held_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
+    } else if let Some((task, agent)) = parked_resources::waiting(cluster, slot).find(|(task, _)| *task == task_id) {
         Some(waiting(cluster, step, task, agent))
     } else if let Some(waiting) = gangs::status(cluster, step, slot, task_id) {
         Some(waiting)
@@ -175,6 +175,6 @@ fn unknown(
         unreachable_time: since.map(|at| v1::TimeInfo {
             nanoseconds: at.as_nanos_i64(),
         }),
-        ..events::by_master(step.now, task_id, state, Some(Reason::Reconciliation), message)
+        ..scheduler_events::by_master(step.now, task_id, state, Some(Reason::Reconciliation), message)
     })
 }

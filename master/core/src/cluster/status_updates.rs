@@ -44,7 +44,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     let task = &mut cluster.tasks[slot];
     task.reported = true;
     task.advance(latest);
-    let called_back = task.preempted || task.lent == Some(Lent::CalledBack);
+    let called_back = task.preempted || task.lent == Some(Lent::Preempting);
     if called_back && status.state() == TaskState::TaskKilled {
         // The agent does not know why.
         status.reason = Some(Reason::ContainerPreempted as i32);
@@ -73,7 +73,7 @@ pub(crate) fn status_update(cluster: &mut Cluster, step: &mut Step<'_>, agent: A
     if is_due {
         send::event(cluster, step, framework, scheduler_events::update(status));
     }
-    gangs::advanced(cluster, step, slot);
+    gangs::task_state_changed(cluster, step, slot);
 }
 
 fn tell_acknowledged(

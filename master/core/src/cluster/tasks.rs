@@ -66,7 +66,7 @@ fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: End) {
         task.record.describe(&mut status);
         base.record(slot, &status);
         send::event(cluster, step, framework, scheduler_events::update(status));
-        gangs::advanced(cluster, step, slot);
+        gangs::task_state_changed(cluster, step, slot);
     }
     complete(cluster, step, slot);
 }
@@ -92,7 +92,7 @@ pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agen
         status.reason = Some(Reason::AgentRemoved as i32);
         cluster.record(slot, &status);
         send::event(cluster, step, framework, scheduler_events::update(status));
-        gangs::advanced(cluster, step, slot);
+        gangs::task_state_changed(cluster, step, slot);
     }
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
         unreachable_time: Some(v1::TimeInfo {
             nanoseconds: since.as_nanos_i64(),
         }),
-        ..events::by_master(now, &task.record.id(), state, None, "the agent is unreachable")
+        ..scheduler_events::by_master(now, &task.record.id(), state, None, "the agent is unreachable")
     };
     task.record.describe(&mut status);
     status

@@ -41,7 +41,7 @@ pub(crate) struct Task {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lent {
     /// The gang has what it needs but for this: the task is being killed.
-    CalledBack,
+    Preempting,
     Out,
 }
 

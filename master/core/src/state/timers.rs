@@ -26,7 +26,7 @@ pub(crate) enum Timer {
     /// A gang that was not launched until then is given up.
     Gang(GangNumber),
     /// All agents are looked at for the gangs that wait.
-    GangLook,
+    GangScan,
     /// What is lent is looked at again.
     Revocable,
     /// What was lent on an agent is taken back by force.
@@ -46,7 +46,7 @@ impl Timer {
     fn table(self) -> usize {
         usize::from(matches!(
             self,
-            Timer::Offers | Timer::GangLook | Timer::Revocable | Timer::Filters | Timer::Asks
+            Timer::Offers | Timer::GangScan | Timer::Revocable | Timer::Filters | Timer::Asks
         ))
     }
 }

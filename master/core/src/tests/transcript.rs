@@ -434,8 +434,9 @@ impl World {
                 let task = loan.task_id.as_ref().map_or("offered".to_owned(), ToString::to_string);
                 format!("{} {task} {}", loan.framework_name, resources_text(&loan.resources))
             };
-            let wanted =
-                |wanted: &get_loans::Wanted| format!("{} {}", wanted.framework_name, resources_text(&wanted.resources));
+            let wanted = |wanted: &get_loans::RequestedShape| {
+                format!("{} {}", wanted.framework_name, resources_text(&wanted.resources))
+            };
             let recall = agent.recall.as_ref().map(|recall| {
                 let wanted: Vec<_> = recall.wanted.iter().map(wanted).collect();
                 let killed = if recall.killed { " killed" } else { "" };

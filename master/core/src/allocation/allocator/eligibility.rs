@@ -165,7 +165,7 @@ impl HierarchicalAllocator {
             return None;
         }
         let mut bound = self.roles.left(framework_role, self.kinds.len());
-        let entitled = if self.roles.needy().contains(framework_role.index()) {
+        let entitled = if self.roles.under_guarantee().contains(framework_role.index()) {
             self.roles.entitled(framework_role)
         } else {
             ResourceVector::default()

@@ -17,7 +17,7 @@ use super::contention::CandidateFilter;
 use super::eligibility::{FrameworkRole, Grant, Stage, is_worth_offering};
 use super::offer_filters::OfferFilters;
 use super::resource_vector::{CPUS, MEM, ResourceKinds, ResourceVector, is_plain};
-use super::role_tree::Roles;
+use super::role_tree::RoleTree;
 use super::{
     AgentDescription, AgentOrder, AgentSlot, CPUS_MIN, Decision, FrameworkRoleSlot, MEM_MIN, OfferPreferences,
     OfferPriority, Policy, Quantities, Quota, Slot,
@@ -114,7 +114,7 @@ pub struct HierarchicalAllocator {
     constrained: BitSet,
     /// Framework roles with their own minimum offer size.
     with_minimum: BitSet,
-    pub(super) roles: Roles,
+    pub(super) roles: RoleTree,
     pub(super) filters: OfferFilters,
     dirty: BitSet,
     /// Active agents with free resources.
@@ -161,7 +161,7 @@ impl HierarchicalAllocator {
             regions: BitSet::default(),
             constrained: BitSet::default(),
             with_minimum: BitSet::default(),
-            roles: Roles::new(policy),
+            roles: RoleTree::new(policy),
             filters: OfferFilters::default(),
             dirty: BitSet::default(),
             idle: BitSet::default(),
@@ -354,7 +354,7 @@ impl HierarchicalAllocator {
         all: bool,
         among: &CandidateFilter,
     ) -> Option<(Stage, FrameworkRoleSlot, Grant)> {
-        let guaranteed = if self.roles.needy().is_empty() {
+        let guaranteed = if self.roles.under_guarantee().is_empty() {
             None
         } else {
             self.choose_in(slot, Stage::Guaranteed, all, among)
@@ -429,7 +429,7 @@ impl HierarchicalAllocator {
         let (gpus, remote, is_plain) = (agent.gpus, agent.remote, agent.is_plain);
         let small = !is_worth_offering(&agent.all);
         let lent = !is_plain && agent.free.iter().all(|entry| entry.key().is_revocable());
-        let (needy, exhausted) = (self.roles.needy(), self.roles.exhausted());
+        let (under_guarantee, exhausted) = (self.roles.under_guarantee(), self.roles.exhausted());
         let quota = self.roles.has_quota();
         let mut count = 0;
         let mut withheld = false;
@@ -452,7 +452,7 @@ impl HierarchicalAllocator {
                 word &= self.borrowers.word(index);
             }
             if stage == Stage::Guaranteed {
-                word &= needy.word(index);
+                word &= under_guarantee.word(index);
             }
             if small {
                 word &= self.with_minimum.word(index);
@@ -461,7 +461,7 @@ impl HierarchicalAllocator {
                 let with_minimum = self.with_minimum.word(index);
                 word &= !exhausted.word(index) | with_minimum;
                 if short {
-                    let open = needy.word(index) | with_minimum;
+                    let open = under_guarantee.word(index) | with_minimum;
                     withheld |= word & !open != 0;
                     word &= open;
                 }

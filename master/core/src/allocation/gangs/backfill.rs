@@ -1,9 +1,9 @@
-//! Backfill: what gangs hold while they wait is lent to tasks that end in time.
+//! Backfill: lends the resources of a waiting gang to short tasks.
 //!
-//! What a gang holds on an agent is offered, as an offer that says until when it is lent, to frameworks with the capability
-//! BACKFILL. Only tasks with a `max_completion_time` that ends before may be launched on it, so that all is back before the
-//! gang's deadline. Where a gang has places for enough members but for what is lent, that is called back: the offers are
-//! rescinded, the tasks killed. So backfill keeps no gang waiting for longer than it takes to kill a task.
+//! The resources that a gang holds on an agent are offered, with an end time, to frameworks with the BACKFILL
+//! capability. Such an offer accepts only tasks whose `max_completion_time` ends earlier, so everything is free before
+//! the gang's deadline. Once the gang needs only the lent resources to launch, it preempts them: offers are rescinded
+//! and tasks are killed. So backfill delays a gang by at most the time to kill a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,21 +23,21 @@ use crate::state::task::Lent;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
-/// So long before the deadline of the gang everything is back.
+/// Backfill ends this long before the gang's deadline.
 const MARGIN: Duration = Duration::from_secs(5);
-/// Nothing is lent for less.
-const LENT_MIN: Duration = Duration::from_secs(5);
-/// A task that is called back is killed after this, or sooner by its own kill policy.
+/// The shortest period for which resources are lent.
+const LEASE_MIN: Duration = Duration::from_secs(5);
+/// The grace period of a preempted task, unless its kill policy is shorter.
 const GRACE_MAX: Duration = Duration::from_secs(3);
 
-/// What makes an offer one of what is lent.
+/// Marks an offer as backfill: the gang that lends the resources, and the end time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Loan {
+pub(crate) struct BackfillLease {
     gang: GangNumber,
     pub(crate) until: Timestamp,
 }
 
-/// What is lent on an agent: it is in offers, or in use.
+/// Returns the backfill resources of an agent, both offered and in use.
 pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
     let Some(state) = allocation.agents.get(agent) else {
         return Resources::new();
@@ -58,22 +58,22 @@ pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
     offered + &used
 }
 
-/// Whether a task may be launched on what is lent.
-pub(crate) fn check_loan(loan: Loan, now: Timestamp, info: &v1::TaskInfo) -> Result<(), Rejection> {
+/// Checks that a task may be launched on a backfill offer.
+pub(crate) fn check_backfill_task(loan: BackfillLease, now: Timestamp, info: &v1::TaskInfo) -> Result<(), Rejection> {
     let left = loan.until.since(now);
     let accepted = || {
         format!(
-            "at most {} nanoseconds, which is how long the offer is still lent",
+            "at most {} nanoseconds, the remaining time of the backfill offer",
             left.as_nanos()
         )
     };
     if info.executor.is_some() {
-        let problem = "is set, but the offer is lent, and nobody knows when an executor ends";
+        let problem = "is set, but a backfill offer cannot run an executor, whose end time is unknown";
         return Err(Rejection::new("executor", problem, "a task with a `command`"));
     }
     match info.max_completion_time {
         None => {
-            let problem = "is missing, but the offer is lent";
+            let problem = "is missing, but a backfill offer requires it";
             Err(Rejection::new("max_completion_time", problem, accepted()))
         }
         Some(time) if u128::try_from(time.nanoseconds).unwrap_or(0) > left.as_nanos() => {
@@ -84,7 +84,7 @@ pub(crate) fn check_loan(loan: Loan, now: Timestamp, info: &v1::TaskInfo) -> Res
     }
 }
 
-/// Lends what gangs hold on these agents.
+/// Makes backfill offers from the resources that gangs hold on these agents.
 pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) {
     if allocation.gangs.waiting.values().all(|gang| gang.parked.is_empty()) {
         return;
@@ -97,7 +97,7 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
     for number in numbers {
         let gang = &allocation.gangs.waiting[&number];
         let until = Timestamp(gang.deadline.0.saturating_sub(MARGIN.as_millis() as u64));
-        if gang.placed().0 >= gang.minimum || until < step.now.plus(LENT_MIN) {
+        if gang.placed().0 >= gang.minimum || until < step.now.plus(LEASE_MIN) {
             continue;
         }
         let held: Vec<AgentSlot> = gang
@@ -107,12 +107,18 @@ pub(super) fn lend(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BT
             .copied()
             .collect();
         for agent in held {
-            lend_on(allocation, step, agent, Loan { gang: number, until }, &borrowers);
+            lend_on(
+                allocation,
+                step,
+                agent,
+                BackfillLease { gang: number, until },
+                &borrowers,
+            );
         }
     }
 }
 
-/// The roles that may be lent something.
+/// Returns the framework roles that accept backfill offers.
 fn borrowers(allocation: &Allocation) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
     let willing = frameworks
@@ -130,7 +136,7 @@ fn lend_on(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     agent: AgentSlot,
-    loan: Loan,
+    loan: BackfillLease,
     borrowers: &[FrameworkRoleSlot],
 ) {
     let parked = allocation.gangs.waiting[&loan.gang].parked.get(&agent);
@@ -140,8 +146,8 @@ fn lend_on(
     else {
         return;
     };
-    allocation.gangs.looking = true;
-    placement::let_go(allocation, loan.gang, agent);
+    allocation.gangs.placing = true;
+    placement::release(allocation, loan.gang, agent);
     let chosen = allocation
         .allocator
         .in_order(borrowers)
@@ -164,14 +170,14 @@ fn lend_on(
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));
     }
     let now = step.now;
-    placement::settle(allocation, agent, true, |allocation, number| {
-        schedule::rests(allocation, number, now)
+    placement::place_on_agent(allocation, agent, true, |allocation, number| {
+        schedule::in_cooldown(allocation, number, now)
     });
-    allocation.gangs.looking = false;
+    allocation.gangs.placing = false;
 }
 
-/// Takes back what is lent where a gang needs it and nothing else is missing.
-pub(super) fn call_back(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
+/// Preempts backfill if the gang needs nothing else to launch.
+pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let gang = &allocation.gangs.waiting[&number];
     let (placed, held) = gang.placed();
     if placed < gang.minimum {
@@ -179,12 +185,12 @@ pub(super) fn call_back(allocation: &mut Allocation, step: &mut Step<'_>, number
     }
     let mut missing = gang.minimum - held;
     let mut needed: BTreeMap<AgentSlot, Resources> = BTreeMap::new();
-    for place in gang.members.iter().filter_map(|member| member.place.as_ref()) {
-        if place.held {
-            *needed.entry(place.agent).or_default() += &place.resources;
+    for placement in gang.members.iter().filter_map(|member| member.placement.as_ref()) {
+        if placement.held {
+            *needed.entry(placement.agent).or_default() += &placement.resources;
         } else if missing > 0 {
             missing -= 1;
-            *needed.entry(place.agent).or_default() += &place.resources;
+            *needed.entry(placement.agent).or_default() += &placement.resources;
         }
     }
     for (agent, needed) in needed {
@@ -193,12 +199,12 @@ pub(super) fn call_back(allocation: &mut Allocation, step: &mut Step<'_>, number
         let here = here.map(|parked| parked.resources.clone()).unwrap_or_default();
         let missing = without(needed, &here);
         if !missing.is_empty() {
-            call_back_on(allocation, step, agent, missing);
+            preempt_on(allocation, step, agent, missing);
         }
     }
 }
 
-fn call_back_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, mut missing: Resources) {
+fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, mut missing: Resources) {
     let lent = |number: &&OfferNumber| allocation.offers[number].loan.is_some();
     let offers: Vec<OfferNumber> = allocation.agent_usage[agent]
         .offers
@@ -221,7 +227,7 @@ fn call_back_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSl
             offers::rescind(allocation, step, number);
         }
     }
-    // Those that were called back before are counted before others are.
+    // Count the tasks that are already being preempted first.
     tasks.sort_unstable();
     for (lent, slot) in tasks {
         let task = &allocation.tasks[slot];
@@ -233,7 +239,7 @@ fn call_back_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSl
             let own = task.record.task().kill_policy.and_then(|policy| policy.grace_period);
             let most = GRACE_MAX.as_nanos() as i64;
             let grace = own.map_or(most, |own| own.nanoseconds.clamp(0, most));
-            allocation.tasks[slot].lent = Some(Lent::CalledBack);
+            allocation.tasks[slot].lent = Some(Lent::Preempting);
             let policy = KillPolicy {
                 grace_period: Some(v1::DurationInfo { nanoseconds: grace }),
             };
@@ -242,14 +248,14 @@ fn call_back_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSl
     }
 }
 
-/// What is left of the first when as much as possible of the second is taken away.
+/// Returns `resources` minus the part that it has in common with `part`.
 fn without(resources: Resources, part: &Resources) -> Resources {
     resources.checked_sub(&resources.common(part)).unwrap_or_default()
 }
 
-/// Takes back what a gang lent that is in offers still.
-pub(super) fn rescind_of(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {
-    let of = |loan: Option<Loan>| loan.is_some_and(|loan| loan.gang == gang);
+/// Rescinds the outstanding backfill offers of a gang.
+pub(super) fn rescind_offers(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {
+    let of = |loan: Option<BackfillLease>| loan.is_some_and(|loan| loan.gang == gang);
     let open = allocation.offers.iter().filter(|(_, offer)| of(offer.loan));
     let open: Vec<OfferNumber> = open.map(|(number, _)| *number).collect();
     for number in open {

@@ -1,4 +1,4 @@
-//! Gangs that are not launched: the deadline comes, a member is killed, the framework goes away.
+//! Cancels a waiting gang when its deadline passes, a member is killed or the framework disconnects.
 
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{self, TaskState};
@@ -9,19 +9,20 @@ use crate::state::slots::FrameworkSlot;
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// The gang has waited for as long as it may.
+/// Handles the gang's deadline.
 pub(crate) fn deadline(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     give_up(allocation, step, number);
 }
 
-/// Tells of each member that none is launched.
+/// Cancels the gang for lack of capacity.
 pub(super) fn give_up(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let Some(gang) = allocation.gangs.waiting.get(&number) else {
         return;
     };
     let waited = step.now.since(gang.arrived).as_secs_f64();
     let message = format!(
-        "none of the gang {:?} was launched: in {waited} s there was room for {} of its {} members at most, and it needs {}",
+        "gang {:?} was not launched within {waited} s: at most {} of its {} members could be placed, and it \
+         needs {}",
         gang.id,
         gang.best,
         gang.members.len(),
@@ -30,25 +31,26 @@ pub(super) fn give_up(allocation: &mut Allocation, step: &mut Step<'_>, number: 
     finish(allocation, step, number, Reason::GangDeadline, &message);
 }
 
-/// Ends a gang without launching it. What it held in vain, others may have for as long.
+/// Removes a gang without launching it. If it held resources, the framework's gangs may hold none for as long as it
+/// waited.
 fn finish(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, reason: Reason, message: &str) {
     let Some(gang) = launch::take(allocation, step, number) else {
         return;
     };
     if gang.has_held {
         let rest = step.now.plus(step.now.since(gang.arrived));
-        let rests = &mut allocation.gangs.rests;
-        rests.retain(|_, until| *until > step.now);
-        let until = rests.entry(gang.framework).or_insert(rest);
+        let cooldowns = &mut allocation.gangs.cooldowns;
+        cooldowns.retain(|_, until| *until > step.now);
+        let until = cooldowns.entry(gang.framework).or_insert(rest);
         *until = rest.max(*until);
     }
     let infos: Vec<v1::TaskInfo> = gang.members.into_iter().map(|member| member.info).collect();
-    launch::tell(allocation, step, gang.framework, &infos, reason, message);
-    // What it held may be what another one waits for.
-    allocation.gangs.everywhere = true;
+    launch::report_dropped(allocation, step, gang.framework, &infos, reason, message);
+    // Another gang may be waiting for the released resources.
+    allocation.gangs.full_scan = true;
 }
 
-/// A framework has no scheduler any more, or another one, that could not know of them.
+/// Cancels a framework's gangs when its subscription ends or is replaced, since a new scheduler does not know them.
 pub(crate) fn end_framework(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
     for number in allocation.gangs.of(framework) {
         let message = "the framework's subscription ended before the gang was launched";
@@ -56,18 +58,19 @@ pub(crate) fn end_framework(allocation: &mut Allocation, step: &mut Step<'_>, fr
     }
 }
 
-/// A framework has other roles.
+/// Cancels the gangs in roles that the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, framework: FrameworkSlot) {
     for number in allocation.gangs.of(framework) {
         let framework_role = allocation.gangs.waiting[&number].framework_role;
         if !allocation.framework_roles[framework_role].subscribed {
-            let message = "the framework left the role of the gang before it was launched";
+            let message = "the framework left the gang's role before the gang was launched";
             finish(allocation, step, number, Reason::GangCancelled, message);
         }
     }
 }
 
-/// A KILL of a task that may be a member of a gang that waits. The others go on if they are enough; says whether it is one.
+/// Handles KILL for a member of a waiting gang. The gang keeps waiting if enough members remain. Returns false if the
+/// task is not such a member.
 pub(crate) fn withdraw(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -81,16 +84,22 @@ pub(crate) fn withdraw(
         return false;
     };
     if gang.members.len() == gang.minimum {
-        let message = format!("{task} was killed, and without it the gang {:?} is too small", gang.id);
+        let message = format!(
+            "task {task} was killed, which leaves gang {:?} below its minimum size",
+            gang.id
+        );
         finish(allocation, step, number, Reason::GangCancelled, &message);
         return true;
     }
     if let Some(at) = gang.members.iter().position(|member| member.info.task_id == *task) {
         let member = gang.members.remove(at);
         allocation.gangs.forget(framework, task);
-        allocation.gangs.changed.extend(member.place.map(|place| place.agent));
-        allocation.gangs.changed.extend(member.gathers);
-        let message = "the task was killed while its gang waited";
+        allocation
+            .gangs
+            .changed
+            .extend(member.placement.map(|placement| placement.agent));
+        allocation.gangs.changed.extend(member.accumulating_on);
+        let message = "the task was killed while its gang was waiting";
         let status = scheduler_events::by_master(
             step.now,
             task,

@@ -1,4 +1,4 @@
-//! Launches a gang: every member that has a place, in one step.
+//! Launches all placed members of a gang in one step.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Launches the members of which the places are held, and tells the others.
+/// Launches the members whose resources are held, and drops the others.
 pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) {
     let Some(gang) = take(allocation, step, number) else {
         return;
@@ -24,11 +24,11 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     let mut surplus = Vec::new();
     for member in gang.members {
         let mut info = member.info;
-        match member.place.filter(|place| place.held) {
-            Some(place) => {
-                info.agent_id = allocation.agents[place.agent].id.clone();
-                info.resources = place.resources.to_wire();
-                launched.entry(place.agent).or_default().push(info);
+        match member.placement.filter(|placement| placement.held) {
+            Some(placement) => {
+                info.agent_id = allocation.agents[placement.agent].id.clone();
+                info.resources = placement.resources.to_wire();
+                launched.entry(placement.agent).or_default().push(info);
             }
             None => surplus.push(info),
         }
@@ -43,28 +43,28 @@ pub(super) fn launch(allocation: &mut Allocation, step: &mut Step<'_>, number: G
     for (agent, infos) in launched {
         Launcher::launch_members(allocation, step, (framework, agent, framework_role), infos);
     }
-    let message = format!("the gang {:?} was launched without it", gang.id);
-    tell(allocation, step, framework, &surplus, Reason::GangSurplus, &message);
+    let message = format!("gang {:?} was launched without this task", gang.id);
+    report_dropped(allocation, step, framework, &surplus, Reason::GangSurplus, &message);
     if gang.together {
         startup::watch(allocation, number, framework, ids);
     }
 }
 
-/// Takes a gang out: it holds nothing any more, and what it lent to nobody's use is free.
+/// Removes a waiting gang, releases its resources and rescinds its backfill offers.
 pub(super) fn take(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber) -> Option<Gang> {
     let gang = allocation.gangs.waiting.get(&number)?;
     let agents: Vec<AgentSlot> = gang.parked.keys().copied().collect();
     for agent in agents {
-        placement::let_go(allocation, number, agent);
+        placement::release(allocation, number, agent);
     }
     allocation.timers.cancel(Timer::Gang(number));
     let gang = allocation.gangs.remove(number);
-    backfill::rescind_of(allocation, step, number);
+    backfill::rescind_offers(allocation, step, number);
     gang
 }
 
-/// Tells of tasks that they will not be launched.
-pub(super) fn tell(
+/// Sends TASK_DROPPED for members that will not be launched.
+pub(super) fn report_dropped(
     allocation: &Allocation,
     step: &mut Step<'_>,
     framework: FrameworkSlot,

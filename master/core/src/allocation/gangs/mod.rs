@@ -1,21 +1,21 @@
-//! Gangs: tasks on one or many agents that are launched whole or not at all.
+//! Gang scheduling: tasks on one or many agents that are launched atomically.
 //!
 //! ```text
 //! ACCEPT with a gang --room for enough members--> (launched: all in one step)
 //! ACCEPT with a gang --room for fewer--> waiting --room for enough--> (launched)
-//! waiting --deadline; a member is killed; the framework goes away--> (ended: none is launched, each member is told)
+//! waiting --deadline; a member is killed; the framework leaves--> (ended: none is launched, each gets an update)
 //! ```
 //!
-//! *Launched* means that all members become tasks in one step, and that the driver gets the messages to all agents
-//! together. No member is launched in any other step. What comes after is the life of ordinary tasks, for example if an
-//! agent is lost before its message arrives. `together` then ends the rest.
+//! *Launched* means that all members become tasks in one step, and the driver gets the messages for all agents
+//! together. From then on they are ordinary tasks, which can fail, for example if an agent is lost before its message
+//! arrives. With `together`, such a failure kills the other members.
 //!
-//! While a gang waits, what has room for its members is *held* for it. It is free for nobody else, and counts for the
-//! gang's role. What becomes free anywhere goes to gangs first, to the oldest one before the others. So two gangs that
-//! each hold half cannot wait for each other. What is held is *lent* meanwhile to tasks that end in time: see [`backfill`].
+//! While a gang waits, the resources for its members are *held*: they are not offered, and they count towards the
+//! gang's role. Freed resources go to gangs first, oldest first, so two gangs cannot deadlock by holding half each.
+//! Meanwhile, held resources are lent to short tasks: see [`backfill`].
 //!
-//! None of this is in the registry, so a new leader knows no gangs. Frameworks hear by reconciliation that the members
-//! do not run, and send the gang again.
+//! Gangs are not in the registry, so a failover loses them. Reconciliation shows the framework that the members are not
+//! running, and it resubmits the gang.
 
 mod accumulate;
 mod backfill;
@@ -33,137 +33,142 @@ use std::collections::{BTreeMap, BTreeSet};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
-pub(crate) use backfill::{Loan, check_loan};
+pub(crate) use backfill::{BackfillLease, check_backfill_task};
 pub(crate) use cancel::{deadline, end_framework, leave_roles, withdraw};
 pub(crate) use placement::leave_agent;
-pub(crate) use schedule::{look_everywhere, review};
-pub(crate) use startup::{advanced, forget_framework};
+pub(crate) use schedule::{request_full_scan, review};
+pub(crate) use startup::{forget_framework, task_state_changed};
 pub(crate) use status::{holders, status};
-pub(crate) use submit::{Arrival, arrive};
+pub(crate) use submit::{GangSubmission, submit};
 
-use startup::Starting;
+use startup::StartingGang;
 
 use crate::allocation::Allocation;
 use crate::state::sequence_numbers::{GangNumber, ParkedNumber};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
 
-/// All gangs.
 #[derive(Debug, Default)]
 pub(crate) struct Gangs {
     made: u64,
-    /// Those that wait, the oldest first.
+    /// The waiting gangs, oldest first.
     pub(crate) waiting: BTreeMap<GangNumber, Gang>,
-    /// The members of those, by their frameworks.
+    /// The members of waiting gangs, by framework.
     members: BTreeMap<FrameworkSlot, BTreeMap<v1::TaskId, GangNumber>>,
-    /// Those that were launched and are to run together, until all members do.
-    starting: BTreeMap<GangNumber, Starting>,
-    /// Agents on which what is free may have changed.
+    /// Launched gangs with `together` whose members are not all running yet.
+    starting: BTreeMap<GangNumber, StartingGang>,
+    /// Agents whose free resources may have changed.
     changed: BTreeSet<AgentSlot>,
-    /// All agents are to be looked at.
-    everywhere: bool,
-    /// What changes meanwhile changes by the gangs themselves.
-    looking: bool,
-    /// Frameworks of which a gang held something in vain: until then their gangs hold nothing.
-    rests: BTreeMap<FrameworkSlot, Timestamp>,
+    /// True if the next pass must scan all agents.
+    full_scan: bool,
+    /// True while gangs are being placed, so that their own changes do not mark agents as changed.
+    placing: bool,
+    /// Frameworks whose gang held resources without launching. Their gangs hold nothing until this time.
+    cooldowns: BTreeMap<FrameworkSlot, Timestamp>,
 }
 
-/// A gang that waits.
+/// A waiting gang.
 #[derive(Debug)]
 pub(crate) struct Gang {
     pub(crate) id: String,
     pub(crate) framework: FrameworkSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
-    /// The most demanding first.
+    /// Sorted by size, largest first.
     pub(crate) members: Vec<Member>,
     pub(crate) minimum: usize,
     arrived: Timestamp,
     pub(crate) deadline: Timestamp,
     together: bool,
-    /// What is held for it.
+    /// The resources held for the gang, by agent.
     parked: BTreeMap<AgentSlot, ParkedNumber>,
-    /// It has held something.
+    /// True if the gang has ever held resources.
     has_held: bool,
-    /// The most members that it had places for.
+    /// The largest number of members that were placed at once.
     best: usize,
 }
 
-/// A task that is to be launched with others.
+/// One task of a gang.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) info: v1::TaskInfo,
-    shape: Shape,
-    /// Members of the same shape have the same number.
-    alike: usize,
-    pub(crate) place: Option<Place>,
-    /// Without a place it holds here what is free of what it needs.
-    gathers: Option<AgentSlot>,
+    shape: MemberShape,
+    /// Equal for members of the same shape.
+    shape_class: usize,
+    pub(crate) placement: Option<Placement>,
+    /// The agent on which an unplaced member accumulates resources.
+    accumulating_on: Option<AgentSlot>,
 }
 
-/// What a member needs.
+/// The requirements of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shape {
-    /// Here and nowhere else.
+pub(crate) struct MemberShape {
+    /// Restricts the member to one agent.
     pub(crate) agent: Option<AgentSlot>,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    /// So many more, whichever are free.
+    /// The number of additional ports, chosen from the free ones.
     pub(crate) ports: u64,
 }
 
-/// Where a member is to be launched.
+/// The agent and the resources chosen for a member.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Placement {
     pub(crate) agent: AgentSlot,
     resources: Resources,
-    /// All of it is held; else a part is lent.
+    /// False if some of the resources are lent to backfill.
     pub(crate) held: bool,
 }
 
 impl Gangs {
-    /// What is free on an agent has changed.
+    /// Records that an agent's free resources changed.
     pub(crate) fn touch(&mut self, agent: AgentSlot) {
-        if !self.looking && !self.waiting.is_empty() {
+        if !self.placing && !self.waiting.is_empty() {
             self.changed.insert(agent);
         }
     }
 
-    /// The gangs of a framework that wait.
+    /// Returns the waiting gangs of a framework.
     pub(crate) fn of(&self, framework: FrameworkSlot) -> Vec<GangNumber> {
         let own = self.waiting.iter().filter(|(_, gang)| gang.framework == framework);
         own.map(|(number, _)| *number).collect()
     }
 
-    /// The gang that a task waits in.
+    /// Returns the waiting gang that contains a task.
     pub(crate) fn with_member(&self, framework: FrameworkSlot, task: &v1::TaskId) -> Option<GangNumber> {
         self.members.get(&framework)?.get(task).copied()
     }
 
-    /// Says what is inconsistent.
+    /// Checks the internal invariants.
     ///
     /// # Errors
-    /// A sentence about the first thing that does not hold.
+    /// A description of the first violation.
     pub(crate) fn check(&self, allocation: &Allocation) -> Result<(), String> {
         let mut parked = 0;
         for gang in self.waiting.values() {
             if gang.placed().1 >= gang.minimum {
-                return Err(format!("the gang {} waits, but has room", gang.id));
+                return Err(format!(
+                    "gang {} is waiting although enough members are placed",
+                    gang.id
+                ));
             }
             parked += gang.parked.len();
             for (agent, number) in &gang.parked {
                 let Some(held) = allocation.parked.get(number).filter(|parked| parked.agent == *agent) else {
-                    return Err(format!("the gang {} holds what is free", gang.id));
+                    return Err(format!("gang {} refers to resources that are not parked", gang.id));
                 };
-                let places = gang.members.iter().filter_map(|member| member.place.as_ref());
-                let places = places.filter(|place| place.agent == *agent && place.held);
-                let used: Resources = places.map(|place| &place.resources).sum();
+                let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
+                let placements = placements.filter(|placement| placement.agent == *agent && placement.held);
+                let used: Resources = placements.map(|placement| &placement.resources).sum();
                 if !held.resources.contains(&used) || allocation.agents[*agent].connection().is_none() {
-                    return Err(format!("the gang {} has a place that is not held", gang.id));
+                    return Err(format!("gang {} has a placement whose resources are not held", gang.id));
                 }
             }
-            for place in gang.members.iter().filter_map(|member| member.place.as_ref()) {
-                if place.held && !gang.parked.contains_key(&place.agent) {
-                    return Err(format!("the gang {} has a place, and holds nothing there", gang.id));
+            for placement in gang.members.iter().filter_map(|member| member.placement.as_ref()) {
+                if placement.held && !gang.parked.contains_key(&placement.agent) {
+                    return Err(format!(
+                        "gang {} has a placement on an agent where it holds nothing",
+                        gang.id
+                    ));
                 }
             }
             let listed = self.members.get(&gang.framework);
@@ -172,12 +177,12 @@ impl Gangs {
                 .iter()
                 .any(|member| listed.is_none_or(|listed| !listed.contains_key(&member.info.task_id)))
             {
-                return Err(format!("a member of the gang {} is not listed", gang.id));
+                return Err(format!("a member of gang {} is missing from the index", gang.id));
             }
         }
         let for_gangs = allocation.parked.values().filter(|parked| parked.is_for_gang).count();
         if for_gangs != parked {
-            return Err("something is held for a gang that does not wait".to_owned());
+            return Err("resources are parked for a gang that is not waiting".to_owned());
         }
         Ok(())
     }
@@ -210,15 +215,17 @@ impl Gangs {
 }
 
 impl Gang {
-    /// How many members have a place, and how many of them one that is held.
+    /// Returns the number of placed members, and how many of those have all their resources held.
     pub(crate) fn placed(&self) -> (usize, usize) {
-        let places = self.members.iter().filter_map(|member| member.place.as_ref());
-        places.fold((0, 0), |(all, held), place| (all + 1, held + usize::from(place.held)))
+        let placements = self.members.iter().filter_map(|member| member.placement.as_ref());
+        placements.fold((0, 0), |(all, held), placement| {
+            (all + 1, held + usize::from(placement.held))
+        })
     }
 }
 
-impl Shape {
-    /// What a member of this shape would have of these resources; `None` where they are too few.
+impl MemberShape {
+    /// Selects a member's resources from `resources`, or returns `None` if they do not suffice.
     fn of(&self, resources: &Resources) -> Option<Resources> {
         if !resources.contains(&self.resources) {
             return None;

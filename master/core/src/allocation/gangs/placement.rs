@@ -1,25 +1,25 @@
-//! Finds places for the members of gangs, one agent at a time.
+//! Places gang members, one agent at a time.
 //!
-//! What gangs hold on an agent is free for a moment there and goes to them anew, the oldest first: each keeps the places that it has
-//! while there is room, and then finds some for members without one. So an older gang gets what a younger one holds.
-//! A place may be on what is lent: then it is not held until that is back.
+//! All gangs release their resources on the agent and then reacquire them, oldest first. Each gang keeps its placements
+//! while there is room, and then places more members. So an older gang takes resources from a younger one. A placement
+//! may use resources that are lent to backfill; it is not held until they return.
 
 use std::collections::BTreeSet;
 
 use proffer_proto::resources::Resources;
 
-use super::{Gang, GangNumber, Place, Shape, accumulate, backfill};
+use super::{Gang, GangNumber, MemberShape, Placement, accumulate, backfill};
 use crate::allocation::Allocation;
-use crate::allocation::held_resources::{self, Parked};
+use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 
-/// The agents on which gangs have places or hold something.
+/// Returns the agents on which a gang has placements or holds resources.
 pub(super) fn taken(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     let gangs = allocation.gangs.waiting.values();
     let of = |gang: &Gang| {
-        let places = gang.members.iter().filter_map(|member| member.place.as_ref());
-        let agents: Vec<AgentSlot> = places
-            .map(|place| place.agent)
+        let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
+        let agents: Vec<AgentSlot> = placements
+            .map(|placement| placement.agent)
             .chain(gang.parked.keys().copied())
             .collect();
         agents
@@ -27,8 +27,9 @@ pub(super) fn taken(allocation: &Allocation) -> BTreeSet<AgentSlot> {
     gangs.flat_map(of).collect()
 }
 
-/// Gives an agent to the gangs. Says whether one lost a place. `is_taken` where one may have a place there.
-pub(super) fn settle(
+/// Redistributes an agent among the gangs. Returns true if a gang lost a placement. `is_taken` must be true if a gang
+/// may have a placement there.
+pub(super) fn place_on_agent(
     allocation: &mut Allocation,
     agent: AgentSlot,
     is_taken: bool,
@@ -41,34 +42,34 @@ pub(super) fn settle(
     }
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in &numbers {
-        let_go(allocation, *number, agent);
+        release(allocation, *number, agent);
     }
     let mut lost = false;
     for number in numbers {
-        let rests = resting(allocation, number);
-        lost |= settle_gang(allocation, number, agent, &mut loans, !rests);
+        let in_cooldown = resting(allocation, number);
+        lost |= place_gang(allocation, number, agent, &mut loans, !in_cooldown);
     }
     lost
 }
 
-/// What of an agent is left for a gang.
-pub(super) struct Left {
+/// The resources of an agent that remain for one gang.
+pub(super) struct Remaining {
     pub(super) agent: AgentSlot,
-    /// What is free, as far as it is open to the gang.
+    /// The free resources that the gang may use.
     pub(super) room: Resources,
-    /// What is lent.
+    /// The resources lent to backfill.
     lent: Resources,
-    /// What the gang has of the first.
+    /// The free resources that the gang has taken so far.
     pub(super) held: Resources,
 }
 
-impl Left {
+impl Remaining {
     fn is_empty(&self) -> bool {
         self.room.is_empty() && self.lent.is_empty()
     }
 
-    /// A place for a member that needs so much: on what is free, where there is enough, or else partly on what is lent.
-    fn take(&mut self, wanted: Resources) -> Option<Place> {
+    /// Places a member on free resources if they suffice, and otherwise partly on lent ones.
+    fn take(&mut self, wanted: Resources) -> Option<Placement> {
         let held = self.room.contains(&wanted);
         let part = if held {
             wanted.clone()
@@ -78,43 +79,43 @@ impl Left {
         self.lent = self.lent.checked_sub(&wanted.checked_sub(&part)?)?;
         self.room = self.room.checked_sub(&part)?;
         self.held += &part;
-        Some(Place {
+        Some(Placement {
             agent: self.agent,
             resources: wanted,
             held,
         })
     }
 
-    /// A place for a member that has none.
-    fn find(&mut self, shape: &Shape) -> Option<Place> {
+    /// Finds a placement for an unplaced member.
+    fn find(&mut self, shape: &MemberShape) -> Option<Placement> {
         let wanted = shape.of(&self.room);
         let wanted = wanted.or_else(|| shape.of(&(self.room.clone() + &self.lent)))?;
         self.take(wanted)
     }
 }
 
-/// Gives a gang what it needs of what is free, and then of what is lent.
-pub(super) fn settle_gang(
+/// Places a gang on an agent, using free resources first and lent ones second.
+pub(super) fn place_gang(
     allocation: &mut Allocation,
     number: GangNumber,
     agent: AgentSlot,
     loans: &mut Resources,
     may_grow: bool,
 ) -> bool {
-    let_go(allocation, number, agent);
+    release(allocation, number, agent);
     let Some(gang) = allocation.gangs.waiting.get_mut(&number) else {
         return false;
     };
-    let mut places = gang.members.iter().filter_map(|member| member.place.as_ref());
+    let mut placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
     let free = allocation.allocator.free(agent).cloned().unwrap_or_default();
-    if free.is_empty() && loans.is_empty() && !places.any(|place| place.agent == agent) {
+    if free.is_empty() && loans.is_empty() && !placements.any(|placement| placement.agent == agent) {
         return false;
     }
-    // Nothing is placed where nothing may be offered, whatever is lent there.
+    // An agent that cannot be offered gets no placements, even on lent resources.
     let is_open = allocation.allocator.is_open(gang.framework_role, agent);
     let room = allocation.allocator.room(gang.framework_role, agent, &free);
     let is_cut = room != free.available_to(&allocation.base.framework_roles[gang.framework_role].role);
-    let mut left = Left {
+    let mut left = Remaining {
         agent,
         room,
         lent: if is_open {
@@ -126,43 +127,43 @@ pub(super) fn settle_gang(
     };
     let mut lost = false;
     for member in &mut gang.members {
-        if let Some(place) = member.place.take_if(|place| place.agent == agent) {
-            member.place = left.take(place.resources);
-            lost |= member.place.is_none();
+        if let Some(placement) = member.placement.take_if(|placement| placement.agent == agent) {
+            member.placement = left.take(placement.resources);
+            lost |= member.placement.is_none();
         }
     }
-    let mut in_vain = BTreeSet::new();
-    // Who gathers here comes first, and who has pieces elsewhere last.
+    let mut unplaceable = BTreeSet::new();
+    // Members that accumulate here come first, and those that accumulate elsewhere come last.
     let mut deserted = BTreeSet::new();
     for turn in 0..3 {
-        let is_due = |gathers: Option<AgentSlot>| match gathers {
+        let is_due = |accumulating_on: Option<AgentSlot>| match accumulating_on {
             Some(at) if at == agent => turn == 0,
             None => turn == 1,
             Some(_) => turn == 2,
         };
         let without = gang.members.iter_mut();
-        let without = without.filter(|member| member.place.is_none() && may_grow && is_due(member.gathers));
+        let without = without.filter(|member| member.placement.is_none() && may_grow && is_due(member.accumulating_on));
         for member in without.filter(|member| member.shape.agent.is_none_or(|at| at == agent)) {
             if left.is_empty() {
                 break;
             }
-            if !in_vain.contains(&member.alike) {
-                member.place = left.find(&member.shape);
-                if member.place.is_none() {
-                    in_vain.insert(member.alike);
+            if !unplaceable.contains(&member.shape_class) {
+                member.placement = left.find(&member.shape);
+                if member.placement.is_none() {
+                    unplaceable.insert(member.shape_class);
                 } else {
-                    deserted.extend(member.gathers.take().filter(|at| *at != agent));
+                    deserted.extend(member.accumulating_on.take().filter(|at| *at != agent));
                 }
             }
         }
     }
-    // Where quota keeps something from the gang, it is not what ends there that helps.
+    // If quota restricts the gang, waiting for tasks on this agent to finish does not help.
     let role = &allocation.base.framework_roles[gang.framework_role].role;
     let capacity = match is_open && !is_cut {
         true => allocation.base.agents[agent].total.available_to(role),
         false => Resources::new(),
     };
-    accumulate::gather(&mut gang.members, &mut left, &capacity, may_grow);
+    accumulate::accumulate(&mut gang.members, &mut left, &capacity, may_grow);
     gang.has_held |= !left.held.is_empty();
     gang.best = gang.best.max(gang.placed().0);
     let owner = (gang.framework, gang.framework_role);
@@ -170,7 +171,7 @@ pub(super) fn settle_gang(
         *loans = left.lent;
     }
     hold(allocation, number, agent, owner, left.held);
-    // What was gathered there is for others.
+    // Resources accumulated on the abandoned agents are now available to others.
     allocation.gangs.changed.extend(deserted);
     lost
 }
@@ -185,7 +186,7 @@ fn hold(
     if resources.is_empty() {
         return;
     }
-    let parked = Parked {
+    let parked = ParkedResources {
         agent,
         owner: Some(owner),
         resources,
@@ -194,47 +195,56 @@ fn hold(
         killed: BTreeSet::new(),
         is_for_gang: true,
     };
-    let parked = held_resources::park(allocation, parked);
+    let parked = parked_resources::park(allocation, parked);
     if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
         gang.parked.insert(agent, parked);
     }
 }
 
-/// What a gang holds on an agent is free; its places there stay.
-pub(super) fn let_go(allocation: &mut Allocation, number: GangNumber, agent: AgentSlot) {
+/// Releases the resources that a gang holds on an agent, but keeps its placements.
+pub(super) fn release(allocation: &mut Allocation, number: GangNumber, agent: AgentSlot) {
     let gang = allocation.gangs.waiting.get_mut(&number);
     if let Some(parked) = gang.and_then(|gang| gang.parked.remove(&agent)) {
-        held_resources::unpark(allocation, parked);
+        parked_resources::unpark(allocation, parked);
     }
 }
 
-/// All that a gang holds is free, and it has no places.
+/// Releases all resources and placements of a gang.
 pub(super) fn clear(allocation: &mut Allocation, number: GangNumber) {
     let Some(gang) = allocation.gangs.waiting.get_mut(&number) else {
         return;
     };
     for member in &mut gang.members {
-        (member.place, member.gathers) = (None, None);
+        (member.placement, member.accumulating_on) = (None, None);
     }
     let agents: Vec<AgentSlot> = gang.parked.keys().copied().collect();
     for agent in agents {
-        let_go(allocation, number, agent);
+        release(allocation, number, agent);
     }
 }
 
-/// An agent offers nothing any more: no gang has a place there.
+/// Removes all placements from an agent that is no longer offered.
 pub(crate) fn leave_agent(allocation: &mut Allocation, agent: AgentSlot) {
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
-        let_go(allocation, number, agent);
+        release(allocation, number, agent);
         if let Some(gang) = allocation.gangs.waiting.get_mut(&number) {
-            for member in gang.members.iter_mut().filter(|member| member.gathers == Some(agent)) {
-                member.gathers = None;
+            for member in gang
+                .members
+                .iter_mut()
+                .filter(|member| member.accumulating_on == Some(agent))
+            {
+                member.accumulating_on = None;
             }
             let here = gang.members.iter_mut();
-            for member in here.filter(|member| member.place.as_ref().is_some_and(|place| place.agent == agent)) {
-                member.place = None;
-                allocation.gangs.everywhere = true;
+            for member in here.filter(|member| {
+                member
+                    .placement
+                    .as_ref()
+                    .is_some_and(|placement| placement.agent == agent)
+            }) {
+                member.placement = None;
+                allocation.gangs.full_scan = true;
             }
         }
     }

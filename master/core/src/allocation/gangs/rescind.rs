@@ -1,4 +1,4 @@
-//! Takes offers back that nobody answers where a gang has no other place.
+//! Rescinds unanswered offers that block a gang.
 
 use std::collections::BTreeSet;
 
@@ -10,19 +10,19 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// Rescinds offers that would give a place to a member that has none.
+/// Rescinds offers whose resources would fit an unplaced member.
 pub(super) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>) {
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
         let gang = &allocation.gangs.waiting[&number];
         let missing = gang.minimum.saturating_sub(gang.placed().0);
-        if missing > 0 && !schedule::rests(allocation, number, step.now) {
+        if missing > 0 && !schedule::in_cooldown(allocation, number, step.now) {
             rescind_for(allocation, step, number, missing);
         }
     }
 }
 
-/// Does so for a gang that needs so many more places, on as many agents at most.
+/// Rescinds offers for one gang, on at most `missing` agents.
 fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNumber, mut missing: usize) {
     for agent in allocation.agents.keys() {
         if missing == 0 {
@@ -38,7 +38,7 @@ fn rescind_for(allocation: &mut Allocation, step: &mut Step<'_>, number: GangNum
     }
 }
 
-/// The offers on an agent that were made a while ago; what is lent is called back in another way.
+/// Returns the agent's offers that have been outstanding for a while. Backfill offers are preempted separately.
 fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec<OfferNumber> {
     let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
@@ -48,32 +48,35 @@ fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec
     offers.filter(is_old).copied().collect()
 }
 
-/// Whether a member without a place would have one if these offers were free.
+/// Returns true if rescinding these offers would make room for an unplaced member.
 fn would_fit(allocation: &Allocation, number: GangNumber, agent: AgentSlot, offers: &[OfferNumber]) -> bool {
     let gang = &allocation.gangs.waiting[&number];
     if !allocation.allocator.is_open(gang.framework_role, agent) {
         return false;
     }
     let offered: Resources = offers.iter().map(|number| &allocation.offers[number].resources).sum();
-    let free =
-        allocation.allocator.free(agent).cloned().unwrap_or_default() + &offered + &gathered(allocation, number, agent);
+    let free = allocation.allocator.free(agent).cloned().unwrap_or_default()
+        + &offered
+        + &accumulated(allocation, number, agent);
     let open = free.available_to(&allocation.framework_roles[gang.framework_role].role);
     let mut seen = BTreeSet::new();
-    let mut without = gang.members.iter().filter(|member| member.place.is_none());
+    let mut without = gang.members.iter().filter(|member| member.placement.is_none());
     without.any(|member| {
-        member.shape.agent.is_none_or(|at| at == agent) && seen.insert(member.alike) && member.shape.of(&open).is_some()
+        member.shape.agent.is_none_or(|at| at == agent)
+            && seen.insert(member.shape_class)
+            && member.shape.of(&open).is_some()
     })
 }
 
-/// What a gang holds on an agent for members without a place.
-fn gathered(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Resources {
+/// Returns the resources that a gang has accumulated on an agent for unplaced members.
+fn accumulated(allocation: &Allocation, number: GangNumber, agent: AgentSlot) -> Resources {
     let gang = &allocation.gangs.waiting[&number];
     let parked = gang.parked.get(&agent).and_then(|parked| allocation.parked.get(parked));
     let held = parked.map(|parked| parked.resources.clone()).unwrap_or_default();
-    let places = gang.members.iter().filter_map(|member| member.place.as_ref());
-    let placed: Resources = places
-        .filter(|place| place.agent == agent && place.held)
-        .map(|place| &place.resources)
+    let placements = gang.members.iter().filter_map(|member| member.placement.as_ref());
+    let placed: Resources = placements
+        .filter(|placement| placement.agent == agent && placement.held)
+        .map(|placement| &placement.resources)
         .sum();
     held.without(&placed)
 }

@@ -1,4 +1,4 @@
-//! What gangs do at the end of each step, before anything is offered: take what became free, and be launched.
+//! The gang scheduling pass. It runs at the end of every step, before offers are made.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// How often all agents are looked at while a gang waits: limits, constraints and refusals change without anything becoming free.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A gang that lost a place looks for another so often in one step.
+/// The interval of full scans while a gang waits. Limits, constraints and filters can change without freeing resources.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of placement rounds per step, for gangs that lose placements.
 const ROUNDS_MAX: usize = 4;
 
-/// Takes what became free for the gangs, launches those that have enough, and lends what the others hold.
+/// Gives freed resources to the gangs, launches those that are ready, and backfills the rest.
 pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     if allocation.gangs.waiting.is_empty() {
         allocation.gangs.changed.clear();
-        allocation.gangs.everywhere = false;
-        allocation.timers.cancel(Timer::GangLook);
+        allocation.gangs.full_scan = false;
+        allocation.timers.cancel(Timer::GangScan);
         return;
     }
     let mut seen = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
-        let everywhere = std::mem::take(&mut allocation.gangs.everywhere);
+        let full_scan = std::mem::take(&mut allocation.gangs.full_scan);
         let changed = std::mem::take(&mut allocation.gangs.changed);
-        let agents: Vec<AgentSlot> = if everywhere {
+        let agents: Vec<AgentSlot> = if full_scan {
             allocation.agents.keys()
         } else {
             changed.into_iter().collect()
@@ -36,60 +36,62 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
             break;
         }
         seen.extend(agents.iter().copied());
-        look(allocation, step, &agents, everywhere);
+        scan(allocation, step, &agents, full_scan);
         launch_ready(allocation, step);
-        if everywhere {
+        if full_scan {
             rescind::rescind(allocation, step);
         }
     }
     backfill::lend(allocation, step, &seen);
-    if allocation.timers.at(Timer::GangLook).is_none() && !allocation.gangs.waiting.is_empty() {
-        allocation.timers.set(Timer::GangLook, step.now.plus(LOOK_INTERVAL));
+    if allocation.timers.at(Timer::GangScan).is_none() && !allocation.gangs.waiting.is_empty() {
+        allocation
+            .timers
+            .set(Timer::GangScan, step.now.plus(FULL_SCAN_INTERVAL));
     }
 }
 
-/// All agents are to be looked at in this step.
-pub(crate) fn look_everywhere(allocation: &mut Allocation) {
-    allocation.gangs.everywhere = true;
+/// Makes this step's pass scan all agents.
+pub(crate) fn request_full_scan(allocation: &mut Allocation) {
+    allocation.gangs.full_scan = true;
 }
 
-fn look(allocation: &mut Allocation, step: &Step<'_>, agents: &[AgentSlot], everywhere: bool) {
+fn scan(allocation: &mut Allocation, step: &Step<'_>, agents: &[AgentSlot], full_scan: bool) {
     let now = step.now;
-    allocation.gangs.looking = true;
+    allocation.gangs.placing = true;
     let mut lost = false;
     let taken = placement::taken(allocation);
     for agent in agents {
         if allocation.agents.get(*agent).is_some() {
-            lost |= placement::settle(allocation, *agent, taken.contains(agent), |allocation, number| {
-                rests(allocation, number, now)
+            lost |= placement::place_on_agent(allocation, *agent, taken.contains(agent), |allocation, number| {
+                in_cooldown(allocation, number, now)
             });
         }
     }
-    if everywhere {
+    if full_scan {
         let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
         for number in numbers {
-            if rests(allocation, number, now) {
+            if in_cooldown(allocation, number, now) {
                 try_whole(allocation, number, agents);
             }
         }
     }
-    allocation.gangs.looking = false;
-    allocation.gangs.everywhere |= lost;
+    allocation.gangs.placing = false;
+    allocation.gangs.full_scan |= lost;
 }
 
-/// Whether a gang holds nothing for the time being.
-pub(super) fn rests(allocation: &Allocation, number: GangNumber, now: Timestamp) -> bool {
+/// Returns true if the gang may not hold resources at present.
+pub(super) fn in_cooldown(allocation: &Allocation, number: GangNumber, now: Timestamp) -> bool {
     let gang = allocation.gangs.waiting.get(&number);
-    let until = gang.and_then(|gang| allocation.gangs.rests.get(&gang.framework));
+    let until = gang.and_then(|gang| allocation.gangs.cooldowns.get(&gang.framework));
     until.is_some_and(|until| *until > now)
 }
 
-/// Places a gang on what nobody holds; only if that is enough it keeps it.
+/// Tries to place the whole gang on free resources. Releases everything if that fails.
 pub(super) fn try_whole(allocation: &mut Allocation, number: GangNumber, agents: &[AgentSlot]) -> bool {
-    let looked = std::mem::replace(&mut allocation.gangs.looking, true);
+    let looked = std::mem::replace(&mut allocation.gangs.placing, true);
     let has_held = allocation.gangs.waiting.get(&number).is_some_and(|gang| gang.has_held);
     for agent in agents {
-        placement::settle_gang(allocation, number, *agent, &mut Default::default(), true);
+        placement::place_gang(allocation, number, *agent, &mut Default::default(), true);
     }
     let enough = is_ready(allocation, number);
     if !enough {
@@ -98,7 +100,7 @@ pub(super) fn try_whole(allocation: &mut Allocation, number: GangNumber, agents:
             gang.has_held = has_held;
         }
     }
-    allocation.gangs.looking = looked;
+    allocation.gangs.placing = looked;
     enough
 }
 
@@ -107,14 +109,14 @@ fn is_ready(allocation: &Allocation, number: GangNumber) -> bool {
     gang.is_some_and(|gang| gang.placed().1 >= gang.minimum)
 }
 
-/// Launches every gang that holds enough. One that would have enough with what is lent takes that back.
+/// Launches every gang that is ready. A gang that lacks only lent resources preempts them.
 fn launch_ready(allocation: &mut Allocation, step: &mut Step<'_>) {
     let numbers: Vec<GangNumber> = allocation.gangs.waiting.keys().copied().collect();
     for number in numbers {
         if is_ready(allocation, number) {
             launch::launch(allocation, step, number);
         } else {
-            backfill::call_back(allocation, step, number);
+            backfill::preempt(allocation, step, number);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Gangs that are to run together: until all members that were launched are running, the end of one ends the others.
+//! Startup of gangs with `together`: if a member terminates before all are running, the others are killed.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use crate::state::send;
 use crate::state::slots::{FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// A gang that was launched, and does not run as a whole yet.
+/// A launched gang whose members are not all running yet.
 #[derive(Debug)]
-pub(super) struct Starting {
+pub(super) struct StartingGang {
     framework: FrameworkSlot,
     members: Vec<v1::TaskId>,
-    /// Those that are not running yet.
+    /// The members that are not running yet.
     missing: BTreeSet<v1::TaskId>,
 }
 
-/// From now on the gang is looked after.
+/// Starts tracking a launched gang.
 pub(super) fn watch(
     allocation: &mut Allocation,
     number: GangNumber,
@@ -31,7 +31,7 @@ pub(super) fn watch(
             allocation.tasks[task].gang = Some(number);
         }
     }
-    let starting = Starting {
+    let starting = StartingGang {
         framework,
         missing: members.iter().cloned().collect(),
         members,
@@ -39,8 +39,8 @@ pub(super) fn watch(
     allocation.gangs.starting.insert(number, starting);
 }
 
-/// A task has come to another state, which the framework hears before this.
-pub(crate) fn advanced(allocation: &mut Allocation, step: &mut Step<'_>, slot: TaskSlot) {
+/// Handles a task's state change. Call it after the update was sent to the framework.
+pub(crate) fn task_state_changed(allocation: &mut Allocation, step: &mut Step<'_>, slot: TaskSlot) {
     let task = &allocation.base.tasks[slot];
     let Some(number) = task.gang else { return };
     let Some(starting) = allocation.gangs.starting.get_mut(&number) else {
@@ -62,25 +62,25 @@ pub(crate) fn advanced(allocation: &mut Allocation, step: &mut Step<'_>, slot: T
     };
     for id in &starting.members {
         let other = allocation.frameworks[starting.framework].tasks.get(id);
-        if let Some(other) = other.filter(|other| *other != slot && is_left(allocation, *other)) {
+        if let Some(other) = other.filter(|other| *other != slot && needs_kill(allocation, *other)) {
             send::kill(allocation, step, other, None);
         }
     }
 }
 
-/// Whether a task has not ended, and does not end now with its agent, whose stream is closed already.
-fn is_left(allocation: &Allocation, slot: TaskSlot) -> bool {
+/// Returns true if the task is not terminal, and is not about to be lost with an agent whose stream has closed.
+fn needs_kill(allocation: &Allocation, slot: TaskSlot) -> bool {
     let task = &allocation.tasks[slot];
     let connection = allocation.agents[task.agent].connection();
     let is_going = connection.is_some_and(|connection| !allocation.connections.contains_key(&connection));
     !task.state().is_terminal() && !is_going
 }
 
-/// A framework is removed, and all its tasks are ended anyway.
+/// Drops the state of a removed framework, whose tasks are killed anyway.
 pub(crate) fn forget_framework(allocation: &mut Allocation, framework: FrameworkSlot) {
     allocation
         .gangs
         .starting
         .retain(|_, starting| starting.framework != framework);
-    allocation.gangs.rests.remove(&framework);
+    allocation.gangs.cooldowns.remove(&framework);
 }

@@ -1,4 +1,4 @@
-//! What is told of gangs that wait: to their frameworks, and to who asks why it is not offered more.
+//! The status of waiting gangs, for reconciliation and EXPLAIN.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::task_status::Reason;
@@ -9,7 +9,7 @@ use crate::state::scheduler_events;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// What a framework hears that asks for a member of a gang that waits.
+/// Returns the reconciliation status of a member of a waiting gang.
 pub(crate) fn status(
     allocation: &Allocation,
     step: &Step<'_>,
@@ -19,7 +19,7 @@ pub(crate) fn status(
     let number = allocation.gangs.with_member(framework, task)?;
     let gang = &allocation.gangs.waiting[&number];
     let message = format!(
-        "the task waits in the gang {:?}: there is room for {} of its {} members, and it needs {}",
+        "the task is waiting in gang {:?}: {} of its {} members are placed, and it needs {}",
         gang.id,
         gang.placed().0,
         gang.members.len(),
@@ -35,7 +35,7 @@ pub(crate) fn status(
     ))
 }
 
-/// What is held on an agent for gangs, and whose they are.
+/// Returns the resources held for gangs on an agent, with their framework roles.
 pub(crate) fn holders(allocation: &Allocation, agent: AgentSlot) -> Vec<(FrameworkRoleSlot, Resources)> {
     let gangs = allocation.gangs.waiting.values();
     let held = gangs.filter_map(|gang| Some((gang.framework_role, allocation.parked.get(gang.parked.get(&agent)?)?)));

@@ -1,11 +1,11 @@
-//! A new gang: launched at once where there is room, or else it waits.
+//! Gang submission: a new gang launches immediately if it fits, and waits otherwise.
 
 use std::time::Duration;
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1;
 
-use super::{Gang, Member, Shape, cancel, launch, schedule};
+use super::{Gang, Member, MemberShape, cancel, launch, schedule};
 use crate::allocation::offers::{self, Offer};
 use crate::allocation::{Allocation, offer_hoarding};
 use crate::state::sequence_numbers::{GangNumber, OfferNumber};
@@ -13,30 +13,30 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 
-/// A gang that an ACCEPT asks for, checked.
+/// A validated gang from an ACCEPT call.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct GangSubmission {
     pub(crate) id: String,
     pub(crate) framework: FrameworkSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
-    /// Those that are open. What became of the others does not matter: the gang takes what is free.
+    /// The offers that are still outstanding. Invalid ones are ignored, because a gang can use any free resources.
     pub(crate) offers: Vec<OfferNumber>,
-    pub(crate) members: Vec<(v1::TaskInfo, Shape)>,
+    pub(crate) members: Vec<(v1::TaskInfo, MemberShape)>,
     pub(crate) minimum: usize,
     pub(crate) max_wait: Duration,
     pub(crate) together: bool,
-    /// For how long what is left of the offers is refused.
+    /// The filter duration for the unused part of the offers.
     pub(crate) refusal: Duration,
 }
 
-/// Takes a gang in.
-pub(crate) fn arrive(allocation: &mut Allocation, step: &mut Step<'_>, arrival: Arrival) {
-    let Arrival {
+/// Launches or enqueues a gang.
+pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submission: GangSubmission) {
+    let GangSubmission {
         offers,
         max_wait,
         refusal,
         ..
-    } = arrival;
+    } = submission;
     let taken: Vec<Offer> = offers
         .iter()
         .filter_map(|number| offers::take(allocation, *number))
@@ -45,21 +45,22 @@ pub(crate) fn arrive(allocation: &mut Allocation, step: &mut Step<'_>, arrival: 
         offers::give_back(allocation, offer);
         offer_hoarding::answered(allocation, step, *number, offer);
     }
-    let members = sorted(allocation, arrival.members);
+    let members = sorted(allocation, submission.members);
     let number = allocation.gangs.insert(Gang {
-        id: arrival.id,
-        framework: arrival.framework,
-        framework_role: arrival.framework_role,
+        id: submission.id,
+        framework: submission.framework,
+        framework_role: submission.framework_role,
         members,
-        minimum: arrival.minimum,
+        minimum: submission.minimum,
         arrived: step.now,
         deadline: step.now.plus(max_wait),
-        together: arrival.together,
+        together: submission.together,
         parked: Default::default(),
         has_held: false,
         best: 0,
     });
-    // What was offered to it first, then whatever nobody wanted: as an ACCEPT of offers nobody comes before it there.
+    // Try the offered agents first, then all others. As with any ACCEPT, no other framework has priority for these
+    // resources.
     let mut agents: Vec<AgentSlot> = taken.iter().map(|offer| offer.agent).collect();
     agents.dedup();
     let others: Vec<AgentSlot> = allocation
@@ -77,7 +78,7 @@ pub(crate) fn arrive(allocation: &mut Allocation, step: &mut Step<'_>, arrival: 
         cancel::give_up(allocation, step, number);
     } else {
         allocation.timers.set(Timer::Gang(number), step.now.plus(max_wait));
-        schedule::look_everywhere(allocation);
+        schedule::request_full_scan(allocation);
     }
     let refusal = if is_launched {
         refusal
@@ -87,38 +88,40 @@ pub(crate) fn arrive(allocation: &mut Allocation, step: &mut Step<'_>, arrival: 
     refuse_rest(allocation, step, taken, used, refusal);
 }
 
-/// The members, those first that need the most, or a certain agent: they choose first.
-fn sorted(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, Shape)>) -> Vec<Member> {
+/// Sorts the members in placement order: those bound to an agent first, then by descending size.
+fn sorted(allocation: &Allocation, mut list: Vec<(v1::TaskInfo, MemberShape)>) -> Vec<Member> {
     list.sort_by_key(|(_, shape)| {
         let share = allocation.allocator.share(&shape.resources);
         (shape.agent.is_none(), u64::MAX - share, u64::MAX - shape.ports)
     });
     let mut members: Vec<Member> = Vec::with_capacity(list.len());
     for (info, shape) in list {
-        let alike = match members.last() {
-            Some(last) => last.alike + usize::from(last.shape != shape),
+        let shape_class = match members.last() {
+            Some(last) => last.shape_class + usize::from(last.shape != shape),
             None => 0,
         };
         members.push(Member {
             info,
             shape,
-            alike,
-            place: None,
-            gathers: None,
+            shape_class,
+            placement: None,
+            accumulating_on: None,
         });
     }
     members
 }
 
-/// What a gang has places for.
+/// Returns the resources of a gang's placements.
 fn used(allocation: &Allocation, number: GangNumber) -> Vec<(AgentSlot, Resources)> {
     let gang = allocation.gangs.waiting.get(&number);
     let members = gang.into_iter().flat_map(|gang| &gang.members);
-    let places = members.filter_map(|member| member.place.as_ref());
-    places.map(|place| (place.agent, place.resources.clone())).collect()
+    let placements = members.filter_map(|member| member.placement.as_ref());
+    placements
+        .map(|placement| (placement.agent, placement.resources.clone()))
+        .collect()
 }
 
-/// What is left of the offers is declined.
+/// Adds offer filters for the unused part of the offers.
 fn refuse_rest(
     allocation: &mut Allocation,
     step: &Step<'_>,

@@ -122,7 +122,7 @@ fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
         limits: quota.limits.iter().map(limit).collect(),
     };
     allocation.allocator.set_quota(&quota.role, Some(told));
-    gangs::look_everywhere(allocation);
+    gangs::request_full_scan(allocation);
 }
 
 /// It is known what runs on an agent, or something else is reserved there: a role may have more than its limit without having been

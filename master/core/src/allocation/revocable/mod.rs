@@ -53,7 +53,7 @@ pub(crate) struct Revocable {
     /// Agents at which something changed.
     dirty: BTreeSet<AgentSlot>,
     /// Something changed that may be about any agent.
-    stirred: bool,
+    demand_changed: bool,
     /// All agents were last looked at then.
     looked: Timestamp,
     /// Where the last look at agents that may lend has ended.
@@ -93,7 +93,7 @@ pub(crate) fn tell_lent(allocation: &mut Allocation, agent: AgentSlot) {
 
 /// The time for another look.
 pub(crate) fn look(allocation: &mut Allocation) {
-    allocation.revocable.stirred = true;
+    allocation.revocable.demand_changed = true;
 }
 
 /// Ends recalls that are done and frees what stands behind nothing any more, before anything is offered.
@@ -115,20 +115,20 @@ pub(super) struct Look {
 }
 
 /// Begins a look, where something is lent or somebody would borrow.
-pub(super) fn begin(allocation: &mut Allocation, step: &Step<'_>, stirred: bool) -> Option<Look> {
+pub(super) fn begin(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> Option<Look> {
     let lends = !allocation.revocable.lending.is_empty();
     let watching = lends || allocation.allocator.has_borrowers();
     let state = &mut allocation.revocable;
-    state.stirred |= stirred || (watching && !state.watching);
+    state.demand_changed |= demand_changed || (watching && !state.watching);
     state.watching = watching;
     if !watching {
         allocation.timers.cancel(Timer::Revocable);
         return None;
     }
-    let all = state.stirred && step.now >= state.looked.plus(LOOK_PAUSE);
+    let all = state.demand_changed && step.now >= state.looked.plus(LOOK_PAUSE);
     let mut agents = std::mem::take(&mut state.dirty);
     if all {
-        state.stirred = false;
+        state.demand_changed = false;
         state.looked = step.now;
         agents.extend(&state.lending);
     }
@@ -154,7 +154,9 @@ pub(super) fn lend(allocation: &mut Allocation, step: &Step<'_>, look: &Look, ma
 /// The look is over; sets when the next one is.
 pub(super) fn end(allocation: &mut Allocation, step: &Step<'_>) {
     let state = &allocation.revocable;
-    let next = state.looked.plus(if state.stirred { LOOK_PAUSE } else { LOOK_EVERY });
+    let next = state
+        .looked
+        .plus(if state.demand_changed { LOOK_PAUSE } else { LOOK_EVERY });
     allocation.timers.set(Timer::Revocable, next.max(step.now));
 }
 

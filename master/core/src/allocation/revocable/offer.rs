@@ -58,7 +58,7 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
     let next: Vec<AgentSlot> = slots.take(AGENTS_IN_LOOK).collect();
     if next.len() == AGENTS_IN_LOOK {
         allocation.revocable.cursor = next.last().copied();
-        allocation.revocable.stirred = true;
+        allocation.revocable.demand_changed = true;
     }
     next
 }

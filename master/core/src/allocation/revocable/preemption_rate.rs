@@ -40,7 +40,7 @@ impl Default for Pace {
 
 /// Whether more may be recalled for the claim now. Who has offers that it has not answered has not used up what there is.
 pub(super) fn may_recall(allocation: &Allocation, now: Timestamp, framework_role: FrameworkRoleSlot) -> bool {
-    let offers = &allocation.bidders[allocation.framework_roles[framework_role].framework].offers;
+    let offers = &allocation.framework_allocations[allocation.framework_roles[framework_role].framework].offers;
     let firm = |offer: &Offer| {
         offer.framework_role == framework_role && offer.resources.iter().any(|entry| !entry.key().is_revocable())
     };

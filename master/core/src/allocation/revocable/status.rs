@@ -95,7 +95,7 @@ fn recall_of(allocation: &Allocation, recall: &Recall) -> get_loans::Recall {
     let wants = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
         let state = &allocation.framework_roles[*framework_role];
         let framework = &allocation.frameworks[state.framework];
-        get_loans::Wanted {
+        get_loans::RequestedShape {
             framework_id: framework.id.clone(),
             framework_name: framework.info.name.clone(),
             role: state.role.clone(),

@@ -9,7 +9,7 @@ use proffer_proto::v1::{self, value};
 use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
-use crate::allocation::gangs::{self, Arrival, Shape};
+use crate::allocation::gangs::{self, GangSubmission, MemberShape};
 use crate::allocation::offers::{self, Found};
 use crate::calls::{LeaderState, authorization, decline};
 use crate::state::effect::Answer;
@@ -36,7 +36,7 @@ pub(super) fn accept(
     match check(leader, step, framework, call, gang) {
         Ok(arrival) => {
             step.effects.answer(request, Answer::Accepted);
-            gangs::arrive(leader, step, arrival);
+            gangs::submit(leader, step, arrival);
         }
         Err(rejection) => {
             offers::give_all_back(leader, redeemed);
@@ -52,7 +52,7 @@ fn check(
     framework: FrameworkSlot,
     accept: &Accept,
     gang: &accept::Gang,
-) -> Result<Arrival, Rejection> {
+) -> Result<GangSubmission, Rejection> {
     let refusal = decline::refusal(accept.filters.as_ref())?;
     if !accept.operations.is_empty() {
         let accepted = "either `operations` or `gang`";
@@ -65,7 +65,7 @@ fn check(
     let minimum = minimum(gang).map_err(within)?;
     let max_wait = max_wait(step, gang).map_err(within)?;
     let members = members(leader, step, framework, framework_role, gang).map_err(within)?;
-    Ok(Arrival {
+    Ok(GangSubmission {
         id: gang.id.clone(),
         framework,
         framework_role,
@@ -202,7 +202,7 @@ fn members(
     framework: FrameworkSlot,
     framework_role: FrameworkRoleSlot,
     gang: &accept::Gang,
-) -> Result<Vec<(v1::TaskInfo, Shape)>, Rejection> {
+) -> Result<Vec<(v1::TaskInfo, MemberShape)>, Rejection> {
     let mut seen = BTreeMap::new();
     let mut list = Vec::new();
     for (index, info) in gang.members.iter().enumerate() {
@@ -230,7 +230,7 @@ fn shape(
     framework: FrameworkSlot,
     framework_role: FrameworkRoleSlot,
     info: &mut v1::TaskInfo,
-) -> Result<Shape, Rejection> {
+) -> Result<MemberShape, Rejection> {
     let ports = take_ports(info)?;
     let agent = match info.agent_id.value.as_str() {
         "" => None,
@@ -246,7 +246,7 @@ fn shape(
             }
         },
     };
-    Ok(Shape {
+    Ok(MemberShape {
         agent,
         resources: check_member(leader, framework, &leader.framework_roles[framework_role].role, info)?,
         ports,

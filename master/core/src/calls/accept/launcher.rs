@@ -137,7 +137,7 @@ impl Launcher {
         let metadata = size_limits::task(info)?;
         check_new(leader, self.framework, info)?;
         if let Some((loan, now)) = self.loan {
-            gangs::check_loan(loan, now, info)?;
+            gangs::check_backfill_task(loan, now, info)?;
         }
         validate::what_runs(info)?;
         let resources = validate::task(info, &self.target(leader))?;

@@ -23,7 +23,7 @@ use proffer_proto::{Rejection, registry as wire};
 pub(crate) use convert::{is_conversion, mounted};
 pub(crate) use operator::order;
 
-use crate::allocation::held_resources::{self, Parked};
+use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::calls::pending_calls::{Pending, propose};
 use crate::calls::{LeaderState, accept};
 use crate::cluster::deferred::{Continuation, Deferred};
@@ -143,7 +143,7 @@ pub(crate) fn begin(
 
 fn park(leader: &mut LeaderState, acceptance: &Acceptance, operations: Vec<v1::OperationId>) -> ParkedNumber {
     let launcher = &acceptance.launcher;
-    let parked = Parked {
+    let parked = ParkedResources {
         agent: launcher.agent,
         owner: Some((launcher.framework, launcher.framework_role)),
         resources: launcher.left.clone(),
@@ -152,7 +152,7 @@ fn park(leader: &mut LeaderState, acceptance: &Acceptance, operations: Vec<v1::O
         killed: BTreeSet::new(),
         is_for_gang: false,
     };
-    held_resources::park(leader, parked)
+    parked_resources::park(leader, parked)
 }
 
 /// What the next operation does, and what it leaves of the offers.
@@ -247,7 +247,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
             }
         }
         Converting::Operator { parked, request } => {
-            held_resources::unpark(leader, parked);
+            parked_resources::unpark(leader, parked);
             resource_layout::take(leader, step, slot);
             resource_layout::send(leader, step, slot);
             operator::done(step, request);
@@ -285,7 +285,7 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, slot: Agent
             }
         }
         Converting::Operator { parked, .. } => {
-            held_resources::unpark(leader, parked);
+            parked_resources::unpark(leader, parked);
         }
     }
 }

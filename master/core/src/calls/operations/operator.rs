@@ -13,7 +13,7 @@ use proffer_proto::{Rejection, v1};
 
 use super::convert::{self, By};
 use super::{Converting, able, volumes};
-use crate::allocation::held_resources::{self, Parked};
+use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::{Pending, propose};
@@ -138,7 +138,7 @@ impl ResourceOrder {
             let problem = "is about what the books of the agent do not hold";
             Rejection::new(self.field, problem, "resources of the agent")
         })?;
-        let parked = Parked {
+        let parked = ParkedResources {
             agent: slot,
             owner: None,
             resources: conversion.consumed,
@@ -148,7 +148,7 @@ impl ResourceOrder {
             is_for_gang: false,
         };
         let converting = Converting::Operator {
-            parked: held_resources::park(leader, parked),
+            parked: parked_resources::park(leader, parked),
             request: self.request,
         };
         let change = resource_layout::change(leader, slot, layout);

@@ -116,7 +116,7 @@ pub(crate) fn list<'a>(
         for executor in executors::of(allocation, &framework.id) {
             roles.entry(&executor.role).or_default().resources += &executor.resources;
         }
-        for offer in allocation.bidders[slot]
+        for offer in allocation.framework_allocations[slot]
             .offers
             .iter()
             .map(|number| &allocation.offers[number])

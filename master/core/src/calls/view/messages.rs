@@ -123,7 +123,7 @@ fn amounts(role: &str, cpus: f64, mem_bytes: u64, disk_bytes: u64) -> [Resource;
 fn framework_holding(allocation: &Allocation, slot: FrameworkSlot, held: Resources) -> get_frameworks::Framework {
     let framework = &allocation.frameworks[slot];
     let sums = Sums::of_framework(allocation, slot, framework, held);
-    let bidder = &allocation.bidders[slot];
+    let bidder = &allocation.framework_allocations[slot];
     let connected = framework.stream().is_some();
     get_frameworks::Framework {
         framework_info: framework.info.clone(),

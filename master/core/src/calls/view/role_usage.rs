@@ -50,7 +50,7 @@ impl Sums {
         framework: &Framework,
         held: Resources,
     ) -> Self {
-        let offers = allocation.bidders[slot]
+        let offers = allocation.framework_allocations[slot]
             .offers
             .iter()
             .map(|offer| &allocation.offers[offer]);

@@ -260,7 +260,7 @@ impl<'a> Framework<'a> {
 
     /// Whether it is offered less than its share: it held offers that others waited for, or reads its events too slowly.
     pub fn is_held_back(self) -> bool {
-        let trust = &self.view.allocation.bidders[self.slot].trust;
+        let trust = &self.view.allocation.framework_allocations[self.slot].trust;
         self.framework.is_behind || trust.last_until().is_some()
     }
 
@@ -294,7 +294,7 @@ impl<'a> Framework<'a> {
 
     /// Its offers that are not answered.
     pub fn offers(self) -> impl Iterator<Item = Offer<'a>> {
-        let numbers = self.view.allocation.bidders[self.slot].offers.iter();
+        let numbers = self.view.allocation.framework_allocations[self.slot].offers.iter();
         numbers.filter_map(move |number| self.view.offer_at(*number))
     }
 

@@ -6,7 +6,7 @@ use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
 
 use super::{Deferred, subscription};
-use crate::allocation::{self, framework_roles, gangs, held_resources, offers};
+use crate::allocation::{self, framework_roles, gangs, offers, parked_resources};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
 use crate::cluster::{Cluster, executors, tasks};
 use crate::state::change_tracking::Noted;
@@ -61,7 +61,7 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     for agent in agents {
         send::shut_down_framework(cluster, step, agent, &cluster.frameworks[slot].id.clone());
     }
-    held_resources::disown(cluster, slot);
+    parked_resources::disown(cluster, slot);
     gangs::forget_framework(cluster, slot);
     tasks::forget_framework(cluster, slot);
     executors::forget_framework(cluster, slot);

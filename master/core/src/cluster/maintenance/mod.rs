@@ -57,7 +57,7 @@ pub(crate) fn replan(cluster: &mut Cluster, step: &mut Step<'_>) {
 /// Compares an agent with the plan: the plan is new, or the agent's address is.
 pub(crate) fn place(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let plan = &step.registry.maintenance;
-    if plan.schedule.is_none() && cluster.leaving.is_empty() {
+    if plan.schedule.is_none() && cluster.evacuations.is_empty() {
         return;
     }
     let agent = &cluster.agents[slot];
@@ -66,7 +66,7 @@ pub(crate) fn place(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot)
         return agents::mark_gone(cluster, step, &id, None);
     }
     let window = schedule::window_of(plan, &agent.info.hostname, &agent.address);
-    if window != cluster.leaving.window(slot) {
+    if window != cluster.evacuations.window(slot) {
         evacuation::plan(cluster, step, slot, window);
     }
 }

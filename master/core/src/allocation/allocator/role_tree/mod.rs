@@ -1,13 +1,13 @@
-//! The tree of roles, with what is held below each.
+//! The role tree: hierarchical weighted fair sharing, like the DRF sorter of Mesos.
 //!
-//! Each node but the root has a rank among its siblings. Under fair sharing the rank is what is held below the node, as
-//! the dominant part of the cluster, divided by its weight. Under strict priority the weight comes first. The leaves
-//! are claims. If a role has roles below it, its frameworks have a node of their own beside these.
+//! Every node except the root has a rank among its siblings. Under DRF, the rank is the subtree's dominant share
+//! divided by its weight. Under strict priority, the weight is compared first. The leaves are framework roles. A role's
+//! own frameworks share one node beside its child roles.
 //!
-//! Each node keeps its active children in the order of their ranks. So a walk down the tree finds the next claim, and a
-//! change of one claim moves one node on each level.
+//! Each node keeps its active children sorted by rank. A walk down the tree finds the next framework role, and a change
+//! of one framework role moves one node per level.
 //!
-//! [`quota`] has what quota asks of the tree.
+//! [`quota`] adds guarantees and limits.
 
 mod quota;
 
@@ -18,11 +18,11 @@ use super::Policy;
 use super::amounts::ResourceVector;
 use super::bits::BitSet;
 use crate::state::slots::{FrameworkRoleSlot, Slot, Slots};
-use quota::Standing;
+use quota::QuotaState;
 
-/// The weight of a role that nobody gave one, in thousandths.
+/// The default role weight, in thousandths.
 const WEIGHT_DEFAULT: u64 = 1000;
-/// In place of the only active claim below a node.
+/// Marks a node in `sole` that has no active framework role, or several.
 const NONE_OR_MANY: u32 = u32::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ impl Slot for NodeSlot {
     }
 }
 
-/// Who comes first among siblings: the lower tier, then the lower share.
+/// The order among siblings: lower tier first, then lower share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     tier: u64,
@@ -48,66 +48,65 @@ struct Rank {
 #[derive(Debug, Clone, Default)]
 struct Node {
     parent: Option<NodeSlot>,
-    /// How far from the root.
+    /// The distance from the root.
     depth: u32,
     rank: Rank,
     weight: u64,
-    /// Somebody gave it the weight.
+    /// True if an operator set the weight.
     weighted: bool,
-    /// How many claims below it are active; a node without one is not in its parent's order.
+    /// The number of active framework roles in the subtree. If zero, the node is not in its parent's `order`.
     active: u32,
-    /// The exclusive or of their indices: the index itself where it is one.
-    active_mix: u32,
-    /// All that is held below it.
+    /// The XOR of the active framework roles' indices. If only one is active, this is its index.
+    active_xor: u32,
+    /// The allocation of the subtree.
     held: ResourceVector,
-    /// What of quota is consumed below it: what is held and neither reserved nor revocable, and what is reserved.
+    /// The quota consumption of the subtree: its plain allocation plus its reservations.
     consumed: ResourceVector,
-    /// Set where it or a role below it has quota.
-    standing: Option<Box<Standing>>,
+    /// Set if this role or a descendant has quota.
+    quota_state: Option<Box<QuotaState>>,
     order: BTreeSet<(Rank, NodeSlot)>,
     /// Set for leaves.
     framework_role: Option<FrameworkRoleSlot>,
-    /// How many claims are below it, and how many other things that concern it or roles below it (a weight, a quota,
-    /// agents' reservations); a node without any is removed.
-    kept: u32,
-    /// How it is called among its parent's children; empty for the node of a role's own frameworks.
+    /// The number of framework roles, weights, quotas and agent reservations in the subtree. The node is removed at
+    /// zero.
+    references: u32,
+    /// The key in the parent's `children`. Empty for the node of a role's own frameworks.
     name: String,
     children: BTreeMap<String, NodeSlot>,
 }
 
-/// The tree.
 #[derive(Debug)]
-pub(super) struct Roles {
+pub(super) struct RoleTree {
     policy: Policy,
     nodes: Slots<NodeSlot, Node>,
     root: NodeSlot,
     leaves: Vec<Option<NodeSlot>>,
-    /// By node, the only active claim below it.
+    /// For each node, the only active framework role in its subtree.
     sole: Vec<u32>,
-    /// What shares are parts of.
+    /// The cluster total, the denominator of all shares.
     total: ResourceVector,
-    /// Shares are those of an earlier total.
+    /// True if the total changed since the shares were computed.
     stale: bool,
-    /// How many roles have quota.
+    /// The number of roles with quota.
     quotas: usize,
-    /// Active claims below a guarantee that is not met.
-    needy: BitSet,
-    /// Active claims below a limit that leaves nothing worth offering.
+    /// Active framework roles under an unmet guarantee.
+    under_guarantee: BitSet,
+    /// Active framework roles under a limit that leaves too little for an offer.
     exhausted: BitSet,
-    /// Claims for which a limit has more room than when it kept something from them.
+    /// Framework roles that were held back by a limit which now has more room.
     eased: BitSet,
-    /// A guarantee grew since this was asked.
+    /// True if an unmet guarantee grew since the last `take_needs_grew`.
     needs_grew: bool,
 }
 
-impl Roles {
+impl RoleTree {
     pub(super) fn new(policy: Policy) -> Self {
         let mut nodes = Slots::default();
         let root = nodes.insert(Node {
             weight: WEIGHT_DEFAULT,
             ..Node::default()
         });
-        Roles {
+        RoleTree {
             policy,
             nodes,
             root,
@@ -116,7 +115,7 @@ impl Roles {
             total: ResourceVector::default(),
             stale: false,
             quotas: 0,
-            needy: BitSet::default(),
+            under_guarantee: BitSet::default(),
             exhausted: BitSet::default(),
             eased: BitSet::default(),
             needs_grew: false,
@@ -127,7 +126,7 @@ impl Roles {
         *self.leaves.get(framework_role.index())?
     }
 
-    /// Adds an inactive claim that holds nothing.
+    /// Adds an inactive framework role with an empty allocation.
     pub(super) fn insert(&mut self, framework_role: FrameworkRoleSlot, role: &str) {
         let at = self.role(role);
         let at = self.child(at, "");
@@ -142,10 +141,10 @@ impl Roles {
             self.leaves.resize(framework_role.index() + 1, None);
         }
         self.leaves[framework_role.index()] = Some(leaf);
-        self.keep(leaf);
+        self.retain_node(leaf);
     }
 
-    /// The node of a role, which is made if there is none.
+    /// Returns the node of a role, creating it if necessary.
     fn role(&mut self, role: &str) -> NodeSlot {
         let mut at = self.root;
         for name in role.split('/') {
@@ -189,19 +188,19 @@ impl Roles {
         slot
     }
 
-    /// One more reason to keep a node and all above it.
-    fn keep(&mut self, node: NodeSlot) {
-        self.up(node, |node| node.kept += 1);
+    /// Increments the reference count of a node and its ancestors.
+    fn retain_node(&mut self, node: NodeSlot) {
+        self.update_path(node, |node| node.references += 1);
     }
 
-    /// One reason less; nodes without any are removed.
-    fn let_go(&mut self, node: NodeSlot) {
-        self.up(node, |node| node.kept -= 1);
+    /// Decrements the reference counts, and removes nodes that reach zero.
+    fn release_node(&mut self, node: NodeSlot) {
+        self.update_path(node, |node| node.references -= 1);
         let mut at = Some(node);
         while let Some(node) = at {
             let parent = self.nodes[node].parent;
             if let Some(parent) = parent
-                && self.nodes[node].kept == 0
+                && self.nodes[node].references == 0
                 && let Some(removed) = self.nodes.remove(node)
                 && removed.framework_role.is_none()
             {
@@ -211,16 +210,16 @@ impl Roles {
         }
     }
 
-    /// Removes a claim, and the roles that are empty without it.
+    /// Removes a framework role, and the roles that become empty.
     pub(super) fn remove(&mut self, framework_role: FrameworkRoleSlot) {
         self.set_active(framework_role, false);
         let Some(leaf) = self.leaf(framework_role) else { return };
-        // Nothing is held any more, unless the caller forgot some of it: that must not stay with the roles.
+        // The caller should have credited everything. Any remainder must not stay charged to the ancestors.
         let node = &self.nodes[leaf];
         let (held, consumed) = (node.held.clone(), node.consumed.clone());
         self.credit(framework_role, &held, &consumed);
         self.leaves[framework_role.index()] = None;
-        self.let_go(leaf);
+        self.release_node(leaf);
     }
 
     pub(super) fn is_active(&self, framework_role: FrameworkRoleSlot) -> bool {
@@ -228,12 +227,12 @@ impl Roles {
             .is_some_and(|leaf| self.nodes[leaf].active > 0)
     }
 
-    /// How many claims are active.
+    /// Returns the number of active framework roles.
     pub(super) fn active(&self) -> usize {
         self.nodes[self.root].active as usize
     }
 
-    /// Says whether it changed.
+    /// Returns true if the state changed.
     pub(super) fn set_active(&mut self, framework_role: FrameworkRoleSlot, active: bool) -> bool {
         let Some(leaf) = self.leaf(framework_role) else {
             return false;
@@ -245,14 +244,14 @@ impl Roles {
         let mut at = Some(leaf);
         while let Some(slot) = at {
             let node = &mut self.nodes[slot];
-            node.active_mix ^= index;
+            node.active_xor ^= index;
             if active {
                 node.active += 1;
             } else {
                 node.active -= 1;
             }
             self.sole[slot.index()] = match node.active {
-                1 => node.active_mix,
+                1 => node.active_xor,
                 _ => NONE_OR_MANY,
             };
             let (parent, entry, listed) = (node.parent, (node.rank, slot), node.active > 0);
@@ -270,10 +269,10 @@ impl Roles {
         true
     }
 
-    /// The claim holds more: in all, and of what quota decides about.
+    /// Adds to a framework role's allocation. `plain` is the part that counts against quota.
     pub(super) fn charge(&mut self, framework_role: FrameworkRoleSlot, all: &ResourceVector, plain: &ResourceVector) {
         if let Some(leaf) = self.leaf(framework_role) {
-            self.each_up(leaf, |node| {
+            self.update_and_reorder_path(leaf, |node| {
                 node.held.add(all);
                 node.consumed.add(plain);
             });
@@ -281,10 +280,10 @@ impl Roles {
         }
     }
 
-    /// The claim holds less.
+    /// Reverses `charge`.
     pub(super) fn credit(&mut self, framework_role: FrameworkRoleSlot, all: &ResourceVector, plain: &ResourceVector) {
         if let Some(leaf) = self.leaf(framework_role) {
-            self.each_up(leaf, |node| {
+            self.update_and_reorder_path(leaf, |node| {
                 node.held.subtract(all);
                 node.consumed.subtract(plain);
             });
@@ -297,7 +296,7 @@ impl Roles {
         leaf.map(|leaf| self.nodes[leaf].held.clone()).unwrap_or_default()
     }
 
-    /// The weight in thousandths; the default where there is none.
+    /// Sets the weight in thousandths. `None` restores the default.
     pub(super) fn set_weight(&mut self, role: &str, weight: Option<u64>) {
         let node = match (self.find(role), weight) {
             (Some(node), _) => node,
@@ -308,19 +307,19 @@ impl Roles {
         self.nodes[node].weight = weight.unwrap_or(WEIGHT_DEFAULT).max(1);
         self.reorder(node);
         match (had, weight) {
-            (false, Some(_)) => self.keep(node),
-            (true, None) => self.let_go(node),
+            (false, Some(_)) => self.retain_node(node),
+            (true, None) => self.release_node(node),
             _ => {}
         }
     }
 
-    /// The cluster changed, and every share with it.
+    /// Sets the cluster total, which invalidates all shares.
     pub(super) fn set_total(&mut self, total: ResourceVector) {
         self.total = total;
         self.stale = true;
     }
 
-    /// Reckons shares anew if the cluster changed. Who holds nothing stays where it is.
+    /// Recomputes the shares if the total changed. Nodes with an empty allocation keep their rank.
     pub(super) fn refresh(&mut self) {
         if !std::mem::take(&mut self.stale) {
             return;
@@ -332,15 +331,15 @@ impl Roles {
         }
     }
 
-    /// The first of the candidates, in the order of ranks on the way down, that is wanted. It is asked of each at most
-    /// once. `count` is how many candidates there are.
+    /// Returns the first of the `count` candidates, in rank order, that `wanted` accepts. Calls `wanted` at most once
+    /// for each.
     pub(super) fn first(
         &self,
         candidates: &BitSet,
         count: usize,
         mut wanted: impl FnMut(FrameworkRoleSlot) -> bool,
     ) -> Option<FrameworkRoleSlot> {
-        // Few of many: comparing them with each other costs less than to walk past all the rest.
+        // With few candidates, sorting them is cheaper than walking the whole tree.
         if count * count <= self.nodes[self.root].active as usize {
             let framework_roles = candidates
                 .iter()
@@ -371,7 +370,7 @@ impl Roles {
         })
     }
 
-    /// Which of two leaves a walk meets first.
+    /// Compares two leaves in the order of a tree walk.
     fn compare(&self, mut a: NodeSlot, mut b: NodeSlot) -> Ordering {
         let parent = |slot: NodeSlot| self.nodes[slot].parent.unwrap_or(self.root);
         while self.nodes[a].depth > self.nodes[b].depth {
@@ -403,7 +402,7 @@ impl Roles {
         }
     }
 
-    /// Puts a node where it now belongs.
+    /// Recomputes a node's rank and its position among its siblings.
     fn reorder(&mut self, slot: NodeSlot) {
         let rank = self.rank(slot);
         let node = &mut self.nodes[slot];
@@ -418,8 +417,8 @@ impl Roles {
         }
     }
 
-    /// Changes what a node and all above it hold, and puts each where it now belongs.
-    fn each_up(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
+    /// Changes the allocation of a node and its ancestors, and reorders them.
+    fn update_and_reorder_path(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
         let mut at = Some(node);
         while let Some(slot) = at {
             change(&mut self.nodes[slot]);
@@ -430,8 +429,8 @@ impl Roles {
         }
     }
 
-    /// Changes what no order depends on.
-    fn up(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
+    /// Changes a node and its ancestors in a way that does not affect ranks.
+    fn update_path(&mut self, node: NodeSlot, mut change: impl FnMut(&mut Node)) {
         let mut at = Some(node);
         while let Some(slot) = at {
             let node = &mut self.nodes[slot];
@@ -440,7 +439,7 @@ impl Roles {
         }
     }
 
-    /// The node and all above it, without the root.
+    /// Iterates over the node and its ancestors, excluding the root.
     fn path(&self, node: NodeSlot) -> impl Iterator<Item = &Node> {
         let above = |node: &&Node| node.parent.map(|parent| &self.nodes[parent]);
         let path = std::iter::successors(Some(&self.nodes[node]), above);
@@ -455,7 +454,7 @@ impl Roles {
     pub(super) fn check(&self) -> Result<(), String> {
         for (slot, node) in self.nodes.iter() {
             if !self.stale && node.parent.is_some() && node.rank != self.rank(slot) {
-                return Err(format!("the rank of {slot:?} is out of date"));
+                return Err(format!("the rank of {slot:?} is stale"));
             }
             if let Some(parent) = node.parent {
                 let listed = self.nodes[parent].order.contains(&(node.rank, slot));
@@ -470,7 +469,7 @@ impl Roles {
             }
             if (node.active == 1) != (self.sole[slot.index()] != NONE_OR_MANY) {
                 return Err(format!(
-                    "{slot:?} has {} active claims, but tells of another number",
+                    "{slot:?} has {} active framework roles, which contradicts its cached sole one",
                     node.active
                 ));
             }

@@ -1,46 +1,45 @@
-//! What guarantees and limits mean for the tree.
+//! Quota in the role tree: guarantees, headroom and limits.
 //!
-//! A role *needs* what its guarantee has over what is consumed below it, and at least what the roles below it need
-//! together; the part that no role below needs is its *own*. So the sum of all that is own is what has to stay free for
-//! guarantees, and a claim is *entitled* to what is own on its path: taking that much lowers what has to stay free by
-//! as much. A claim below something own is *needy*.
+//! A role's *need* is its guarantee minus its consumption, and at least the sum of its children's needs. Its *own* need
+//! is the part that no child needs. The sum of all own needs is the headroom that must stay free. A framework role is
+//! *entitled* to the own needs on its path to the root: allocating that much lowers the headroom by the same amount.
 //!
-//! What a limit leaves is reckoned for every role on the path; the least counts.
+//! Every limit on the path applies, so the smallest remainder wins.
 
-use super::{BitSet, Node, NodeSlot, ResourceVector, Roles};
+use super::{BitSet, Node, NodeSlot, ResourceVector, RoleTree};
 use crate::allocation::allocator::resource_vector::{CPUS, MEM};
 use crate::allocation::allocator::{CPUS_MIN, MEM_MIN};
 use crate::state::slots::{FrameworkRoleSlot, Slot};
 
-/// How a role stands with its quota.
+/// A role's quota, and its unmet part.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Standing {
+pub(super) struct QuotaState {
     set: bool,
     guarantees: ResourceVector,
     limits: Vec<(usize, u64)>,
-    /// What the roles below it need together.
+    /// The sum of the children's needs.
     inner: ResourceVector,
     need: ResourceVector,
     own: ResourceVector,
     has_own: bool,
     exhausted: bool,
-    /// A limit kept something from a claim below.
-    kept_back: bool,
+    /// True if a limit held back a framework role in the subtree.
+    limited: bool,
 }
 
-impl Standing {
+impl QuotaState {
     fn left(&self, consumed: &ResourceVector, kind: usize) -> Option<u64> {
         let (_, limit) = self.limits.iter().find(|(limited, _)| *limited == kind)?;
         Some(limit.saturating_sub(consumed.get(kind)))
     }
 
-    /// No claim with the default minimum can be offered anything of what is not reserved.
+    /// Returns true if the limits leave less than the default minimum offer size.
     fn is_exhausted(&self, consumed: &ResourceVector) -> bool {
         let less = |kind, least| self.left(consumed, kind).is_some_and(|left| left < least);
         !self.limits.is_empty() && less(CPUS, CPUS_MIN) && less(MEM, MEM_MIN)
     }
 
-    fn reckon(&self, consumed: &ResourceVector) -> (ResourceVector, ResourceVector) {
+    fn recompute(&self, consumed: &ResourceVector) -> (ResourceVector, ResourceVector) {
         let (mut need, mut own) = (self.inner.clone(), ResourceVector::default());
         for (kind, guarantee) in self.guarantees.iter() {
             let missing = guarantee.saturating_sub(consumed.get(kind));
@@ -52,8 +51,8 @@ impl Standing {
     }
 }
 
-impl Roles {
-    /// Gives a role quota, or takes it away: guarantees, and limits by kind.
+impl RoleTree {
+    /// Sets or removes a role's guarantees and its limits by resource kind.
     pub(in crate::allocation::allocator) fn set_quota(
         &mut self,
         role: &str,
@@ -64,100 +63,109 @@ impl Roles {
             (None, Some(_)) => self.role(role),
             (None, None) => return,
         };
-        let had = self.nodes[node].standing.as_ref().is_some_and(|standing| standing.set);
+        let had = self.nodes[node]
+            .quota_state
+            .as_ref()
+            .is_some_and(|quota_state| quota_state.set);
         if quota.is_none() && !had {
             return;
         }
         if quota.is_some() && !had {
             self.quotas += 1;
-            self.keep(node);
+            self.retain_node(node);
         }
-        // Needs are told upwards, so all above have to listen.
-        self.up(node, |node| {
-            node.standing.get_or_insert_default();
+        // Needs propagate upwards, so every ancestor needs quota state.
+        self.update_path(node, |node| {
+            node.quota_state.get_or_insert_default();
         });
         let set = quota.is_some();
-        if let Some(standing) = &mut self.nodes[node].standing {
-            standing.set = set;
-            (standing.guarantees, standing.limits) = quota.unwrap_or_default();
+        if let Some(quota_state) = &mut self.nodes[node].quota_state {
+            quota_state.set = set;
+            (quota_state.guarantees, quota_state.limits) = quota.unwrap_or_default();
         }
         self.consumed_changed(node, true);
         self.ease(node);
         if !set {
             self.quotas -= 1;
-            self.let_go(node);
+            self.release_node(node);
         }
     }
 
-    /// An agent has this much reserved for the role.
+    /// Counts an agent's reservation as consumption of the role.
     pub(in crate::allocation::allocator) fn reserve(&mut self, role: &str, amounts: &ResourceVector) {
         let node = self.role(role);
-        self.keep(node);
-        self.up(node, |node| node.consumed.add(amounts));
+        self.retain_node(node);
+        self.update_path(node, |node| node.consumed.add(amounts));
         self.consumed_changed(node, false);
     }
 
-    /// An agent no longer has that reserved.
+    /// Reverses `reserve`.
     pub(in crate::allocation::allocator) fn unreserve(&mut self, role: &str, amounts: &ResourceVector) {
         let Some(node) = self.find(role) else { return };
-        self.up(node, |node| node.consumed.subtract(amounts));
+        self.update_path(node, |node| node.consumed.subtract(amounts));
         self.consumed_changed(node, true);
-        self.let_go(node);
+        self.release_node(node);
     }
 
     pub(in crate::allocation::allocator) fn has_quota(&self) -> bool {
         self.quotas > 0
     }
 
-    /// What of its quota a role consumes.
+    /// Returns a role's quota consumption.
     pub(in crate::allocation::allocator) fn consumed(&self, role: &str) -> ResourceVector {
         let node = self.find(role);
         node.map(|node| self.nodes[node].consumed.clone()).unwrap_or_default()
     }
 
-    /// What has to stay free so that every guarantee can be met.
+    /// Returns the headroom: the amounts that must stay free to meet every guarantee.
     pub(in crate::allocation::allocator) fn required(&self) -> Option<&ResourceVector> {
-        self.nodes[self.root].standing.as_ref().map(|standing| &standing.need)
+        self.nodes[self.root]
+            .quota_state
+            .as_ref()
+            .map(|quota_state| &quota_state.need)
     }
 
-    /// Active claims below a guarantee that is not met.
-    pub(in crate::allocation::allocator) fn needy(&self) -> &BitSet {
-        &self.needy
+    /// Returns the active framework roles under an unmet guarantee.
+    pub(in crate::allocation::allocator) fn under_guarantee(&self) -> &BitSet {
+        &self.under_guarantee
     }
 
-    /// Active claims below a limit that leaves nothing worth offering to who asks for no minimum of its own.
+    /// Returns the active framework roles whose limits leave less than the default minimum offer size.
     pub(in crate::allocation::allocator) fn exhausted(&self) -> &BitSet {
         &self.exhausted
     }
 
-    /// What the claim is entitled to by guarantees.
+    /// Returns the unmet guarantees that the framework role is entitled to.
     pub(in crate::allocation::allocator) fn entitled(&self, framework_role: FrameworkRoleSlot) -> ResourceVector {
         let mut entitled = ResourceVector::default();
-        for standing in self.standings(framework_role).filter(|(_, standing)| standing.has_own) {
-            entitled.add(&standing.1.own);
+        for quota_state in self
+            .quota_states(framework_role)
+            .filter(|(_, quota_state)| quota_state.has_own)
+        {
+            entitled.add(&quota_state.1.own);
         }
         entitled
     }
 
-    /// Whether a role on the claim's path has a guarantee of that kind.
+    /// Returns true if the framework role's role or an ancestor has a guarantee for this resource kind.
     pub(in crate::allocation::allocator) fn is_guaranteed(
         &self,
         framework_role: FrameworkRoleSlot,
         kind: usize,
     ) -> bool {
-        self.standings(framework_role)
-            .any(|(_, standing)| standing.guarantees.get(kind) > 0)
+        self.quota_states(framework_role)
+            .any(|(_, quota_state)| quota_state.guarantees.get(kind) > 0)
     }
 
-    /// What limits leave of each of so many kinds.
+    /// Returns the room under the framework role's limits, for the first `kinds` resource kinds.
     pub(in crate::allocation::allocator) fn left(
         &self,
         framework_role: FrameworkRoleSlot,
         kinds: usize,
     ) -> ResourceVector {
         let mut left = ResourceVector::filled(kinds, u64::MAX);
-        for (node, standing) in self.standings(framework_role) {
-            for (kind, limit) in &standing.limits {
+        for (node, quota_state) in self.quota_states(framework_role) {
+            for (kind, limit) in &quota_state.limits {
                 let amount = left.at(*kind);
                 *amount = (*amount).min(limit.saturating_sub(node.consumed.get(*kind)));
             }
@@ -165,14 +173,14 @@ impl Roles {
         left
     }
 
-    /// The role on the claim's path of which a limit leaves the least of a kind; the outermost of several.
+    /// Returns the role on the path whose limit leaves the least of a resource kind. A tie goes to the outermost role.
     pub(in crate::allocation::allocator) fn tightest(
         &self,
         framework_role: FrameworkRoleSlot,
         kind: usize,
     ) -> Option<String> {
-        let left = |(node, standing): &(&Node, &Standing)| standing.left(&node.consumed, kind);
-        let limited = self.standings(framework_role).filter(|entry| left(entry).is_some());
+        let left = |(node, quota_state): &(&Node, &QuotaState)| quota_state.left(&node.consumed, kind);
+        let limited = self.quota_states(framework_role).filter(|entry| left(entry).is_some());
         let tightest = limited.min_by_key(|entry| (left(entry), entry.0.depth))?;
         let mut names: Vec<&str> = self.names(tightest.0).collect();
         names.reverse();
@@ -186,23 +194,22 @@ impl Roles {
             .map(|node| node.name.as_str())
     }
 
-    fn standings(&self, framework_role: FrameworkRoleSlot) -> impl Iterator<Item = (&Node, &Standing)> {
+    fn quota_states(&self, framework_role: FrameworkRoleSlot) -> impl Iterator<Item = (&Node, &QuotaState)> {
         let path = self.leaf(framework_role).into_iter().flat_map(|leaf| self.path(leaf));
-        path.filter_map(|node| Some((node, node.standing.as_deref()?)))
+        path.filter_map(|node| Some((node, node.quota_state.as_deref()?)))
     }
 
-    /// A limit on the claim's path kept something from it: when there is more room, the claim is to hear of it.
+    /// Records that a limit held the framework role back, so that it is woken when there is more room.
     pub(in crate::allocation::allocator) fn mark_limited(&mut self, framework_role: FrameworkRoleSlot) {
         let Some(leaf) = self.leaf(framework_role) else { return };
-        self.up(leaf, |node| {
-            if let Some(standing) = node.standing.as_deref_mut() {
-                standing.kept_back |= !standing.limits.is_empty();
+        self.update_path(leaf, |node| {
+            if let Some(quota_state) = node.quota_state.as_deref_mut() {
+                quota_state.limited |= !quota_state.limits.is_empty();
             }
         });
     }
 
-    /// Claims for which there is more room than when something was kept from them. They are told once.
-    /// Says whether there are any.
+    /// Moves the framework roles whose limit was eased into `into`. Returns true if there were any.
     pub(in crate::allocation::allocator) fn take_eased(&mut self, into: &mut BitSet) -> bool {
         let any = !self.eased.is_empty();
         if any {
@@ -212,45 +219,45 @@ impl Roles {
         any
     }
 
-    /// Whether guarantees need more than when this was asked last.
+    /// Returns true if an unmet guarantee grew since the last call.
     pub(in crate::allocation::allocator) fn take_needs_grew(&mut self) -> bool {
         std::mem::take(&mut self.needs_grew)
     }
 
-    /// As it was when that was asked.
+    /// Restores the flag after a dry run.
     pub(in crate::allocation::allocator) fn set_needs_grew(&mut self, grew: bool) {
         self.needs_grew = grew;
     }
 
-    /// What is consumed below a node and all above it changed.
+    /// Recomputes quota state after the consumption of a node and its ancestors changed.
     pub(super) fn consumed_changed(&mut self, node: NodeSlot, fell: bool) {
         let mut at = Some(node);
         while let Some(slot) = at {
             at = self.nodes[slot].parent;
-            if self.nodes[slot].standing.is_some() {
-                self.reckon(slot, fell);
+            if self.nodes[slot].quota_state.is_some() {
+                self.recompute(slot, fell);
             }
         }
     }
 
-    fn reckon(&mut self, slot: NodeSlot, fell: bool) {
+    fn recompute(&mut self, slot: NodeSlot, fell: bool) {
         let node = &mut self.nodes[slot];
-        let Some(standing) = node.standing.as_deref_mut() else {
+        let Some(quota_state) = node.quota_state.as_deref_mut() else {
             return;
         };
-        let (need, own) = standing.reckon(&node.consumed);
-        let exhausted = standing.is_exhausted(&node.consumed);
-        let ease = fell && (standing.kept_back || standing.exhausted);
+        let (need, own) = quota_state.recompute(&node.consumed);
+        let exhausted = quota_state.is_exhausted(&node.consumed);
+        let ease = fell && (quota_state.limited || quota_state.exhausted);
         let has_own = !own.is_zero();
-        let remark = has_own != standing.has_own || exhausted != standing.exhausted;
-        self.needs_grew |= own.iter().any(|(kind, amount)| amount > standing.own.get(kind));
-        standing.has_own = has_own;
-        standing.exhausted = exhausted;
-        standing.own = own;
+        let remark = has_own != quota_state.has_own || exhausted != quota_state.exhausted;
+        self.needs_grew |= own.iter().any(|(kind, amount)| amount > quota_state.own.get(kind));
+        quota_state.has_own = has_own;
+        quota_state.exhausted = exhausted;
+        quota_state.own = own;
         let parent = node.parent;
-        if standing.need != need {
-            let before = std::mem::replace(&mut standing.need, need.clone());
-            if let Some(above) = parent.and_then(|parent| self.nodes[parent].standing.as_deref_mut()) {
+        if quota_state.need != need {
+            let before = std::mem::replace(&mut quota_state.need, need.clone());
+            if let Some(above) = parent.and_then(|parent| self.nodes[parent].quota_state.as_deref_mut()) {
                 above.inner.add(&need);
                 above.inner.subtract(&before);
             }
@@ -268,8 +275,8 @@ impl Roles {
     }
 
     fn ease(&mut self, slot: NodeSlot) {
-        if let Some(standing) = self.nodes[slot].standing.as_deref_mut() {
-            standing.kept_back = false;
+        if let Some(quota_state) = self.nodes[slot].quota_state.as_deref_mut() {
+            quota_state.limited = false;
         }
         let mut framework_roles = std::mem::take(&mut self.eased);
         self.active_below(slot, &mut framework_roles);
@@ -285,37 +292,44 @@ impl Roles {
         }
     }
 
-    /// Whether an active claim is needy and exhausted is remembered; of others nothing is.
+    /// Updates the framework role's bits in `under_guarantee` and `exhausted`. Both are clear while it is inactive.
     pub(super) fn mark(&mut self, framework_role: FrameworkRoleSlot, active: bool) {
         if self.quotas == 0 {
             return;
         }
-        let any =
-            |of: fn(&Standing) -> bool| active && self.standings(framework_role).any(|(_, standing)| of(standing));
-        let (needy, exhausted) = (any(|standing| standing.has_own), any(|standing| standing.exhausted));
-        self.needy.set(framework_role.index(), needy);
+        let any = |of: fn(&QuotaState) -> bool| {
+            active
+                && self
+                    .quota_states(framework_role)
+                    .any(|(_, quota_state)| of(quota_state))
+        };
+        let (under_guarantee, exhausted) = (
+            any(|quota_state| quota_state.has_own),
+            any(|quota_state| quota_state.exhausted),
+        );
+        self.under_guarantee.set(framework_role.index(), under_guarantee);
         self.exhausted.set(framework_role.index(), exhausted);
     }
 
     pub(super) fn check_quota(&self) -> Result<(), String> {
         for (slot, node) in self.nodes.iter() {
-            let Some(standing) = node.standing.as_deref() else {
+            let Some(quota_state) = node.quota_state.as_deref() else {
                 continue;
             };
             let mut inner = ResourceVector::default();
             for child in node.children.values() {
-                if let Some(child) = self.nodes[*child].standing.as_deref() {
+                if let Some(child) = self.nodes[*child].quota_state.as_deref() {
                     inner.add(&child.need);
                 }
             }
-            if inner != standing.inner {
-                return Err(format!("what the roles below {slot:?} need is out of date"));
+            if inner != quota_state.inner {
+                return Err(format!("the sum of the children's needs of {slot:?} is stale"));
             }
-            if standing.reckon(&node.consumed) != (standing.need.clone(), standing.own.clone()) {
-                return Err(format!("what {slot:?} needs is out of date"));
+            if quota_state.recompute(&node.consumed) != (quota_state.need.clone(), quota_state.own.clone()) {
+                return Err(format!("the unmet guarantee of {slot:?} is stale"));
             }
-            if standing.exhausted != standing.is_exhausted(&node.consumed) {
-                return Err(format!("whether {slot:?} is exhausted is out of date"));
+            if quota_state.exhausted != quota_state.is_exhausted(&node.consumed) {
+                return Err(format!("the exhausted flag of {slot:?} is stale"));
             }
         }
         for leaf in self.leaves.iter().flatten() {
@@ -323,13 +337,17 @@ impl Roles {
                 continue;
             };
             let active = self.nodes[*leaf].active > 0;
-            let any =
-                |of: fn(&Standing) -> bool| active && self.standings(framework_role).any(|(_, standing)| of(standing));
-            if self.needy.contains(framework_role.index()) != any(|standing| standing.has_own) {
-                return Err(format!("whether {framework_role:?} is needy is out of date"));
+            let any = |of: fn(&QuotaState) -> bool| {
+                active
+                    && self
+                        .quota_states(framework_role)
+                        .any(|(_, quota_state)| of(quota_state))
+            };
+            if self.under_guarantee.contains(framework_role.index()) != any(|quota_state| quota_state.has_own) {
+                return Err(format!("the unmet guarantee flag of {framework_role:?} is stale"));
             }
-            if self.exhausted.contains(framework_role.index()) != any(|standing| standing.exhausted) {
-                return Err(format!("whether {framework_role:?} is exhausted is out of date"));
+            if self.exhausted.contains(framework_role.index()) != any(|quota_state| quota_state.exhausted) {
+                return Err(format!("the exhausted flag of {framework_role:?} is stale"));
             }
         }
         Ok(())

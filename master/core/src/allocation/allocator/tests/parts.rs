@@ -3,7 +3,7 @@
 use super::super::amounts::{ResourceKinds, ResourceVector};
 use super::super::bits::BitSet;
 use super::super::filters::OfferFilters;
-use super::super::roles::Roles;
+use super::super::roles::RoleTree;
 use super::super::{HierarchicalAllocator, Policy, Slot};
 use super::{agent, framework_role, preferences, put_agent, resources};
 use crate::state::time::Timestamp;
@@ -101,7 +101,7 @@ fn bits_are_a_set() {
 
 #[test]
 fn empty_roles_are_forgotten() {
-    let mut roles = Roles::new(Policy::Drf);
+    let mut roles = RoleTree::new(Policy::Drf);
     let mut kinds = ResourceKinds::default();
     let cpu = kinds.sum(&resources("cpus:1"), |_| true);
     let any: BitSet = {
@@ -139,7 +139,7 @@ fn empty_roles_are_forgotten() {
 
 #[test]
 fn few_candidates_come_in_the_order_of_a_walk() {
-    let mut roles = Roles::new(Policy::Drf);
+    let mut roles = RoleTree::new(Policy::Drf);
     let mut kinds = ResourceKinds::default();
     let mut all = BitSet::default();
     roles.set_total(kinds.sum(&resources("cpus:1000"), |_| true));

@@ -1,7 +1,6 @@
-//! Resources that are held while an operation on them is on its way to the registry, and the tasks that wait for it; or while a gang
-//! waits for the rest of its places.
+//! Parked resources: withheld from allocation until an operation is committed, or until a gang is fully placed.
 //!
-//! A task that waits is staging: a framework that asks hears so, and one that kills it hears that it never was launched.
+//! A task that waits for such an operation is reported as staging. If it is killed, it is never launched.
 
 use std::collections::BTreeSet;
 
@@ -15,32 +14,32 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// What nobody else may have meanwhile.
+/// Resources of one agent that are withheld from allocation.
 #[derive(Debug, Clone)]
-pub(crate) struct Parked {
+pub(crate) struct ParkedResources {
     pub(crate) agent: AgentSlot,
-    /// Whose it is; nobody's where an operator asked, or where the framework was removed meanwhile.
+    /// `None` for an operator's call, or if the framework was removed meanwhile.
     pub(crate) owner: Option<(FrameworkSlot, FrameworkRoleSlot)>,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub(crate) resources: Resources,
-    /// The ids of the operations on their way.
+    /// The ids of the pending operations.
     pub(crate) operations: Vec<v1::OperationId>,
-    /// The tasks that wait, those together that are launched together or not at all.
+    /// The waiting tasks, in groups that are launched atomically.
     pub(crate) waiting: Vec<Vec<v1::TaskId>>,
-    /// Those that were killed meanwhile.
+    /// Waiting tasks that were killed.
     pub(crate) killed: BTreeSet<v1::TaskId>,
-    /// It waits for no operation, but for the other members of a gang.
+    /// True if the resources are held for a gang rather than for an operation.
     pub(crate) is_for_gang: bool,
 }
 
-impl Parked {
+impl ParkedResources {
     pub(crate) fn is_of(&self, framework: FrameworkSlot) -> bool {
         self.owner.is_some_and(|(owner, _)| owner == framework)
     }
 }
 
-/// Holds resources that are free.
-pub(crate) fn park(allocation: &mut Allocation, parked: Parked) -> ParkedNumber {
+/// Parks free resources.
+pub(crate) fn park(allocation: &mut Allocation, parked: ParkedResources) -> ParkedNumber {
     allocation.made.parked += 1;
     let number = ParkedNumber(allocation.made.parked);
     if let Some((_, framework_role)) = parked.owner {
@@ -53,8 +52,8 @@ pub(crate) fn park(allocation: &mut Allocation, parked: Parked) -> ParkedNumber 
     number
 }
 
-/// Counts what was held as free, and gives back what is known of it.
-pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Option<Parked> {
+/// Frees parked resources and returns their record.
+pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Option<ParkedResources> {
     let parked = allocation.parked.remove(&number)?;
     allocation.agent_usage[parked.agent].parked.remove(&number);
     if let Some((_, framework_role)) = parked.owner {
@@ -64,7 +63,7 @@ pub(crate) fn unpark(allocation: &mut Allocation, number: ParkedNumber) -> Optio
     Some(parked)
 }
 
-/// A framework is removed: what is held for it is nobody's until it is free.
+/// Detaches a removed framework from its parked resources, which stay parked.
 pub(crate) fn disown(allocation: &mut Allocation, framework: FrameworkSlot) {
     for parked in allocation.parked.values_mut() {
         if let Some((_, framework_role)) = parked.owner.filter(|(owner, _)| *owner == framework) {
@@ -76,7 +75,7 @@ pub(crate) fn disown(allocation: &mut Allocation, framework: FrameworkSlot) {
     }
 }
 
-/// Kills a task that waits, with those that are launched only together with it; whether there was one.
+/// Kills a waiting task and the rest of its group. Returns false if the task is not waiting.
 pub(crate) fn kill(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -98,14 +97,14 @@ pub(crate) fn kill(
         let message = "the task was killed before it was launched";
         let status = TaskStatus {
             agent_id: Some(allocation.agents[*agent].id.clone()),
-            ..events::by_master(step.now, id, TaskState::TaskKilled, reason, message)
+            ..scheduler_events::by_master(step.now, id, TaskState::TaskKilled, reason, message)
         };
         send::event(allocation, step, framework, scheduler_events::update(status));
     }
     !killed.is_empty()
 }
 
-/// The tasks of a framework that wait, with their agents.
+/// Returns the waiting tasks of a framework, with their agents.
 pub(crate) fn waiting(
     allocation: &Allocation,
     framework: FrameworkSlot,
