@@ -82,3 +82,14 @@ pub(crate) fn row_text(batch: &RecordBatch, columns: std::ops::Range<usize>, row
 fn quoted(text: &str) -> String {
     serde_json::to_string(text).unwrap_or_default()
 }
+
+/// The schema of what could not be made a row.
+pub fn rejected_schema() -> SchemaRef {
+    SchemaRef::new(Schema::new(vec![
+        Field::new("source", DataType::Utf8, false),
+        Field::new("reason", DataType::Utf8, false),
+        Field::new("place", DataType::Utf8, false),
+        Field::new("record", DataType::Utf8, false),
+        Field::new("at", EVENT_TIME, false),
+    ]))
+}

@@ -18,10 +18,12 @@ extern crate self as proffer_stream_engine;
 
 pub mod batch;
 mod calendar;
+mod capabilities;
 pub mod changes;
 mod compare;
 pub mod connect;
 pub mod dataflow;
+mod encoding;
 pub mod expr;
 pub mod format;
 #[cfg(test)]
@@ -30,6 +32,8 @@ mod imports;
 mod intake;
 pub mod job_id;
 pub mod key;
+#[cfg(test)]
+mod layering_tests;
 pub mod local;
 mod lower;
 mod modes;
@@ -38,6 +42,7 @@ pub mod operators;
 mod options;
 pub mod peek;
 pub mod plan;
+mod planner;
 pub mod sql;
 pub mod state;
 pub mod typed;

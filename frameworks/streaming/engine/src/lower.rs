@@ -3,6 +3,7 @@
 
 mod changing;
 mod deletions;
+mod triggers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ impl Plan {
     /// # Errors
     /// A connector refuses its options, or a step is not there yet. Nothing outside is looked at.
     pub fn graph(&self) -> Result<Graph, LowerError> {
-        if let Some(plan) = crate::sql::replanned(self) {
+        if let Some(plan) = crate::planner::replanned(self, &crate::connect::BuiltinConnectors) {
             return plan.graph();
         }
         let mut lowering = Lowering {

@@ -22,10 +22,11 @@ mod table;
 pub use self::blackhole::Blackhole;
 #[cfg(feature = "parquet")]
 pub(crate) use self::files::parquet_fields;
-pub use self::registry::{accepts, asks_for_changes, check_sink, check_source, has_end, open_sink, open_source};
-pub use self::sink::{Accepts, Sink, SinkContext};
+pub(crate) use self::registry::BuiltinConnectors;
+pub use self::registry::{check_sink, check_source, open_sink, open_source};
+pub use self::sink::{Sink, SinkContext};
 pub use self::source::{Discovered, Outlook, Progress, Source, SourceContext, Split, Waker};
-pub(crate) use self::table::{ROWS, TABLE};
+pub use crate::capabilities::{Accepts, accepts, asks_for_changes, has_end};
 pub use crate::changes::DELETES;
 pub use crate::intake::{Intake, Rejected};
 pub use crate::options::{OptionError, Options};

@@ -6,18 +6,19 @@ use arrow_array::{ArrayRef, RecordBatch, StringArray};
 
 use super::{ConnectError, OptionError, Options, Sink};
 use crate::batch::{DataType, Field, Schema, SchemaRef};
+use crate::capabilities::OPERATION_OPTION;
 use crate::changes::{self, DELETE, UPDATE_AFTER, UPDATE_BEFORE};
-
-/// The option with the column's name.
-pub(super) const OPTION: &str = "operation";
 
 /// The schema of what is written, if the options ask for the column.
 pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<Option<SchemaRef>, OptionError> {
-    let Some(name) = options.text(OPTION) else {
+    let Some(name) = options.text(OPERATION_OPTION) else {
         return Ok(None);
     };
     if name.is_empty() || schema.column_with_name(&name).is_some() {
-        return Err(OptionError::new(OPTION, "a name that no column of the rows has"));
+        return Err(OptionError::new(
+            OPERATION_OPTION,
+            "a name that no column of the rows has",
+        ));
     }
     let mut fields = schema.fields().to_vec();
     fields.push(Arc::new(Field::new(name, DataType::Utf8, false)));

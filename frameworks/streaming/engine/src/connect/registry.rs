@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use super::kafka;
 use super::operation::{self, WithOperation};
 use super::print::PrintConfig;
-use super::table::{TABLE, TableConfig};
+use super::table::TableConfig;
 use super::{
-    Accepts, Blackhole, ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext, files, generator,
-    http, socket,
+    Blackhole, ConnectError, OptionError, Options, Sink, SinkContext, Source, SourceContext, files, generator, http,
+    socket,
 };
 use crate::batch::SchemaRef;
+use crate::capabilities::{Connectors, TABLE_FORMAT};
 use crate::format::Columns;
 
 #[cfg(not(feature = "kafka"))]
@@ -25,41 +26,28 @@ const SINKS: &str = "blackhole, files, http, print, socket";
 #[cfg(feature = "kafka")]
 const SINKS: &str = "blackhole, files, http, kafka, print, socket";
 
+/// The connectors that are built into the engine.
+#[derive(Debug)]
+pub(crate) struct BuiltinConnectors;
+
+impl Connectors for BuiltinConnectors {
+    fn check_source(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
+        check_source(schema, options)
+    }
+
+    fn check_sink(&self, schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
+        check_sink(schema, options)
+    }
+}
+
 /// Checks the options of a source without looking at anything outside.
 pub fn check_source(columns: impl Into<Columns>, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
     SourceConfig::parse(&columns.into(), options).map(drop)
 }
 
-/// Whether a source with these options, which were checked, has an end.
-pub fn has_end(options: &BTreeMap<String, String>) -> bool {
-    let is = |key: &str, value: &str| options.get(key).is_some_and(|text| text == value);
-    match options.get("connector").map(String::as_str) {
-        Some("files" | "socket") => is("bounded", "true"),
-        Some("generator") => options.contains_key("rows"),
-        Some("kafka") => is("end", "latest"),
-        _ => false,
-    }
-}
-
 /// Checks the options of a sink without looking at anything outside.
 pub fn check_sink(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Result<(), OptionError> {
     SinkConfig::parse(schema, options).map(drop)
-}
-
-/// What a sink with these options, which were checked, does with rows that may be taken back.
-pub fn accepts(schema: &SchemaRef, options: &BTreeMap<String, String>) -> Accepts {
-    let place = |name: &str| schema.index_of(name.trim()).ok();
-    match (options.get("connector").map(String::as_str), options.get("key")) {
-        (Some("blackhole" | "print"), _) => Accepts::Changes,
-        _ if asks_for_changes(options) => Accepts::Changes,
-        (Some("kafka"), Some(names)) => Accepts::Keys(names.split(',').filter_map(place).collect()),
-        _ => Accepts::Rows,
-    }
-}
-
-/// Whether a sink was told to write every change, also where its input has an end.
-pub fn asks_for_changes(options: &BTreeMap<String, String>) -> bool {
-    options.contains_key(operation::OPTION)
 }
 
 /// Opens a source on a worker.
@@ -151,7 +139,9 @@ impl SinkConfig {
             "http" => SinkConfig::Http(http::SinkConfig::parse(schema, &mut options)?),
             #[cfg(feature = "kafka")]
             "kafka" => SinkConfig::Kafka(Box::new(kafka::SinkConfig::parse(schema, &mut options)?)),
-            "print" if options.take_if("format", TABLE) => SinkConfig::Table(TableConfig::parse(schema, &mut options)?),
+            "print" if options.take_if("format", TABLE_FORMAT) => {
+                SinkConfig::Table(TableConfig::parse(schema, &mut options)?)
+            }
             "print" => SinkConfig::Print(PrintConfig::parse(schema, &mut options)?),
             "socket" => SinkConfig::Socket(socket::SinkConfig::parse(schema, &mut options)?),
             _ => return Err(unknown(SINKS)),

@@ -22,17 +22,6 @@ pub struct SinkContext {
     pub restored: u64,
 }
 
-/// What a sink does with rows that may be taken back.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Accepts {
-    /// It takes none: what was written stays.
-    Rows,
-    /// It has one row for each key, which these columns make: a later one replaces it, or it is deleted.
-    Keys(Vec<usize>),
-    /// It writes every change, with what happened.
-    Changes,
-}
-
 /// A sink of a job on one worker.
 ///
 /// A sink that can take part in a snapshot stages what it is given, names it by a *handle* when the epoch ends, and makes it

@@ -6,12 +6,9 @@ use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
 use super::{ConnectError, OptionError, Options, Sink};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::capabilities::ROWS_OPTION;
 use crate::changes;
 
-/// The value of the option `format` that asks for it.
-pub(crate) const TABLE: &str = "table";
-/// The option that says how many rows are wanted at most.
-pub(crate) const ROWS: &str = "rows";
 /// No column is made wider than that for a long value.
 const WIDTH_MAX: usize = 40;
 
@@ -26,7 +23,7 @@ impl TableConfig {
     pub(super) fn parse(schema: &SchemaRef, options: &mut Options) -> Result<TableConfig, OptionError> {
         Ok(TableConfig {
             schema: changes::without(schema),
-            rows_max: options.parsed(ROWS, "a number of rows")?.unwrap_or(u64::MAX),
+            rows_max: options.parsed(ROWS_OPTION, "a number of rows")?.unwrap_or(u64::MAX),
         })
     }
 

@@ -19,7 +19,7 @@ use super::standings::{Activity, Coverage, Standing};
 use super::time::Time;
 use super::watermark::{STALL_PREFIX, Watermark};
 use super::worker::{Reach, Shared};
-use crate::batch::{BEGINNING, DataType, END, EVENT_TIME, EventTime, Field, Schema, SchemaRef, row_text};
+use crate::batch::{BEGINNING, END, EventTime, rejected_schema, row_text};
 use crate::connect::{ConnectError, Intake, Progress, Rejected, Source};
 use crate::key;
 use crate::operator::{Operator, Output};
@@ -33,17 +33,6 @@ const IDLE: Duration = Duration::from_millis(1);
 const IDLE_MAX: Duration = Duration::from_millis(20);
 /// How long a source waits for tables before it says so.
 const WAIT_TOLD: Duration = Duration::from_millis(500);
-
-/// The schema of what could not be made a row.
-pub fn rejected_schema() -> SchemaRef {
-    Arc::new(Schema::new(vec![
-        Field::new("source", DataType::Utf8, false),
-        Field::new("reason", DataType::Utf8, false),
-        Field::new("place", DataType::Utf8, false),
-        Field::new("record", DataType::Utf8, false),
-        Field::new("at", EVENT_TIME, false),
-    ]))
-}
 
 fn rejected_batch(source: &str, rejected: &[Rejected], now_ms: i64) -> RecordBatch {
     let text = |of: &dyn Fn(&Rejected) -> String| Arc::new(StringArray::from_iter_values(rejected.iter().map(of)));

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::library::Library;
 use super::matcher::Matcher;
-use super::nested::Nested;
 use super::zone::Zone;
 use crate::calendar::TimePattern;
 pub use crate::calendar::{Part, Unit};
-pub use crate::format::Step;
+pub use crate::encoding::json_path::Step;
+use crate::expr::call::library::Library;
+use crate::expr::call::nested::Nested;
 
 /// What is computed of some arguments, which have the types that it wants.
 #[derive(Debug, Clone, PartialEq)]

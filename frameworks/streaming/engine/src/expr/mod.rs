@@ -5,20 +5,15 @@
 
 pub(crate) mod accepted;
 pub(crate) mod budget;
-mod bytes;
 mod call;
 mod function;
-mod json_path;
 mod kernel;
-mod library;
 mod matcher;
 mod nearest;
-mod nested;
 mod replacement;
 mod show;
 #[cfg(test)]
 mod tests;
-mod time_of_day;
 mod types;
 mod value;
 mod zone;
@@ -29,14 +24,14 @@ use arrow_array::{Array, ArrayRef, RecordBatchOptions, UInt64Array, new_null_arr
 use arrow_select::take::take;
 
 use self::budget::Charge;
+pub use self::call::library::{Library, UrlPart};
+pub use self::call::nested::Nested;
+pub(crate) use self::call::nested::{list_of, percentile};
 pub use self::call::{CallError, function_names};
 pub(crate) use self::call::{unit, unit_names, whole};
 pub use self::function::{Change, Comparison, Ends, Function, Math, Part, Set, Step, Unit};
 use self::kernel::Operand;
-pub use self::library::{Library, UrlPart};
 pub use self::matcher::Matcher;
-pub use self::nested::Nested;
-pub(crate) use self::nested::{list_of, percentile};
 pub use self::types::common_type;
 pub use self::value::{INTERVAL, Value, type_name};
 pub use self::zone::Zone;

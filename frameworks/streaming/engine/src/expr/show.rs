@@ -3,10 +3,10 @@
 use std::fmt;
 
 use super::function::{Change, Comparison, Ends, Function, Math, Part, Step, Unit};
-use super::library::Library;
-use super::nested::Nested;
 use super::value::type_name;
 use super::{Expr, Kind, Value};
+use crate::expr::call::library::Library;
+use crate::expr::call::nested::Nested;
 
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,7 +11,7 @@ use arrow_cast::display::{ArrayFormatter, FormatOptions};
 
 pub use crate::batch::type_name;
 use crate::batch::{DataType, EVENT_TIME, TIME, TimeUnit};
-use crate::format::text::{hex, time_text};
+use crate::encoding::text::{hex, time_text};
 
 /// A single value.
 #[derive(Debug, Clone, PartialEq)]

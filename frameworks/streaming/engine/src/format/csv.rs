@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use super::batcher::{Blank, MARK, unmarked};
-use super::cells::{Cell, cells};
-use super::patterns::Patterns;
-use super::rows::Rows;
-use super::text::{self, Timestamps};
-use super::{Columns, Decoder, Encoder, Records, Unfit, json};
+use super::{Columns, Decoder, Encoder, Records, Unfit};
 use crate::batch::{RecordBatch, SchemaRef};
 use crate::calendar::TimePattern;
+use crate::encoding::cells::{Cell, cells};
+use crate::encoding::json_nested;
+use crate::encoding::patterns::Patterns;
+use crate::encoding::rows::Rows;
+use crate::encoding::text::{self, Timestamps};
 use crate::options::{OptionError, Options};
 
 /// How the fields of a record are told apart.
@@ -393,7 +394,7 @@ impl Encoder for CsvEncoder {
                     Cell::Date(value) => text::write_date(value.into(), &mut field),
                     Cell::Time(value) => text::write_time(value, &mut field),
                     Cell::Bytes(value) => text::write_base64(value, &mut field),
-                    Cell::Nested(array, row) => json::write_nested(array, row, self.settings.timestamps, &mut field),
+                    Cell::Nested(array, row) => json_nested::write(array, row, self.settings.timestamps, &mut field),
                 }
                 self.put(&field, &mut records.bytes);
             }

@@ -5,17 +5,13 @@
 //! [`Encoder`] writes rows so that the decoder of the same format reads the same values.
 
 mod batcher;
-mod cells;
 mod charset;
 mod csv;
 mod json;
 mod lines;
 mod names;
-mod patterns;
 mod raw;
 mod reader;
-mod rows;
-pub(crate) mod text;
 pub(crate) mod unavailable;
 
 use std::fmt;
@@ -25,14 +21,13 @@ use self::batcher::Blank;
 pub(crate) use self::batcher::unmarked;
 pub use self::batcher::{BATCH_BYTES_MAX, Batcher};
 use self::charset::Charset;
-pub use self::json::{ArrayLines, Step};
-pub(crate) use self::json::{Kind as JsonKind, Node};
-pub(crate) use self::json::{is_nested, json_exists, json_members, json_value, nested_of, nested_texts};
+pub use self::json::ArrayLines;
 pub use self::lines::{Lines, Mark, Piece};
-use self::patterns::Patterns;
 pub use self::reader::LineReader;
-use self::text::Timestamps;
 use crate::batch::{DataType, Field, RecordBatch, SchemaRef};
+pub use crate::encoding::json_path::Step;
+use crate::encoding::patterns::Patterns;
+use crate::encoding::text::Timestamps;
 pub use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
 

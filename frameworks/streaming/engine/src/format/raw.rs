@@ -1,10 +1,11 @@
 //! Records without any form: the one column, a VARCHAR or BYTES, is the record.
 
-use super::cells::{Cell, cells};
-use super::patterns::Patterns;
-use super::rows::{Rows, Values};
-use super::{Columns, Decoder, Encoder, Records, Unfit, text};
+use super::{Columns, Decoder, Encoder, Records, Unfit};
 use crate::batch::{DataType, RecordBatch, SchemaRef};
+use crate::encoding::cells::{Cell, cells};
+use crate::encoding::patterns::Patterns;
+use crate::encoding::rows::{Rows, Values};
+use crate::encoding::text;
 use crate::options::OptionError;
 
 /// Makes a row of each record.

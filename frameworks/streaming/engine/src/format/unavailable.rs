@@ -8,8 +8,8 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
 use arrow_buffer::BooleanBuffer;
 
-use super::text;
 use crate::batch::DataType;
+use crate::encoding::text;
 
 /// The default of the connector's `unavailable.value.placeholder`.
 pub(crate) const PLACEHOLDER: &str = "__debezium_unavailable_value";

@@ -89,8 +89,8 @@ impl Operator for Unnest {
 mod tests {
     use super::*;
     use crate::batch::{DataType, Field, Schema};
+    use crate::encoding::json_nested::nested_of;
     use crate::expr::list_of;
-    use crate::format::nested_of;
     use crate::operators::rows_of;
 
     fn rows(element: DataType, names: &[(&str, DataType)], outer: bool, lists: &[Option<&str>]) -> Vec<String> {

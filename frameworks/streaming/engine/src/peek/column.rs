@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::Declared;
 use crate::calendar::TimePattern;
-use crate::format::text;
+use crate::encoding::text;
 
 /// Values that are nested deeper than this are declared as VARCHAR.
 pub(super) const DEPTH_MAX: usize = 16;

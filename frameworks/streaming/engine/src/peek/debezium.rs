@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::{Declared, Found, json};
-use crate::format::{JsonKind as Kind, Node};
+use crate::encoding::json_nested::{Kind, Node};
 
 /// One change record.
 struct Change<'a, 'b> {

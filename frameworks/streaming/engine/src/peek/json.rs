@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use super::column::{self, DEPTH_MAX, Style, row_type};
 use super::{Declared, Found, debezium};
-use crate::format::{ArrayLines, JsonKind as Kind, Node};
+use crate::encoding::json_nested::{Kind, Node};
+use crate::format::ArrayLines;
 
 /// How many records are looked at.
 const RECORDS_MAX: usize = 2_000;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Due, Kind, Plan, Window};
-use crate::connect;
+use crate::capabilities;
 
 /// A step whose rows come at the end of its input, which a source below it does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Plan {
         let mut found = Vec::new();
         for node in &self.nodes {
             let source = match &node.kind {
-                Kind::Source(spec) if !connect::has_end(&spec.options) => Some(spec.name.as_str()),
+                Kind::Source(spec) if !capabilities::has_end(&spec.options) => Some(spec.name.as_str()),
                 _ => node.inputs.iter().find_map(|input| *sources.get(*input)?),
             };
             sources.push(source);

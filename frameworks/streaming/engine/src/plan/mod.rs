@@ -8,7 +8,6 @@ mod endless;
 mod explain;
 mod over;
 mod properties;
-mod triggers;
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ pub use self::endless::Endless;
 pub use self::over::{Bound, Due, Frame, OverCall, OverFunction};
 pub(crate) use self::properties::{Properties, UpdateMode, Upserts, projected};
 use crate::batch::SchemaRef;
-use crate::connect;
+use crate::capabilities;
 use crate::expr::Expr;
 use crate::options::OptionError;
 
@@ -293,8 +292,12 @@ impl SinkSpec {
         let is_table = self
             .options
             .get("format")
-            .is_some_and(|format| format == connect::TABLE);
-        self.options.get(connect::ROWS).filter(|_| is_table)?.parse().ok()
+            .is_some_and(|format| format == capabilities::TABLE_FORMAT);
+        self.options
+            .get(capabilities::ROWS_OPTION)
+            .filter(|_| is_table)?
+            .parse()
+            .ok()
     }
 }
 

@@ -3,8 +3,8 @@
 //! The matches here are exhaustive, so a new kind of node must state how it treats upserts and which keys it has.
 
 use super::{JoinKind, Kind, Node, Step, Window};
+use crate::capabilities;
 use crate::changes;
-use crate::connect;
 use crate::expr::Expr;
 
 /// The most keys that are tracked for one node. Joins multiply them.
@@ -109,7 +109,7 @@ impl Properties {
             keys,
             adjacent: adjacent(node, &inputs),
             unbounded: match &node.kind {
-                Kind::Source(spec) if !connect::has_end(&spec.options) => Some(known.len()),
+                Kind::Source(spec) if !capabilities::has_end(&spec.options) => Some(known.len()),
                 _ => inputs.iter().find_map(|input| input.unbounded),
             },
         }

@@ -10,7 +10,7 @@ use arrow_cast::cast;
 use arrow_schema::{ArrowError, Fields};
 
 use crate::batch::{DataType, EVENT_TIME, Field, TIME, TimeUnit};
-use crate::format::{nested_of, nested_texts};
+use crate::encoding::json_nested::{nested_of, nested_texts};
 
 /// A logical type of Parquet that is decoded as bytes, and read as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use arrow_array::{Array, ArrayRef, BinaryArray, Int32Array, StringArray};
 use sha2::Digest as _;
 
 use super::Operand;
+use crate::encoding::text::hex;
 use crate::expr::function::{Change, Function};
-use crate::format::text::hex;
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
     let values = (0..rows).map(|row| value(&operands[0], row));

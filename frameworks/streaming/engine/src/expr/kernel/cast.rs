@@ -6,7 +6,7 @@ use arrow_cast::{CastOptions, cast_with_options};
 
 use super::{time, time_of_day};
 use crate::batch::{DataType, EVENT_TIME, TIME};
-use crate::format::{is_nested, nested_of, nested_texts};
+use crate::encoding::json_nested::{is_nested, nested_of, nested_texts};
 
 pub(super) fn cast(array: &ArrayRef, data_type: &DataType) -> ArrayRef {
     let options = CastOptions {

@@ -12,8 +12,8 @@ use arrow_buffer::OffsetBuffer;
 use super::text::{BYTES_MAX, texts};
 use super::{Operand, Texts};
 use crate::batch::Field;
+use crate::encoding::{json_nested, json_path};
 use crate::expr::{Matcher, Step};
-use crate::format;
 
 /// Objects of keys and JSON values, in turn. An object with a NULL key is NULL.
 pub(super) fn objects(operands: &[Operand], keeps_nulls: bool, rows: usize) -> ArrayRef {
@@ -65,7 +65,7 @@ fn push_key(key: &str, into: &mut String) -> Option<()> {
 pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
     let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
     let offsets = OffsetBuffer::from_lengths(std::iter::repeat_n(1, values.len()));
-    let arrays = format::nested_texts(&ListArray::new(item, offsets, Arc::clone(values), None));
+    let arrays = json_nested::nested_texts(&ListArray::new(item, offsets, Arc::clone(values), None));
     let arrays = arrays.as_string::<i32>();
     texts(values.len(), |row, into| {
         let element = arrays.value(row).strip_prefix('[')?.strip_suffix(']')?;
@@ -74,7 +74,7 @@ pub(super) fn serialized(values: &ArrayRef) -> ArrayRef {
 }
 
 pub(super) fn exists(json: Texts<'_>, steps: &[Step], rows: usize) -> ArrayRef {
-    let found = (0..rows).map(|row| Some(format::json_exists(json.get(row)?, steps)));
+    let found = (0..rows).map(|row| Some(json_path::json_exists(json.get(row)?, steps)));
     Arc::new(found.collect::<BooleanArray>())
 }
 
@@ -98,7 +98,7 @@ pub(super) fn map_of(text: &str, pairs: &Matcher, keys: &Matcher, into: &mut Str
 pub(super) fn map_entries(maps: Texts<'_>, wants_keys: bool, rows: usize) -> ArrayRef {
     let mut builder = ListBuilder::new(StringBuilder::new());
     for row in 0..rows {
-        let entries = maps.get(row).and_then(format::json_members).map(last_of_each);
+        let entries = maps.get(row).and_then(json_path::json_members).map(last_of_each);
         let part = |(key, value)| if wants_keys { Some(key) } else { value };
         builder.append_option(entries.map(|entries| entries.into_iter().map(part)));
     }

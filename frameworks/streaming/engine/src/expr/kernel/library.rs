@@ -16,9 +16,10 @@ use base64::engine::general_purpose::STANDARD;
 use super::text::texts;
 use super::{Operand, json, url};
 use crate::batch::DataType;
-use crate::expr::library::Library;
+use crate::encoding::json_path;
+use crate::encoding::text::base64;
+use crate::expr::call::library::Library;
 use crate::expr::zone::Zone;
-use crate::format;
 
 pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_type: &DataType) -> ArrayRef {
     let text = |place: usize, row: usize| operands[place].texts().get(row);
@@ -29,7 +30,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
         Library::JsonString => json::serialized(&operands[0].spread(rows)),
         Library::Json => texts(rows, |row, into| {
             let text = text(0, row)?;
-            format::json_exists(text, &[]).then(|| into.push_str(text.trim()))
+            json_path::json_exists(text, &[]).then(|| into.push_str(text.trim()))
         }),
         Library::JsonExists(steps) => json::exists(operands[0].texts(), steps, rows),
         Library::StrToMap(pairs, keys) => texts(rows, |row, into| json::map_of(text(0, row)?, pairs, keys, into)),
@@ -58,7 +59,7 @@ pub(super) fn call(function: &Library, operands: &[Operand], rows: usize, data_t
             })
         }
         Library::FromBase64 => {
-            let decoded = (0..rows).map(|row| format::text::base64(text(0, row)?.as_bytes()));
+            let decoded = (0..rows).map(|row| base64(text(0, row)?.as_bytes()));
             Arc::new(decoded.collect::<BinaryArray>())
         }
         Library::ToLocalTime => by_zone(operands, rows, Zone::clock),

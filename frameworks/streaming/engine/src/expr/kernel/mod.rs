@@ -22,9 +22,9 @@ use arrow_array::{
 };
 
 use super::function::{Change, Function};
-use super::library::Library;
-use super::nested::Nested;
 use crate::batch::{DataType, TIME};
+use crate::expr::call::library::Library;
+use crate::expr::call::nested::Nested;
 
 /// The results of an argument: one for each row, or a single one for all of them.
 #[derive(Debug, Clone)]

@@ -17,7 +17,7 @@ use arrow_select::take::take;
 
 use super::{Operand, moments};
 use crate::batch::DataType;
-use crate::expr::nested::Nested;
+use crate::expr::call::nested::Nested;
 
 /// The most parts that a text is split into.
 const PARTS_MAX: usize = 1 << 20;

@@ -10,10 +10,10 @@ use md5::Digest;
 use regex::Regex;
 
 use super::{Operand, Texts};
+use crate::encoding::json_path;
+use crate::encoding::text::hex;
 use crate::expr::function::{Change, Ends, Function};
 use crate::expr::replacement::Replacement;
-use crate::format;
-use crate::format::text::hex;
 
 /// The longest text that a function gives, in bytes.
 pub(super) const BYTES_MAX: usize = 1 << 20;
@@ -126,7 +126,7 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
             })
         }
         Function::Json { steps, whole } => texts(rows, |row, into| {
-            format::json_value(first.get(row)?, steps, *whole, into)
+            json_path::json_value(first.get(row)?, steps, *whole, into)
         }),
         Function::Pad(left) => {
             let length = operands[1].values::<Int64Type>();

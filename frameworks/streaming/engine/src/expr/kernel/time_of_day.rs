@@ -9,8 +9,8 @@ use arrow_array::{ArrayRef, DurationMillisecondArray, StringArray, Time64Microse
 use super::{Operand, moments};
 use crate::batch::DataType;
 use crate::calendar::DAY;
+use crate::encoding::text;
 use crate::expr::function::Function;
-use crate::format::text;
 
 /// Adds to a TIME or subtracts from it. A result that is a TIME wraps around at midnight.
 pub(super) fn calculate(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {

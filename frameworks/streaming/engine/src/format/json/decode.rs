@@ -1,12 +1,12 @@
 //! From JSON to rows, directed by the schema: what no column wants is passed over without being made anything.
 
-use super::scan::{Malformed, Number, Scanner, Text};
 use super::{not_json, unframed};
 use crate::batch::RecordBatch;
+use crate::encoding::json_scan::{Malformed, Number, Scanner, Text};
+use crate::encoding::patterns::Patterns;
+use crate::encoding::rows::{Column, Rows, Values, put};
+use crate::encoding::text::{self, Timestamps};
 use crate::format::names::{Meaning, Names};
-use crate::format::patterns::Patterns;
-use crate::format::rows::{Column, Rows, Values, put};
-use crate::format::text::{self, Timestamps};
 use crate::format::{Columns, Decoder, Unfit};
 use crate::options::OptionError;
 

@@ -4,9 +4,6 @@ mod array;
 mod debezium;
 mod decode;
 mod encode;
-mod nested;
-mod path;
-mod scan;
 #[cfg(test)]
 mod tests;
 
@@ -15,11 +12,6 @@ pub(super) use self::array::is_array;
 pub(super) use self::debezium::{DebeziumDecoder, DebeziumOptions};
 pub(super) use self::decode::JsonDecoder;
 pub(super) use self::encode::JsonEncoder;
-pub(crate) use self::nested::{Kind, Node};
-pub(super) use self::nested::{fits, write as write_nested};
-pub(crate) use self::nested::{is_nested, nested_of, nested_texts};
-pub use self::path::Step;
-pub(crate) use self::path::{json_exists, json_members, json_value};
 use super::Unfit;
 
 /// A record without the prefix of Confluent's Schema Registry: a zero, which begins no JSON, and the schema's id in four bytes.

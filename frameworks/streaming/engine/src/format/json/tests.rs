@@ -7,9 +7,9 @@ use serde_json::Value as Json;
 
 use super::{JsonDecoder, JsonEncoder};
 use crate::batch::{DataType, EVENT_TIME, Field, RecordBatch, Schema, SchemaRef};
+use crate::encoding::patterns::Patterns;
+use crate::encoding::text::{self, Timestamps};
 use crate::expr::{Value, type_name};
-use crate::format::patterns::Patterns;
-use crate::format::text::{self, Timestamps};
 use crate::format::{Columns, Decoder, Encoder, Records};
 
 fn schema(columns: &[(&str, DataType, bool)]) -> SchemaRef {

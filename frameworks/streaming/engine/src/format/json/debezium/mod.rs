@@ -11,11 +11,11 @@ mod value;
 use self::row::{Part, RowWriter};
 pub(in crate::format) use self::schema::DebeziumOptions;
 use super::decode::JsonDecoder;
-use super::scan::{Malformed, Scanner};
 use super::{not_json, unframed};
 use crate::batch::RecordBatch;
 use crate::changes::DELETES;
-use crate::format::text::Timestamps;
+use crate::encoding::json_scan::{Malformed, Scanner};
+use crate::encoding::text::Timestamps;
 use crate::format::{Columns, Decoder, Patterns, Unfit};
 use crate::options::OptionError;
 

@@ -6,10 +6,11 @@ use super::Members;
 use super::schema::{DebeziumOptions, Encoding};
 use super::value::ValueWriter;
 use crate::changes::{BEFORE, DELETES};
-use crate::format::json::Node;
+use crate::encoding::json_nested::Node;
+use crate::encoding::text;
 use crate::format::json::encode::put_text;
 use crate::format::names::{Meaning, Names};
-use crate::format::{Columns, Unfit, text};
+use crate::format::{Columns, Unfit};
 use crate::options::OptionError;
 
 /// How many schemas are cached. Tables may share a topic, and keys have a schema of their own.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::batch::{DataType, Schema};
-use crate::format::json::{Kind, Node};
-use crate::format::text::Timestamps;
+use crate::encoding::json_nested::{Kind, Node};
+use crate::encoding::text::Timestamps;
 use crate::options::{OptionError, Options};
 
 const PREFIX: &str = "type.";

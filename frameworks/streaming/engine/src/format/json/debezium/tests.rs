@@ -321,8 +321,8 @@ proptest! {
     fn decimals_are_exact(units in -(10_i128.pow(37))..10_i128.pow(37), shift in 0_u32..120, scale in 0_i8..38) {
         let units: i128 = units >> shift;
         let (mut value, mut expected) = (Vec::new(), Vec::new());
-        crate::format::text::write_base64(&units.to_be_bytes(), &mut value);
-        crate::format::text::write_decimal(units, scale, &mut expected);
+        crate::encoding::text::write_base64(&units.to_be_bytes(), &mut value);
+        crate::encoding::text::write_decimal(units, scale, &mut expected);
         let record = insert(decimal(scale.into()), &format!("\"{}\"", String::from_utf8(value).unwrap()));
         prop_assert_eq!(read(&mut decoder(DataType::Decimal128(38, scale), &[]), &record).into_bytes(), expected);
     }

@@ -1,0 +1,119 @@
+//! The values of a batch, row by row, for those who write them as text.
+
+use arrow_array::cast::AsArray;
+use arrow_array::types::{
+    Date32Type, Decimal128Type, Float64Type, Int32Type, Int64Type, Time64MicrosecondType, TimestampMillisecondType,
+};
+use arrow_array::{
+    Array, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array, StringArray,
+    Time64MicrosecondArray, TimestampMillisecondArray,
+};
+use arrow_buffer::NullBuffer;
+
+use crate::batch::{DataType, RecordBatch};
+use crate::calendar::TimePattern;
+
+/// A column of a batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cells<'a> {
+    nulls: Option<&'a NullBuffer>,
+    values: Values<'a>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Values<'a> {
+    Booleans(&'a BooleanArray),
+    Ints(&'a Int32Array),
+    BigInts(&'a Int64Array),
+    Doubles(&'a Float64Array),
+    Decimals(&'a Decimal128Array, i8),
+    Texts(&'a StringArray),
+    Timestamps(&'a TimestampMillisecondArray),
+    Dates(&'a Date32Array),
+    Times(&'a Time64MicrosecondArray),
+    Bytes(&'a BinaryArray),
+    Nested(&'a dyn Array),
+}
+
+/// A value.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cell<'a> {
+    Null,
+    Boolean(bool),
+    Integer(i64),
+    Double(f64),
+    /// So many units of `10^-scale`.
+    Decimal(i128, i8),
+    Text(&'a str),
+    Timestamp(i64),
+    Date(i32),
+    /// Microseconds since midnight.
+    Time(i64),
+    Bytes(&'a [u8]),
+    /// An ARRAY or a ROW, and which row of the column it is.
+    Nested(&'a dyn Array, usize),
+}
+
+impl Cell<'_> {
+    /// A TIMESTAMP, a DATE or a TIME as a pattern says.
+    pub(crate) fn by_pattern(self, pattern: &TimePattern) -> Option<String> {
+        let moment = match self {
+            Cell::Timestamp(moment) => moment,
+            Cell::Date(day) => i64::from(day) * 86_400_000,
+            Cell::Time(micros) => micros / 1_000,
+            _ => return None,
+        };
+        let mut text = String::new();
+        pattern.write(moment, &mut text);
+        Some(text)
+    }
+}
+
+/// The columns of a batch, which has a schema that [`super::rows::Rows`] accepts.
+pub(crate) fn cells(batch: &RecordBatch) -> Vec<Cells<'_>> {
+    batch.columns().iter().map(|array| Cells::new(array.as_ref())).collect()
+}
+
+impl<'a> Cells<'a> {
+    pub(crate) fn new(array: &'a dyn Array) -> Cells<'a> {
+        let values = match array.data_type() {
+            DataType::Boolean => Values::Booleans(array.as_boolean()),
+            DataType::Int32 => Values::Ints(array.as_primitive::<Int32Type>()),
+            DataType::Int64 => Values::BigInts(array.as_primitive::<Int64Type>()),
+            DataType::Float64 => Values::Doubles(array.as_primitive::<Float64Type>()),
+            DataType::Decimal128(_, scale) => Values::Decimals(array.as_primitive::<Decimal128Type>(), *scale),
+            DataType::Utf8 => Values::Texts(array.as_string()),
+            DataType::Timestamp(..) => Values::Timestamps(array.as_primitive::<TimestampMillisecondType>()),
+            DataType::Date32 => Values::Dates(array.as_primitive::<Date32Type>()),
+            DataType::Time64(_) => Values::Times(array.as_primitive::<Time64MicrosecondType>()),
+            DataType::Binary => Values::Bytes(array.as_binary()),
+            DataType::List(_) | DataType::Struct(_) => Values::Nested(array),
+            other => panic!("{other} is not a type of the planner's"),
+        };
+        Cells {
+            nulls: array.nulls(),
+            values,
+        }
+    }
+
+    /// The value in a row.
+    #[inline]
+    pub(crate) fn at(&self, row: usize) -> Cell<'a> {
+        if self.nulls.is_some_and(|nulls| nulls.is_null(row)) {
+            return Cell::Null;
+        }
+        match self.values {
+            Values::Booleans(array) => Cell::Boolean(array.value(row)),
+            Values::Ints(array) => Cell::Integer(array.value(row).into()),
+            Values::BigInts(array) => Cell::Integer(array.value(row)),
+            Values::Doubles(array) => Cell::Double(array.value(row)),
+            Values::Decimals(array, scale) => Cell::Decimal(array.value(row), scale),
+            Values::Texts(array) => Cell::Text(array.value(row)),
+            Values::Timestamps(array) => Cell::Timestamp(array.value(row)),
+            Values::Dates(array) => Cell::Date(array.value(row)),
+            Values::Times(array) => Cell::Time(array.value(row)),
+            Values::Bytes(array) => Cell::Bytes(array.value(row)),
+            Values::Nested(array) => Cell::Nested(array, row),
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Text and JSON encodings of SQL values, shared by the record formats and the SQL functions.
+
+pub(crate) mod cells;
+pub(crate) mod json_nested;
+pub(crate) mod json_path;
+pub(crate) mod json_scan;
+pub(crate) mod json_write;
+pub(crate) mod patterns;
+pub(crate) mod rows;
+pub(crate) mod text;

@@ -1,0 +1,433 @@
+//! The columns of a batch while its rows are being read: a row is whole, or nothing is left of it.
+
+use std::sync::Arc;
+
+use arrow_array::{
+    ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Float64Array, Int32Array, Int64Array,
+    RecordBatchOptions, StringArray, Time64MicrosecondArray, TimestampMillisecondArray,
+};
+use arrow_buffer::{BooleanBufferBuilder, NullBuffer, OffsetBuffer};
+
+use super::json_nested;
+use super::patterns::Patterns;
+use super::text::{self, Timestamps};
+use crate::batch::type_name;
+use crate::batch::{DataType, Field, RecordBatch, SchemaRef, TIME, TimeUnit};
+use crate::calendar::{DAY, TimePattern};
+use crate::intake::Unfit;
+use crate::options::OptionError;
+
+/// The values of a column.
+#[derive(Debug)]
+pub(crate) enum Values {
+    Booleans(Vec<bool>),
+    Ints(Vec<i32>),
+    BigInts(Vec<i64>),
+    Doubles(Vec<f64>),
+    Decimals {
+        values: Vec<i128>,
+        precision: u8,
+        scale: i8,
+    },
+    Texts(Texts),
+    Timestamps(Vec<i64>),
+    Dates(Vec<i32>),
+    Times(Vec<i64>),
+    Bytes(Texts),
+    /// Timestamps that were read by a pattern. A DATE or a TIME takes its part of them.
+    Patterned {
+        values: Vec<i64>,
+        pattern: TimePattern,
+    },
+    /// An ARRAY or a ROW, as JSON.
+    Nested {
+        texts: Texts,
+        is_list: bool,
+    },
+}
+
+/// Texts or BYTES, one behind the other.
+#[derive(Debug)]
+pub(crate) struct Texts {
+    bytes: Vec<u8>,
+    /// Where each text begins; the last number is where the next one will.
+    begins: Vec<i32>,
+}
+
+/// One column.
+#[derive(Debug)]
+pub(crate) struct Column {
+    pub(crate) values: Values,
+    /// The rows that are NULL, in order.
+    nulls: Vec<u32>,
+    nullable: bool,
+    length: usize,
+    data_type: DataType,
+}
+
+/// The rows of a batch that is not full yet.
+#[derive(Debug)]
+pub(crate) struct Rows {
+    schema: SchemaRef,
+    columns: Vec<Column>,
+    rows: usize,
+    /// How many columns of the present row are there.
+    filled: usize,
+}
+
+impl Rows {
+    /// No rows yet. An error names the column whose type no format has.
+    pub(crate) fn new(schema: &SchemaRef, patterns: &Patterns) -> Result<Rows, OptionError> {
+        let column = |field: &Arc<Field>| {
+            let mut column = Column::new(field)?;
+            if let Some(pattern) = patterns.of(field.name()) {
+                column.values = Values::Patterned {
+                    values: Vec::new(),
+                    pattern: pattern.clone(),
+                };
+            }
+            Ok(column)
+        };
+        let columns = schema.fields().iter().map(column);
+        Ok(Rows {
+            columns: columns.collect::<Result<_, _>>()?,
+            schema: Arc::clone(schema),
+            rows: 0,
+            filled: 0,
+        })
+    }
+
+    pub(crate) fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows
+    }
+
+    /// A column, to put its value in the present row: exactly one. What was there is replaced.
+    #[inline]
+    pub(crate) fn column(&mut self, column: usize) -> &mut Column {
+        let column = &mut self.columns[column];
+        if column.length > self.rows {
+            column.cut(self.rows);
+        } else {
+            self.filled += 1;
+        }
+        column.length = self.rows + 1;
+        column
+    }
+
+    /// Whether a column has its value in the present row.
+    pub(crate) fn has(&self, column: usize) -> bool {
+        self.columns[column].length > self.rows
+    }
+
+    /// Ends the present row. Columns without a value are NULL, if they may be.
+    #[inline]
+    pub(crate) fn end(&mut self) -> Result<(), Unfit> {
+        if self.filled < self.columns.len() {
+            self.fill()?;
+        }
+        self.filled = 0;
+        self.rows += 1;
+        Ok(())
+    }
+
+    #[cold]
+    fn fill(&mut self) -> Result<(), Unfit> {
+        for place in 0..self.columns.len() {
+            if self.columns[place].length == self.rows && !self.column(place).null() {
+                return Err(self.missing(place));
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets what there is of the present row.
+    #[cold]
+    pub(crate) fn forget(&mut self) {
+        self.filled = 0;
+        for column in &mut self.columns {
+            column.cut(self.rows);
+        }
+    }
+
+    /// What is wrong with a row that lacks a value.
+    pub(crate) fn missing(&self, column: usize) -> Unfit {
+        let name = self.schema.field(column).name();
+        Unfit::new(format!("{name}: no value, but the column is NOT NULL"))
+    }
+
+    /// What is wrong with a value that is not of the column's type.
+    pub(crate) fn mistyped(&self, column: usize) -> Unfit {
+        let field = self.schema.field(column);
+        Unfit::new(format!(
+            "{}: not a value of {}",
+            field.name(),
+            type_name(field.data_type())
+        ))
+    }
+
+    /// Takes the rows that are whole.
+    pub(crate) fn take(&mut self) -> RecordBatch {
+        let rows = std::mem::take(&mut self.rows);
+        let columns = self.columns.iter_mut().map(|column| column.take(rows)).collect();
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options)
+            .expect("each column has the type of its field, and a value in every row")
+    }
+}
+
+impl Column {
+    fn new(field: &Field) -> Result<Column, OptionError> {
+        let values = match field.data_type() {
+            DataType::Boolean => Values::Booleans(Vec::new()),
+            DataType::Int32 => Values::Ints(Vec::new()),
+            DataType::Int64 => Values::BigInts(Vec::new()),
+            DataType::Float64 => Values::Doubles(Vec::new()),
+            DataType::Decimal128(precision, scale) => Values::Decimals {
+                values: Vec::new(),
+                precision: *precision,
+                scale: *scale,
+            },
+            DataType::Utf8 => Values::Texts(Texts::new()),
+            DataType::Timestamp(TimeUnit::Millisecond, None) => Values::Timestamps(Vec::new()),
+            DataType::Date32 => Values::Dates(Vec::new()),
+            &TIME => Values::Times(Vec::new()),
+            DataType::Binary => Values::Bytes(Texts::new()),
+            DataType::List(item) => {
+                Column::new(item)?;
+                Values::Nested {
+                    texts: Texts::new(),
+                    is_list: true,
+                }
+            }
+            DataType::Struct(fields) => {
+                fields.iter().try_for_each(|field| Column::new(field).map(drop))?;
+                Values::Nested {
+                    texts: Texts::new(),
+                    is_list: false,
+                }
+            }
+            other => return Err(unreadable(field, other)),
+        };
+        Ok(Column {
+            values,
+            nulls: Vec::new(),
+            nullable: field.is_nullable(),
+            length: 0,
+            data_type: field.data_type().clone(),
+        })
+    }
+
+    /// Whether it has numbers.
+    pub(crate) fn is_number(&self) -> bool {
+        matches!(
+            self.values,
+            Values::Ints(_) | Values::BigInts(_) | Values::Doubles(_) | Values::Decimals { .. }
+        )
+    }
+
+    /// Puts a NULL, and says whether the column may have one.
+    pub(crate) fn null(&mut self) -> bool {
+        match &mut self.values {
+            Values::Booleans(values) => values.push(false),
+            Values::Ints(values) | Values::Dates(values) => values.push(0),
+            Values::BigInts(values) | Values::Timestamps(values) | Values::Times(values) => values.push(0),
+            Values::Doubles(values) => values.push(0.0),
+            Values::Decimals { values, .. } => values.push(0),
+            Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => drop(texts.put(&[])),
+            Values::Patterned { values, .. } => values.push(0),
+        }
+        self.nulls.push((self.length - 1) as u32);
+        self.nullable
+    }
+
+    /// Puts a text, which is UTF-8, or what it says. False where it says nothing that the column could hold.
+    #[inline]
+    pub(crate) fn put_text(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        self.put_plain(text, timestamps) || self.put_unusual(text, timestamps)
+    }
+
+    /// The same for what people and other programs write beside the plainest form: white space around it, a plus sign, and
+    /// whole numbers with a fraction of zeros.
+    #[cold]
+    fn put_unusual(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        let bare = text::bare(text);
+        bare.len() < text.len() && self.put_plain(bare, timestamps)
+    }
+
+    #[inline]
+    fn put_plain(&mut self, text: &[u8], timestamps: Timestamps) -> bool {
+        let small = || text::integer(text).and_then(|number| i32::try_from(number).ok());
+        match &mut self.values {
+            Values::Texts(texts) => texts.put(text),
+            Values::Booleans(values) => put(values, text::boolean(text)),
+            Values::Ints(values) => put(values, small()),
+            Values::BigInts(values) => put(values, text::integer(text)),
+            Values::Doubles(values) => put(values, text::double(text)),
+            Values::Decimals {
+                values,
+                precision,
+                scale,
+            } => put(values, text::decimal(text, *precision, *scale)),
+            Values::Timestamps(values) => put(values, timestamps.text(text)),
+            Values::Dates(values) => put(values, text::date(text)),
+            Values::Times(values) => put(values, text::time(text)),
+            Values::Bytes(values) => text::base64(text).is_some_and(|bytes| values.put(&bytes)),
+            Values::Patterned { values, pattern } => put(
+                values,
+                std::str::from_utf8(text).ok().and_then(|text| pattern.read(text)),
+            ),
+            Values::Nested { texts, .. } => json_nested::fits(text, &self.data_type) && texts.put(text),
+        }
+    }
+
+    fn cut(&mut self, rows: usize) {
+        match &mut self.values {
+            Values::Booleans(values) => values.truncate(rows),
+            Values::Ints(values) | Values::Dates(values) => values.truncate(rows),
+            Values::BigInts(values) | Values::Timestamps(values) | Values::Times(values) => values.truncate(rows),
+            Values::Doubles(values) => values.truncate(rows),
+            Values::Decimals { values, .. } => values.truncate(rows),
+            Values::Patterned { values, .. } => values.truncate(rows),
+            Values::Texts(texts) | Values::Bytes(texts) | Values::Nested { texts, .. } => {
+                texts.begins.truncate(rows + 1);
+                texts.bytes.truncate(texts.begins[rows] as usize);
+            }
+        }
+        while self.nulls.last().is_some_and(|null| *null as usize >= rows) {
+            self.nulls.pop();
+        }
+        self.length = rows;
+    }
+
+    fn take(&mut self, rows: usize) -> ArrayRef {
+        let nulls = self.take_nulls(rows);
+        self.length = 0;
+        match &mut self.values {
+            Values::Booleans(values) => {
+                let array = BooleanArray::new(values.as_slice().into(), nulls);
+                values.clear();
+                Arc::new(array)
+            }
+            Values::Ints(values) => Arc::new(Int32Array::new(fresh(values).into(), nulls)),
+            Values::BigInts(values) => Arc::new(Int64Array::new(fresh(values).into(), nulls)),
+            Values::Doubles(values) => Arc::new(Float64Array::new(fresh(values).into(), nulls)),
+            Values::Timestamps(values) => Arc::new(TimestampMillisecondArray::new(fresh(values).into(), nulls)),
+            Values::Dates(values) => Arc::new(Date32Array::new(fresh(values).into(), nulls)),
+            Values::Decimals {
+                values,
+                precision,
+                scale,
+            } => {
+                let array = Decimal128Array::new(fresh(values).into(), nulls);
+                let array = array.with_precision_and_scale(*precision, *scale);
+                Arc::new(array.expect("values were read for this precision"))
+            }
+            Values::Times(values) => Arc::new(Time64MicrosecondArray::new(fresh(values).into(), nulls)),
+            Values::Bytes(values) => Arc::new(values.take_bytes(nulls)),
+            Values::Patterned { values, .. } if self.data_type == TIME => {
+                let times = values.drain(..).map(|ms| ms.rem_euclid(DAY) * 1_000);
+                Arc::new(Time64MicrosecondArray::new(times.collect(), nulls))
+            }
+            Values::Patterned { values, .. } if self.data_type == DataType::Date32 => {
+                let days = values.drain(..).map(|ms| ms.div_euclid(DAY) as i32);
+                Arc::new(Date32Array::new(days.collect::<Vec<_>>().into(), nulls))
+            }
+            Values::Patterned { values, .. } => Arc::new(TimestampMillisecondArray::new(fresh(values).into(), nulls)),
+            Values::Texts(texts) => Arc::new(texts.take(nulls)),
+            Values::Nested { texts, .. } => json_nested::nested_of(texts.take(nulls).iter(), &self.data_type),
+        }
+    }
+
+    fn take_nulls(&mut self, rows: usize) -> Option<NullBuffer> {
+        if self.nulls.is_empty() {
+            return None;
+        }
+        let mut valid = BooleanBufferBuilder::new(rows);
+        valid.append_n(rows, true);
+        for null in self.nulls.drain(..) {
+            valid.set_bit(null as usize, false);
+        }
+        Some(NullBuffer::new(valid.finish()))
+    }
+}
+
+/// Takes the values, and leaves room for as many.
+fn fresh<T>(values: &mut Vec<T>) -> Vec<T> {
+    let room = Vec::with_capacity(values.len());
+    std::mem::replace(values, room)
+}
+
+/// Puts a value, if there is one.
+#[inline]
+pub(crate) fn put<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
+    let Some(value) = value else { return false };
+    values.push(value);
+    true
+}
+
+/// A column of so many values of a type that is not nested. What is not put is NULL.
+pub(crate) fn column_of(field: &Field, rows: usize, put: impl Fn(usize, &mut Column) -> bool) -> ArrayRef {
+    let Ok(mut column) = Column::new(field) else {
+        return arrow_array::new_null_array(field.data_type(), rows);
+    };
+    for row in 0..rows {
+        column.length = row + 1;
+        if !put(row, &mut column) {
+            column.null();
+        }
+    }
+    column.take(rows)
+}
+
+impl Texts {
+    fn new() -> Texts {
+        Texts {
+            bytes: Vec::new(),
+            begins: vec![0],
+        }
+    }
+
+    fn take(&mut self, nulls: Option<NullBuffer>) -> StringArray {
+        StringArray::try_from_binary(self.take_bytes(nulls)).expect("texts are UTF-8")
+    }
+
+    fn take_bytes(&mut self, nulls: Option<NullBuffer>) -> BinaryArray {
+        let begins = fresh(&mut self.begins);
+        self.begins.push(0);
+        BinaryArray::new(OffsetBuffer::new(begins.into()), fresh(&mut self.bytes).into(), nulls)
+    }
+
+    /// Puts a value, which for a VARCHAR must be UTF-8. Always returns true.
+    #[inline]
+    pub(crate) fn put(&mut self, text: &[u8]) -> bool {
+        match text.first_chunk::<8>() {
+            // Two words that may overlap are copied without a call.
+            Some(first) if text.len() <= 16 => {
+                let last = text.last_chunk::<8>().unwrap_or(first);
+                self.bytes.extend_from_slice(first);
+                self.bytes.extend_from_slice(&last[16 - text.len()..]);
+            }
+            _ => self.bytes.extend_from_slice(text),
+        }
+        // Batches end long before this does not fit: see [`crate::format::BATCH_BYTES_MAX`].
+        let next = i32::try_from(self.bytes.len()).expect("a batch has less than 2 GiB of text");
+        self.begins.push(next);
+        true
+    }
+}
+
+/// The error for a column of a type that no format has.
+pub(crate) fn unreadable(field: &Field, data_type: &DataType) -> OptionError {
+    OptionError::new(
+        "format",
+        format!(
+            "columns of BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL, VARCHAR, BYTES, TIMESTAMP, DATE, TIME, ARRAY and ROW; {} is {}",
+            field.name(),
+            type_name(data_type)
+        ),
+    )
+}

@@ -1,0 +1,595 @@
+//! Values as people and other programs write them: numbers, TRUE and FALSE, dates, times and bytes.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+
+use crate::intake::Unfit;
+use crate::options::{OptionError, Options};
+
+/// How event times and other timestamps are written, and what their numbers mean. Text of ISO 8601 is always read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Timestamps {
+    Seconds,
+    Milliseconds,
+    Microseconds,
+    Iso,
+}
+
+impl Timestamps {
+    pub(crate) fn parse(options: &mut Options) -> Result<Timestamps, OptionError> {
+        let choices = [
+            ("milliseconds", Timestamps::Milliseconds),
+            ("seconds", Timestamps::Seconds),
+            ("microseconds", Timestamps::Microseconds),
+            ("iso", Timestamps::Iso),
+        ];
+        Ok(options
+            .choice("timestamps", &choices)?
+            .unwrap_or(Timestamps::Milliseconds))
+    }
+
+    /// Milliseconds since the Unix epoch from a number in its own text. What is less than a millisecond is cut off.
+    pub(crate) fn number(self, text: &[u8]) -> Option<i64> {
+        match self {
+            Timestamps::Milliseconds => integer(text),
+            Timestamps::Iso => digits_date(text).map(|days| days * DAY_MS),
+            Timestamps::Microseconds => integer(text).map(|number| number.div_euclid(1_000)),
+            Timestamps::Seconds => {
+                // In units of a microsecond, so that rounding does not reach the milliseconds.
+                let number = decimal(text, 38, 6)?.div_euclid(1_000);
+                i64::try_from(number).ok()
+            }
+        }
+    }
+
+    /// The same from a number or ISO 8601.
+    pub(crate) fn text(self, text: &[u8]) -> Option<i64> {
+        self.number(text).or_else(|| timestamp(text))
+    }
+
+    /// Appends a timestamp. True where it is text that may need quotes.
+    pub(crate) fn write(self, millis: i64, bytes: &mut Vec<u8>) {
+        match self {
+            Timestamps::Milliseconds => write_integer(millis, bytes),
+            Timestamps::Microseconds => write_wide(i128::from(millis) * 1_000, bytes),
+            Timestamps::Seconds => write_decimal(i128::from(millis), 3, bytes),
+            Timestamps::Iso => write_timestamp(millis, bytes),
+        }
+    }
+}
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The text of a record.
+pub(crate) fn utf8(record: &[u8]) -> Result<&str, Unfit> {
+    std::str::from_utf8(record).map_err(|_| Unfit::new("not UTF-8"))
+}
+
+/// A whole number, without white space or a plus sign.
+pub(crate) fn integer(text: &[u8]) -> Option<i64> {
+    let (negative, digits) = sign(text);
+    if digits.is_empty() {
+        return None;
+    }
+    let mut value: u64 = 0;
+    for byte in digits {
+        let digit = byte.wrapping_sub(b'0');
+        if digit > 9 {
+            return None;
+        }
+        value = value.checked_mul(10)?.checked_add(u64::from(digit))?;
+    }
+    signed(value, negative)
+}
+
+/// A number without a fraction of zeros, which programs write that keep all numbers as DOUBLE.
+pub(crate) fn whole(number: &[u8]) -> &[u8] {
+    match number.iter().position(|byte| *byte == b'.') {
+        Some(point) if number[point + 1..].iter().all(|byte| *byte == b'0') => &number[..point],
+        _ => number,
+    }
+}
+
+/// A value without what means nothing: white space around it, a plus sign, and a fraction of zeros. `1.000` stays as it is:
+/// half of the world reads it as a thousand.
+pub(crate) fn bare(text: &[u8]) -> &[u8] {
+    let text = match text.trim_ascii() {
+        [b'+', number @ ..] if matches!(number, [b'0'..=b'9' | b'.', ..]) => number,
+        text => text,
+    };
+    let whole = whole(text);
+    match (sign(whole).1, text.len() - whole.len()) {
+        ([b'1'..=b'9', more @ ..], 4) if more.len() < 3 => text,
+        _ => whole,
+    }
+}
+
+fn sign(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [b'-', digits @ ..] => (true, digits),
+        digits => (false, digits),
+    }
+}
+
+/// A number from its amount and sign.
+#[inline]
+pub(crate) fn signed(amount: u64, negative: bool) -> Option<i64> {
+    if negative {
+        0_i64.checked_sub_unsigned(amount)
+    } else {
+        i64::try_from(amount).ok()
+    }
+}
+
+/// A number with any fraction and exponent, as Rust reads them.
+pub(crate) fn double(text: &[u8]) -> Option<f64> {
+    let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    // Infinity is written as a word; a number that is too great is none.
+    let word = || text.iter().any(u8::is_ascii_alphabetic) && !text.iter().any(u8::is_ascii_digit);
+    (number.is_finite() || word()).then_some(number)
+}
+
+/// A number as so many units of `10^-scale`; further digits are rounded half away from zero. None where it has more than
+/// `precision` digits.
+pub(crate) fn decimal(text: &[u8], precision: u8, scale: i8) -> Option<i128> {
+    let (negative, text) = sign(text);
+    let (mantissa, exponent) = match text.iter().position(|byte| matches!(byte, b'e' | b'E')) {
+        None => (text, 0),
+        Some(at) => {
+            let exponent = &text[at + 1..];
+            let exponent = integer(exponent.strip_prefix(b"+").unwrap_or(exponent))?;
+            (&text[..at], exponent.clamp(-100_000_000, 100_000_000))
+        }
+    };
+    let point = mantissa.iter().position(|byte| *byte == b'.');
+    let (whole, fraction) = match point {
+        Some(at) => (&mantissa[..at], &mantissa[at + 1..]),
+        None => (mantissa, &[][..]),
+    };
+    if whole.is_empty() && fraction.is_empty() || !whole.iter().chain(fraction).all(u8::is_ascii_digit) {
+        return None;
+    }
+    // So many digits from the first on are whole units.
+    let kept = i64::try_from(whole.len()).ok()? + exponent + i64::from(scale);
+    let mut value: i128 = 0;
+    let mut digits = whole.iter().chain(fraction).map(|byte| i128::from(byte - b'0'));
+    for _ in 0..kept.max(0) {
+        match digits.next() {
+            Some(digit) => value = value.checked_mul(10)?.checked_add(digit)?,
+            None if value == 0 => break,
+            None => value = value.checked_mul(10)?,
+        }
+    }
+    if kept >= 0 && digits.next().is_some_and(|digit| digit >= 5) {
+        value += 1;
+    }
+    let fits = value < 10_i128.checked_pow(u32::from(precision))?;
+    fits.then_some(if negative { -value } else { value })
+}
+
+/// TRUE or FALSE in any case, or 1 or 0.
+pub(crate) fn boolean(text: &[u8]) -> Option<bool> {
+    let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
+    if is("true") || is("t") || is("1") {
+        Some(true)
+    } else if is("false") || is("f") || is("0") {
+        Some(false)
+    } else {
+        None
+    }
+}
+
+/// Days since 1 January 1970 from a date of ISO 8601: `2025-03-01`, or `20250301`.
+pub(crate) fn date(text: &[u8]) -> Option<i32> {
+    let days = match begin_date(text) {
+        Some((days, [])) => days,
+        _ => digits_date(text)?,
+    };
+    i32::try_from(days).ok()
+}
+
+/// The days of a date that is eight digits.
+fn digits_date(text: &[u8]) -> Option<i64> {
+    let digits: &[u8; 8] = text.try_into().ok()?;
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let [y0, y1, y2, y3, m0, m1, d0, d1] = *digits;
+    begin_date(&[y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1]).map(|(days, _)| days)
+}
+
+/// Milliseconds since the Unix epoch from a date and time of ISO 8601, with `T` or a space between them. Without a zone it is
+/// UTC; without a time it is midnight.
+pub(crate) fn timestamp(text: &[u8]) -> Option<i64> {
+    let (days, rest) = begin_date(text)?;
+    let midnight = days.checked_mul(DAY_MS)?;
+    let Some((b'T' | b't' | b' ', rest)) = rest.split_first() else {
+        return rest.is_empty().then_some(midnight);
+    };
+    let (micros, rest) = begin_time(rest, 23)?;
+    midnight.checked_add(micros / 1_000 - zone(rest)? * 60_000)
+}
+
+/// Microseconds since midnight from a time of ISO 8601, up to 24:00:00. A time with an offset is converted to UTC.
+pub(crate) fn time(text: &[u8]) -> Option<i64> {
+    let (micros, rest) = match text {
+        [hour, b':', rest @ ..] => {
+            return time(&[&[b'0', *hour, b':'], rest].concat()).filter(|_| hour.is_ascii_digit());
+        }
+        _ => begin_time(text, 24).filter(|(micros, _)| *micros <= DAY_MS * 1_000)?,
+    };
+    match zone(rest)? {
+        0 => Some(micros),
+        minutes => Some((micros - minutes * 60_000_000).rem_euclid(DAY_MS * 1_000)),
+    }
+}
+
+/// The microseconds of a time at the beginning.
+fn begin_time(text: &[u8], hour_max: i64) -> Option<(i64, &[u8])> {
+    let (hour, rest) = two(text, hour_max)?;
+    let (minute, rest) = two(rest.strip_prefix(b":")?, 59)?;
+    let (second, rest) = match rest.strip_prefix(b":") {
+        // The sixtieth second is one that was put in: the clock shows the next one.
+        Some(rest) => two(rest, 60)?,
+        None => (0, rest),
+    };
+    let (micros, rest) = fraction(rest)?;
+    Some((((hour * 60 + minute) * 60 + second) * 1_000_000 + micros, rest))
+}
+
+fn two(text: &[u8], max: i64) -> Option<(i64, &[u8])> {
+    let (digits, rest) = text.split_first_chunk::<2>()?;
+    let number = integer(digits).filter(|number| (0..=max).contains(number) && digits[0] != b'-')?;
+    Some((number, rest))
+}
+
+fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
+    let Some((b'.' | b',', digits)) = text.split_first() else {
+        return Some((0, text));
+    };
+    let count = digits.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let digit = |place: usize| digits[..count].get(place).map_or(0, |byte| i64::from(byte - b'0'));
+    let micros = (0..6).fold(0, |micros, place| micros * 10 + digit(place));
+    (count > 0).then_some((micros, &digits[count..]))
+}
+
+/// How many minutes a zone is before UTC.
+fn zone(text: &[u8]) -> Option<i64> {
+    let (sign, rest) = match text.split_first() {
+        None => return Some(0),
+        Some((b'Z' | b'z', [])) => return Some(0),
+        Some((b'+', rest)) => (1, rest),
+        Some((b'-', rest)) => (-1, rest),
+        Some(_) => return None,
+    };
+    let (hours, rest) = two(rest, 23)?;
+    let rest = rest.strip_prefix(b":").unwrap_or(rest);
+    let (minutes, rest) = if rest.is_empty() { (0, rest) } else { two(rest, 59)? };
+    rest.is_empty().then_some(sign * (hours * 60 + minutes))
+}
+
+/// The days of a date at the beginning. A year has four digits, or a sign and up to nine.
+fn begin_date(text: &[u8]) -> Option<(i64, &[u8])> {
+    let signed = matches!(text.first(), Some(b'+' | b'-'));
+    let begin = usize::from(signed);
+    let digits = text[begin..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    if digits != 4 && !(signed && (4..=9).contains(&digits)) {
+        return None;
+    }
+    let year = integer(&text[begin..begin + digits])? * if text[0] == b'-' { -1 } else { 1 };
+    let (month, rest) = two(text[begin + digits..].strip_prefix(b"-")?, 12)?;
+    let (day, rest) = two(rest.strip_prefix(b"-")?, 31)?;
+    let days = days(year, month, day);
+    // A day that its month does not have would be one of the next.
+    (month > 0 && day > 0 && civil(days) == (year, month, day)).then_some((days, rest))
+}
+
+/// Days since 1 January 1970. Years begin in March here, so that the day which is put in is the last.
+fn days(year: i64, month: i64, day: i64) -> i64 {
+    let year = if month <= 2 { year - 1 } else { year };
+    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
+}
+
+/// Year, month and day.
+fn civil(days: i64) -> (i64, i64, i64) {
+    let days = days + 719_468;
+    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year + year / 4 - year / 100);
+    let month = (5 * of_year + 2) / 153;
+    let day = of_year - (153 * month + 2) / 5 + 1;
+    let month = if month < 10 { month + 3 } else { month - 9 };
+    (year + era * 400 + i64::from(month <= 2), month, day)
+}
+
+/// Appends a whole number.
+pub(crate) fn write_integer(number: i64, bytes: &mut Vec<u8>) {
+    if number < 0 {
+        bytes.push(b'-');
+    }
+    let mut digits = [0; 20];
+    let mut begin = digits.len();
+    let mut left = number.unsigned_abs();
+    loop {
+        begin -= 1;
+        digits[begin] = b'0' + (left % 10) as u8;
+        left /= 10;
+        if left == 0 {
+            break;
+        }
+    }
+    bytes.extend_from_slice(&digits[begin..]);
+}
+
+fn write_wide(number: i128, bytes: &mut Vec<u8>) {
+    match i64::try_from(number) {
+        Ok(number) => write_integer(number, bytes),
+        Err(_) => bytes.extend_from_slice(number.to_string().as_bytes()),
+    }
+}
+
+fn write_padded(number: i64, width: usize, bytes: &mut Vec<u8>) {
+    let begin = bytes.len();
+    write_integer(number, bytes);
+    let missing = width.saturating_sub(bytes.len() - begin);
+    bytes.splice(begin..begin, std::iter::repeat_n(b'0', missing));
+}
+
+/// Appends a number of units of `10^-scale`, with all digits behind the point.
+pub(crate) fn write_decimal(units: i128, scale: i8, bytes: &mut Vec<u8>) {
+    if units < 0 {
+        bytes.push(b'-');
+    }
+    let digits = units.unsigned_abs().to_string();
+    let Ok(scale) = usize::try_from(scale) else {
+        bytes.extend_from_slice(digits.as_bytes());
+        let zeros = if units == 0 {
+            0
+        } else {
+            usize::from(scale.unsigned_abs())
+        };
+        return bytes.extend(std::iter::repeat_n(b'0', zeros));
+    };
+    let whole = digits.len().saturating_sub(scale);
+    bytes.extend_from_slice(if whole == 0 { b"0" } else { &digits.as_bytes()[..whole] });
+    if scale > 0 {
+        bytes.push(b'.');
+        bytes.extend(std::iter::repeat_n(b'0', scale.saturating_sub(digits.len())));
+        bytes.extend_from_slice(&digits.as_bytes()[whole..]);
+    }
+}
+
+/// Appends the shortest text that is read as the same number.
+pub(crate) fn write_double(number: f64, bytes: &mut Vec<u8>) {
+    use std::io::Write;
+    if number.is_infinite() {
+        return bytes.extend_from_slice(if number > 0.0 { b"Infinity" } else { b"-Infinity" });
+    }
+    let written = write!(bytes, "{number:?}");
+    written.expect("memory takes what is written to it");
+}
+
+/// Appends a date of ISO 8601.
+pub(crate) fn write_date(days: i64, bytes: &mut Vec<u8>) {
+    let (year, month, day) = civil(days);
+    if !(0..=9_999).contains(&year) {
+        bytes.push(if year < 0 { b'-' } else { b'+' });
+    }
+    write_padded(year.abs(), 4, bytes);
+    bytes.push(b'-');
+    write_padded(month, 2, bytes);
+    bytes.push(b'-');
+    write_padded(day, 2, bytes);
+}
+
+/// Appends a date and time of ISO 8601, in UTC.
+pub(crate) fn write_timestamp(millis: i64, bytes: &mut Vec<u8>) {
+    write_date(millis.div_euclid(86_400_000), bytes);
+    let time = millis.rem_euclid(86_400_000);
+    for (mark, number, width) in [
+        (b'T', time / 3_600_000, 2),
+        (b':', time / 60_000 % 60, 2),
+        (b':', time / 1_000 % 60, 2),
+        (b'.', time % 1_000, 3),
+    ] {
+        bytes.push(mark);
+        write_padded(number, width, bytes);
+    }
+    bytes.push(b'Z');
+}
+
+/// Appends a time of ISO 8601. Its fraction has no trailing zeros.
+pub(crate) fn write_time(micros: i64, bytes: &mut Vec<u8>) {
+    let seconds = micros / 1_000_000;
+    write_padded(seconds / 3_600, 2, bytes);
+    for number in [seconds / 60 % 60, seconds % 60] {
+        bytes.push(b':');
+        write_padded(number, 2, bytes);
+    }
+    if micros % 1_000_000 != 0 {
+        bytes.push(b'.');
+        write_padded(micros % 1_000_000, 6, bytes);
+        while bytes.pop_if(|digit| *digit == b'0').is_some() {}
+    }
+}
+
+/// A date as [`write_date`] writes it.
+pub(crate) fn date_text(days: i64) -> String {
+    let mut bytes = Vec::new();
+    write_date(days, &mut bytes);
+    bytes.into_iter().map(char::from).collect()
+}
+
+/// A time as [`write_time`] writes it.
+pub(crate) fn time_text(micros: i64) -> String {
+    let mut bytes = Vec::new();
+    write_time(micros, &mut bytes);
+    bytes.into_iter().map(char::from).collect()
+}
+
+/// Decodes base64 of the standard or the URL alphabet, with or without padding.
+pub(crate) fn base64(text: &[u8]) -> Option<Vec<u8>> {
+    let unpadded = text
+        .strip_suffix(b"==")
+        .or_else(|| text.strip_suffix(b"="))
+        .unwrap_or(text);
+    STANDARD_NO_PAD
+        .decode(unpadded)
+        .or_else(|_| URL_SAFE_NO_PAD.decode(unpadded))
+        .ok()
+}
+
+/// Appends standard base64 with padding.
+pub(crate) fn write_base64(value: &[u8], bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(STANDARD.encode(value).as_bytes());
+}
+
+/// Two lower-case hexadecimal digits for each byte.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
+}
+
+/// Decodes pairs of hexadecimal digits.
+pub(crate) fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
+    let (pairs, []) = text.as_chunks::<2>() else {
+        return None;
+    };
+    let digit = |digit: u8| char::from(digit).to_digit(16);
+    pairs
+        .iter()
+        .map(|[high, low]| Some((digit(*high)? << 4 | digit(*low)?) as u8))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn written(write: impl FnOnce(&mut Vec<u8>)) -> String {
+        let mut bytes = Vec::new();
+        write(&mut bytes);
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn dates_and_times_are_read_in_the_forms_that_programs_write() {
+        for (text, millis) in [
+            ("1970-01-01", 0),
+            ("2025-03-01T00:00:00Z", 1_740_787_200_000),
+            ("2025-03-01 01:30:00.5+01:30", 1_740_787_200_500),
+            ("2025-02-28T22:00-0200", 1_740_787_200_000),
+            ("2024-02-29T23:59:60.123456789", 1_709_251_200_123),
+            ("1969-12-31T23:59:59.999Z", -1),
+        ] {
+            assert_eq!(Timestamps::Iso.text(text.as_bytes()), Some(millis), "{text}");
+            assert_eq!(timestamp(text.as_bytes()), Some(millis), "{text}");
+        }
+        for text in [
+            "",
+            "2025-02-29",
+            "2025-13-01",
+            "2025-00-01",
+            "25-01-01",
+            "2025-01-01T",
+            "2025-01-01T24:00",
+            "2025-01-01T1:00",
+            "2025-01-01T10:00:00.",
+            "2025-01-01Z",
+            "2025-01-01T10:00+1",
+            "2025-01-01T-1:00",
+        ] {
+            assert_eq!(timestamp(text.as_bytes()), None, "{text}");
+        }
+        assert_eq!(Timestamps::Seconds.text(b"1740787200.5009"), Some(1_740_787_200_500));
+        assert_eq!(Timestamps::Microseconds.text(b"-1"), Some(-1));
+    }
+
+    #[test]
+    fn where_timestamps_are_of_iso_8601_a_number_is_a_date_or_nothing() {
+        assert_eq!(Timestamps::Iso.text(b"20260301"), timestamp(b"2026-03-01"));
+        assert_eq!(date(b"20260301"), date(b"2026-03-01"));
+        for text in ["20261301", "1772323200", "1772323200000", "-2026301", "2026030"] {
+            assert_eq!(Timestamps::Iso.text(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_means_nothing_around_a_number_is_taken_away() {
+        for (text, number) in [
+            ("5.0", "5"),
+            (" 5", "5"),
+            ("+7", "7"),
+            ("\t-5.00 ", "-5"),
+            ("-1.000", "-1.000"),
+            ("0.000", "0"),
+            ("1000.000", "1000"),
+            ("5.10", "5.10"),
+            ("10.0.0.0", "10.0.0.0"),
+            ("+-7", "+-7"),
+            ("1e3", "1e3"),
+        ] {
+            assert_eq!(bare(text.as_bytes()), number.as_bytes(), "{text}");
+        }
+    }
+
+    #[test]
+    fn decimals_are_rounded_half_away_from_zero_and_must_fit() {
+        for (text, units) in [
+            ("1.005", Some(101)),
+            ("-1.005", Some(-101)),
+            ("0.004999", Some(0)),
+            (".5", Some(50)),
+            ("12e-1", Some(120)),
+            ("1.5E+2", Some(15_000)),
+            ("999.99", Some(99_999)),
+            ("999.995", None),
+            ("1000", None),
+            ("1e99999999999", None),
+            ("0e99999999", Some(0)),
+            ("1e-99999999", Some(0)),
+            ("", None),
+            (".", None),
+            ("1.2.3", None),
+            ("- 1", None),
+            ("e5", None),
+        ] {
+            assert_eq!(decimal(text.as_bytes(), 5, 2), units, "{text}");
+        }
+        assert_eq!(written(|bytes| write_decimal(-5, 2, bytes)), "-0.05");
+        assert_eq!(written(|bytes| write_decimal(5, -2, bytes)), "500");
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_written_is_read_as_the_same(number: i64, wide: i128, float: f64, days in -10_000_000_i32..100_000_000, scale in 0_i8..10) {
+            prop_assert_eq!(integer(written(|bytes| write_integer(number, bytes)).as_bytes()), Some(number));
+            let wide = wide / 100;
+            prop_assert_eq!(decimal(written(|bytes| write_decimal(wide, scale, bytes)).as_bytes(), 38, scale), Some(wide));
+            let read = double(written(|bytes| write_double(float, bytes)).as_bytes()).unwrap();
+            prop_assert!(read == float || read.is_nan() && float.is_nan());
+            prop_assert_eq!(date(written(|bytes| write_date(days.into(), bytes)).as_bytes()), Some(days));
+            let millis = i64::from(days) * 86_400_000 + number % 86_400_000;
+            let micros = number.rem_euclid(86_400_000_001);
+            prop_assert_eq!(time(time_text(micros).as_bytes()), Some(micros));
+            let value = &wide.to_le_bytes()[..scale as usize];
+            prop_assert_eq!(base64(written(|bytes| write_base64(value, bytes)).as_bytes()), Some(value.to_vec()));
+            prop_assert_eq!(from_hex(hex(value).as_bytes()), Some(value.to_vec()));
+            for unit in [Timestamps::Iso, Timestamps::Milliseconds, Timestamps::Seconds, Timestamps::Microseconds] {
+                prop_assert_eq!(unit.text(written(|bytes| unit.write(millis, bytes)).as_bytes()), Some(millis));
+            }
+        }
+
+        #[test]
+        fn no_text_stops_the_reading(text in "[-+0-9:.,TZe ]{0,24}") {
+            let text = text.as_bytes();
+            let _ = (integer(text), double(text), decimal(text, 38, 10), decimal(text, 5, -3), timestamp(text), date(text), time(text), from_hex(text), Timestamps::Seconds.text(text));
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Type checking of arithmetic and rounding.
+
+use super::{CallError, constant_whole, time_of_day};
+use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::expr::function::Function;
+use crate::expr::types::{DIGITS_MAX, common_type, decimal_result, is_number, is_whole};
+use crate::expr::value::{INTERVAL, Value, type_name};
+use crate::expr::{Expr, accepted};
+
+impl Expr {
+    /// `left + right` and other calculations: [`Function::Add`] to [`Function::Modulo`]. Of two whole numbers that are the
+    /// same for all rows comes one of the least type that has it.
+    ///
+    /// # Errors
+    /// The types do not go together, or there is no result for any row.
+    pub fn arithmetic(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        let constant = |side: &Expr| side.as_literal().is_some_and(|value| *value != Value::Null);
+        if !constant(&left) || !constant(&right) {
+            return Expr::calculation(function, left, right);
+        }
+        let ints = left.data_type == DataType::Int32 && right.data_type == DataType::Int32;
+        let (one, other) = match ints {
+            true => (
+                left.clone().cast_to(&DataType::Int64),
+                right.clone().cast_to(&DataType::Int64),
+            ),
+            false => (left.clone(), right.clone()),
+        };
+        let result = Expr::calculation(function.clone(), one, other)?;
+        match result.as_literal() {
+            Some(Value::BigInt(value)) if ints => Ok(Expr::literal(whole(*value))),
+            Some(Value::Null) if !accepted::is_accepted() => {
+                let what = format!("{left} {} {right}", function.sign());
+                let message = format!("{what} has no result: it does not fit, or is a division by zero");
+                Err(CallError::new(message))
+            }
+            _ => Ok(result),
+        }
+    }
+
+    /// Arithmetic with a DATE. The difference of two is a number of days. Adding whole days, as a number or an INTERVAL, gives a DATE.
+    fn of_days(function: &Function, left: &Expr, right: &Expr) -> Option<Result<Expr, CallError>> {
+        let is_date = |side: &Expr| side.data_type == DataType::Date32;
+        if !is_date(left) && !is_date(right) {
+            return None;
+        }
+        let (left, right) = (&left.clone().day(), &right.clone().day());
+        if is_date(left) && is_date(right) && *function == Function::Subtract {
+            let number = |side: &Expr| side.clone().cast_to(&DataType::Int32);
+            return Some(Expr::calculation(Function::Subtract, number(left), number(right)));
+        }
+        let (day, span) = match (is_date(left), is_date(right)) {
+            (true, _) => (left, right),
+            (_, true) => (right, left),
+            _ => return None,
+        };
+        let moves = *function == Function::Add || (*function == Function::Subtract && is_date(left));
+        if moves && is_whole(&span.data_type) {
+            let days = Expr::calculation(function.clone(), day.clone().cast_to(&DataType::Int32), span.clone());
+            return Some(days.map(|days| days.cast_to(&DataType::Int32).cast_to(&DataType::Date32)));
+        }
+        let whole_days = matches!(span.as_literal(), Some(Value::Interval(ms)) if ms % 86_400_000 == 0);
+        let moment = |side: &Expr| match is_date(side) {
+            true => side.clone().cast_to(&EVENT_TIME),
+            false => side.clone(),
+        };
+        let made = (day.data_type == DataType::Date32 && span.data_type != DataType::Null)
+            .then(|| Expr::calculation(function.clone(), moment(left), moment(right)))?;
+        Some(made.map(|made| {
+            if whole_days {
+                made.cast_to(&DataType::Date32)
+            } else {
+                made
+            }
+        }))
+    }
+
+    fn calculation(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        use Function::{Add, Divide, Multiply, Subtract};
+        if left.data_type == TIME || right.data_type == TIME {
+            return time_of_day::arithmetic(function, left, right);
+        }
+        if let Some(made) = Expr::of_days(&function, &left, &right) {
+            return made;
+        }
+        let (mut left, mut right) = (left, right);
+        if left.data_type == DataType::Null {
+            left = Expr::null(right.data_type.clone());
+        }
+        if right.data_type == DataType::Null {
+            right = Expr::null(left.data_type.clone());
+        }
+        let data_type = match (&function, &left.data_type, &right.data_type) {
+            (_, left, right) if is_whole(left) && is_whole(right) => common_type(left, right),
+            (_, one, other) if is_number(one) && is_number(other) => {
+                if *one == DataType::Float64 || *other == DataType::Float64 {
+                    Some(DataType::Float64)
+                } else {
+                    decimal_result(&function, &left, &right)
+                }
+            }
+            (Add | Subtract, moment, interval) if *moment == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
+            (Add, interval, moment) if *moment == EVENT_TIME && *interval == INTERVAL => Some(EVENT_TIME),
+            (Subtract, one, other) if *one == EVENT_TIME && *other == EVENT_TIME => Some(INTERVAL),
+            (Add | Subtract, one, other) if *one == INTERVAL && *other == INTERVAL => Some(INTERVAL),
+            (Multiply | Divide, interval, whole) if *interval == INTERVAL && is_whole(whole) => Some(INTERVAL),
+            (Multiply, whole, interval) if *interval == INTERVAL && is_whole(whole) => Some(INTERVAL),
+            _ => None,
+        };
+        let Some(data_type) = data_type else {
+            let message = format!(
+                "{} takes two numbers, or a TIMESTAMP or INTERVAL and an INTERVAL; here are {} and {}",
+                function.sign(),
+                type_name(&left.data_type),
+                type_name(&right.data_type)
+            );
+            return Err(CallError::new(message));
+        };
+        if is_number(&data_type) && !matches!(data_type, DataType::Decimal128(..)) {
+            left = left.cast_to(&data_type);
+            right = right.cast_to(&data_type);
+        }
+        Ok(Expr::typed(function, vec![left, right], data_type, true))
+    }
+
+    /// `-self`.
+    ///
+    /// # Errors
+    /// It is no number.
+    pub fn negated(self) -> Result<Expr, CallError> {
+        // The least number has no positive one beside it.
+        if let Some(Value::Int(value)) = self.as_literal() {
+            return Ok(Expr::literal(whole(-i64::from(*value))));
+        }
+        if !is_number(&self.data_type) && self.data_type != INTERVAL {
+            let message = format!("- takes a number; this is {}", type_name(&self.data_type));
+            return Err(CallError::at(0, message));
+        }
+        let data_type = self.data_type.clone();
+        Ok(Expr::typed(Function::Negate, vec![self], data_type, true))
+    }
+}
+
+pub(super) fn rounding(name: &str, number: Expr, places: Option<Expr>) -> Result<Expr, CallError> {
+    let places = places.map_or(Ok(0), |places| constant_whole(&places, 1, "the number of places"))?;
+    let places = i32::try_from(places.clamp(-38, 38)).unwrap_or(0);
+    let number = if number.data_type == DataType::Null {
+        Expr::null(DataType::Float64)
+    } else {
+        number
+    };
+    if !is_number(&number.data_type) {
+        let message = format!("{name} takes a number; this is {}", type_name(&number.data_type));
+        return Err(CallError::at(0, message));
+    }
+    // What is rounded up may have one digit more.
+    let carried = |places: i32| match number.data_type {
+        DataType::Decimal128(precision, scale) if i32::from(scale) > places => {
+            DataType::Decimal128((precision + 1).min(DIGITS_MAX), scale)
+        }
+        ref other => other.clone(),
+    };
+    let (function, data_type) = match name {
+        "ABS" => (Function::Abs, number.data_type.clone()),
+        "SIGN" => (Function::Sign, DataType::Int32),
+        "ROUND" => (Function::Round(places), carried(places)),
+        "TRUNCATE" => (Function::Truncate(places), number.data_type.clone()),
+        "FLOOR" => (Function::Floor, carried(0)),
+        _ => (Function::Ceil, carried(0)),
+    };
+    Ok(Expr::typed(function, vec![number], data_type, true))
+}
+
+/// A whole number of the least type that has it.
+pub(crate) fn whole(value: i64) -> Value {
+    i32::try_from(value).map_or(Value::BigInt(value), Value::Int)
+}

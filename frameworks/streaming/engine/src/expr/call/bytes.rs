@@ -1,0 +1,70 @@
+//! The functions of VARCHAR that also take BYTES. They count bytes, not characters.
+
+use crate::batch::DataType;
+use crate::expr::function::{Change, Function};
+use crate::expr::types::is_whole;
+use crate::expr::{CallError, Expr, Value};
+
+/// A function of BYTES. None if no argument is BYTES, or if the function has no form for them.
+pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
+    let place = arguments.iter().position(|argument| has_bytes(&argument.data_type))?;
+    match name {
+        "CONCAT" => {
+            let empty = || Expr::literal(Value::Bytes(Vec::new()));
+            let append = |all, next: &Expr| {
+                let next = next.clone().cast(&DataType::Binary)?;
+                concatenated(all, Expr::call("COALESCE", vec![next, empty()])?)
+            };
+            Some(arguments.iter().try_fold(empty(), append))
+        }
+        // They would leave out the values that are not UTF-8.
+        "CONCAT_WS" | "ARRAY_JOIN" | "ARRAY_TO_STRING" => Some(Err(CallError::at(
+            place,
+            format!("{name} takes no BYTES; TO_BASE64 or CAST(... AS VARCHAR) makes them a text"),
+        ))),
+        _ => of_one(name, arguments).map(Ok),
+    }
+}
+
+fn has_bytes(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => *item.data_type() == DataType::Binary,
+        other => *other == DataType::Binary,
+    }
+}
+
+/// Refuses PostgreSQL's literal `'\x00ff'`, which would silently become the UTF-8 of its characters.
+pub(in crate::expr) fn check_cast(value: &Expr, data_type: &DataType) -> Result<(), CallError> {
+    match (value.as_literal(), data_type) {
+        (Some(Value::Text(text)), DataType::Binary) if text.starts_with("\\x") => Err(CallError::at(
+            0,
+            "a string has no escapes here: write BYTES in hexadecimal as X'00ff'",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A function whose first argument is BYTES, and whose others are integers.
+fn of_one(name: &str, arguments: &[Expr]) -> Option<Expr> {
+    let (bytes, numbers) = arguments.split_first()?;
+    let is_number = |number: &Expr| is_whole(&number.data_type) || number.data_type == DataType::Null;
+    if bytes.data_type != DataType::Binary || !numbers.iter().all(is_number) {
+        return None;
+    }
+    let (function, data_type) = match (name, numbers.len()) {
+        ("LENGTH" | "OCTET_LENGTH", 0) => (Function::Bytes, DataType::Int32),
+        ("MD5", 0) => (Function::Change(Change::Md5), DataType::Utf8),
+        ("SHA256", 0) => (Function::Change(Change::Sha256), DataType::Utf8),
+        ("SUBSTRING" | "SUBSTR", 1 | 2) => (Function::Substring, DataType::Binary),
+        _ => return None,
+    };
+    let numbers = numbers.iter().map(|number| number.clone().cast_to(&DataType::Int64));
+    let arguments = std::iter::once(bytes.clone()).chain(numbers).collect();
+    Some(Expr::typed(function, arguments, data_type, true))
+}
+
+/// `left || right`, where one of them is BYTES. A VARCHAR stands for its UTF-8.
+pub(in crate::expr) fn concatenated(left: Expr, right: Expr) -> Result<Expr, CallError> {
+    let both = vec![left.cast(&DataType::Binary)?, right.cast(&DataType::Binary)?];
+    Ok(Expr::typed(Function::Join, both, DataType::Binary, true))
+}

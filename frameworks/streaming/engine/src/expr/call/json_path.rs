@@ -1,0 +1,58 @@
+//! Paths into JSON, as the arguments of functions spell them.
+
+use super::{CallError, constant_text};
+use crate::expr::Expr;
+use crate::expr::function::Step;
+
+/// The path that is the second argument of the function `name`.
+pub(in crate::expr) fn of_argument(path: &Expr, name: &str) -> Result<Vec<Step>, CallError> {
+    let path = constant_text(path, 1, &format!("the path of {name}"))?;
+    let message = || format!("'{path}' is no path; '$.name.list[0]' and '$[\"a name\"]' are some");
+    steps(&path).ok_or_else(|| CallError::at(1, message()))
+}
+
+/// Takes a path like `$.name.list[0]` apart.
+fn steps(path: &str) -> Option<Vec<Step>> {
+    let path = path.trim();
+    // Both modes mean the same here: a missing member is no error.
+    let mode = path.strip_prefix("lax ").or_else(|| path.strip_prefix("strict "));
+    let mut rest = mode.unwrap_or(path).trim_start().strip_prefix('$')?;
+    let mut steps = Vec::new();
+    while !rest.is_empty() {
+        let (step, behind) = match (rest.strip_prefix('.'), rest.strip_prefix('[')) {
+            (Some(member), _) if member.starts_with(['"', '\'']) => quoted(member)?,
+            (Some(member), _) => {
+                let (name, behind) = member.split_at(member.find(['.', '[']).unwrap_or(member.len()));
+                (Step::Key((!name.is_empty()).then(|| name.to_owned())?), behind)
+            }
+            (None, inner) => {
+                let inner = inner?.trim_start();
+                let (step, behind) = match inner.starts_with(['"', '\'']) {
+                    true => quoted(inner)?,
+                    false => {
+                        let (place, behind) = inner.split_at(inner.find(']')?);
+                        (Step::Index(place.trim().parse().ok()?), behind)
+                    }
+                };
+                (step, behind.trim_start().strip_prefix(']')?)
+            }
+        };
+        steps.push(step);
+        rest = behind;
+    }
+    Some(steps)
+}
+
+/// A member's name in quotes, in which a backslash is before a quote or a backslash, and what follows it.
+fn quoted(text: &str) -> Option<(Step, &str)> {
+    let mut characters = text.chars();
+    let quote = characters.next()?;
+    let mut name = String::new();
+    loop {
+        match characters.next()? {
+            '\\' => name.push(characters.next()?),
+            character if character == quote => return Some((Step::Key(name), characters.as_str())),
+            character => name.push(character),
+        }
+    }
+}

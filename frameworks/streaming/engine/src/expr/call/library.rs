@@ -1,0 +1,295 @@
+//! Signatures of the functions for JSON, maps, URLs, base64, and time zones that differ by row.
+
+use super::json_path;
+use super::nested::{element_type, list_of};
+use super::signature::Takes;
+use super::{CallError, constant_text};
+use crate::batch::{DataType, EVENT_TIME, RecordBatch};
+use crate::expr::function::{Function, Step};
+use crate::expr::matcher::Matcher;
+use crate::expr::value::INTERVAL;
+use crate::expr::zone::Zone;
+use crate::expr::{Expr, Value};
+
+/// A function of the library.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum Library {
+    /// Its argument. A filter fails with this message where that is not TRUE.
+    Assert(String),
+    /// An object of keys and JSON texts, in turn.
+    JsonObject {
+        /// Whether a NULL value becomes `null`. Otherwise its member is left out.
+        keeps_nulls: bool,
+    },
+    /// An array of JSON texts.
+    JsonArray {
+        /// Whether a NULL becomes `null`. Otherwise it is left out.
+        keeps_nulls: bool,
+    },
+    /// A value as JSON.
+    JsonString,
+    /// A text if it is valid JSON.
+    Json,
+    /// Whether a JSON text has a value at a path, be it `null`.
+    JsonExists(Vec<Step>),
+    /// A map of a text, by the delimiter between pairs and that between key and value.
+    StrToMap(Matcher, Matcher),
+    /// The keys of a map.
+    MapKeys,
+    /// The values of a map.
+    MapValues,
+    /// The first of the equal elements of an array.
+    ArrayDistinct,
+    /// A part of a URL, or the parameter of its query that a second argument names.
+    ParseUrl(UrlPart),
+    /// Encodes as `application/x-www-form-urlencoded`.
+    UrlEncode,
+    /// Decodes `application/x-www-form-urlencoded`.
+    UrlDecode,
+    /// BYTES as base64.
+    ToBase64,
+    /// Base64 as BYTES.
+    FromBase64,
+    /// The local time of a timestamp in the zone that a second argument names.
+    ToLocalTime,
+    /// The timestamp of a local time in the zone that a second argument names.
+    FromLocalTime,
+}
+
+/// A part of `protocol://userinfo@host:port/path?query#ref`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the type shows them")]
+pub enum UrlPart {
+    Protocol,
+    UserInfo,
+    Host,
+    Path,
+    Query,
+    Ref,
+    /// `userinfo@host:port`
+    Authority,
+    /// `/path?query`
+    File,
+}
+
+impl UrlPart {
+    const ALL: [(&str, UrlPart); 8] = [
+        ("PROTOCOL", UrlPart::Protocol),
+        ("USERINFO", UrlPart::UserInfo),
+        ("HOST", UrlPart::Host),
+        ("PATH", UrlPart::Path),
+        ("QUERY", UrlPart::Query),
+        ("REF", UrlPart::Ref),
+        ("AUTHORITY", UrlPart::Authority),
+        ("FILE", UrlPart::File),
+    ];
+
+    fn named(argument: &Expr) -> Result<UrlPart, CallError> {
+        let name = constant_text(argument, 1, "the part of a URL")?;
+        let known = UrlPart::ALL.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
+        known.map(|(_, part)| *part).ok_or_else(|| {
+            let names = UrlPart::ALL.map(|(name, _)| name).join(", ");
+            CallError::at(1, format!("a URL has no part '{name}'; it has: {names}"))
+        })
+    }
+}
+
+/// The functions by name: how many arguments each takes at least and at most, and what they are.
+const SIGNATURES: [(&str, usize, usize, &str); 13] = [
+    ("ARRAY_DISTINCT", 1, 1, "ARRAY"),
+    ("DECODE", 2, 2, "VARCHAR, 'base64'"),
+    ("FROM_BASE64", 1, 1, "VARCHAR"),
+    ("JSON", 1, 1, "VARCHAR"),
+    ("JSON_EXISTS", 2, 2, "VARCHAR, path"),
+    ("JSON_STRING", 1, 1, "value"),
+    ("MAP_KEYS", 1, 1, "MAP"),
+    ("MAP_VALUES", 1, 1, "MAP"),
+    ("PARSE_URL", 2, 3, "VARCHAR, part [, parameter]"),
+    ("STR_TO_MAP", 1, 3, "VARCHAR [, pair delimiter [, key delimiter]]"),
+    ("TO_BASE64", 1, 1, "VARCHAR or BYTES"),
+    ("URL_DECODE", 1, 1, "VARCHAR"),
+    ("URL_ENCODE", 1, 1, "VARCHAR"),
+];
+
+pub(in crate::expr) fn names() -> impl Iterator<Item = &'static str> {
+    SIGNATURES.iter().map(|(name, ..)| *name)
+}
+
+/// A function by its name, if it is one of these.
+pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
+    let (_, least, most, takes) = SIGNATURES.iter().find(|(known, ..)| *known == name)?;
+    Some(match (least..=most).contains(&&arguments.len()) {
+        true => typed(name, arguments),
+        false => {
+            let message = format!("{name} takes ({takes}); here are {} arguments", arguments.len());
+            Err(CallError::new(message))
+        }
+    })
+}
+
+fn typed(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
+    let text = |place: usize| Takes::Text.take(arguments[place].clone(), place, name);
+    let of_text = |function: Library, data_type: DataType| Ok(library(function, vec![text(0)?], data_type));
+    let first = arguments[0].clone();
+    match name {
+        "ARRAY_DISTINCT" => {
+            let data_type = list_of(element_type(&first, name)?);
+            Ok(library(Library::ArrayDistinct, vec![first], data_type))
+        }
+        "DECODE" => match constant_text(&arguments[1], 1, "the format")? {
+            format if format.eq_ignore_ascii_case("base64") => of_text(Library::FromBase64, DataType::Binary),
+            _ => Err(CallError::at(1, "DECODE takes the format 'base64'")),
+        },
+        "FROM_BASE64" => Ok(of_text(Library::FromBase64, DataType::Binary)?.cast_to(&DataType::Utf8)),
+        "JSON" => of_text(Library::Json, DataType::Utf8),
+        "JSON_EXISTS" => {
+            let steps = json_path::of_argument(&arguments[1], name)?;
+            of_text(Library::JsonExists(steps), DataType::Boolean)
+        }
+        "JSON_STRING" if first.data_type == INTERVAL => Err(CallError::at(
+            0,
+            "JSON has no INTERVAL; TIMESTAMPDIFF makes it a number",
+        )),
+        "JSON_STRING" if first.data_type == DataType::Null => Ok(Expr::null(DataType::Utf8)),
+        "JSON_STRING" => Ok(library(Library::JsonString, vec![first], DataType::Utf8)),
+        "MAP_KEYS" => of_text(Library::MapKeys, list_of(DataType::Utf8)),
+        "MAP_VALUES" => of_text(Library::MapValues, list_of(DataType::Utf8)),
+        "PARSE_URL" => match (UrlPart::named(&arguments[1])?, arguments.len()) {
+            (part, 2) => of_text(Library::ParseUrl(part), DataType::Utf8),
+            (UrlPart::Query, _) => {
+                let function = Library::ParseUrl(UrlPart::Query);
+                Ok(library(function, vec![text(0)?, text(2)?], DataType::Utf8))
+            }
+            _ => Err(CallError::at(2, "only the part 'QUERY' has parameters")),
+        },
+        "STR_TO_MAP" => {
+            let function = Library::StrToMap(delimiter(arguments, 1, ",")?, delimiter(arguments, 2, "=")?);
+            of_text(function, DataType::Utf8)
+        }
+        "TO_BASE64" => {
+            let bytes = if first.data_type == DataType::Binary {
+                first
+            } else {
+                text(0)?
+            };
+            Ok(library(
+                Library::ToBase64,
+                vec![bytes.cast_to(&DataType::Binary)],
+                DataType::Utf8,
+            ))
+        }
+        "URL_DECODE" => of_text(Library::UrlDecode, DataType::Utf8),
+        _ => of_text(Library::UrlEncode, DataType::Utf8),
+    }
+}
+
+fn delimiter(arguments: &[Expr], place: usize, default: &str) -> Result<Matcher, CallError> {
+    let pattern = match arguments.get(place) {
+        Some(argument) => constant_text(argument, place, "a delimiter of STR_TO_MAP")?,
+        None => default.to_owned(),
+    };
+    let matcher = Matcher::regex(&pattern).map_err(|message| CallError::at(place, message))?;
+    if matcher.matches("") {
+        let message =
+            format!("a delimiter is a regular expression, and '{pattern}' matches the empty text; '\\|' is a bar");
+        return Err(CallError::at(place, message));
+    }
+    Ok(matcher)
+}
+
+fn library(function: Library, arguments: Vec<Expr>, data_type: DataType) -> Expr {
+    Expr::typed(Function::Library(function), arguments, data_type, true)
+}
+
+impl Expr {
+    /// [`Library::JsonObject`] or [`Library::JsonArray`] of texts.
+    pub(crate) fn json_container(function: Library, texts: Vec<Expr>) -> Expr {
+        library(function, texts, DataType::Utf8)
+    }
+
+    /// The local time of a timestamp in a zone, which is the argument `place`.
+    pub(crate) fn local_time(self, zone: &Expr, place: usize) -> Result<Expr, CallError> {
+        match constant_zone(zone, place)? {
+            Some(zone) => self.in_zone(zone),
+            None => self.by_zone(Library::ToLocalTime, zone, place),
+        }
+    }
+
+    /// The timestamp of a local time in a zone, which is the argument `place`.
+    pub(in crate::expr) fn utc_time(self, zone: &Expr, place: usize) -> Result<Expr, CallError> {
+        match constant_zone(zone, place)? {
+            Some(zone) => Ok(self.out_of_zone(zone)),
+            None => self.by_zone(Library::FromLocalTime, zone, place),
+        }
+    }
+
+    fn by_zone(self, function: Library, zone: &Expr, place: usize) -> Result<Expr, CallError> {
+        let time = Takes::Time.take(self, 0, "AT TIME ZONE")?;
+        let zone = Takes::Text.take(zone.clone(), place, "a time zone")?;
+        Ok(library(function, vec![time, zone], EVENT_TIME))
+    }
+
+    /// A condition that makes its filter fail with a message where it is not TRUE.
+    pub(crate) fn asserted(self, message: String) -> Expr {
+        library(Library::Assert(message), vec![self], DataType::Boolean)
+    }
+
+    /// The message of an assertion among the conjuncts of a condition that a row of the batch violates.
+    pub(crate) fn failed_assertion(&self, batch: &RecordBatch) -> Option<&str> {
+        use arrow_array::cast::AsArray;
+        match self.as_call()? {
+            (Function::And, parts) => parts.iter().find_map(|part| part.failed_assertion(batch)),
+            (Function::Library(Library::Assert(message)), _) => {
+                (self.evaluate(batch).as_boolean().true_count() < batch.num_rows()).then_some(message)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The zone that a literal names. None for other expressions.
+fn constant_zone(zone: &Expr, place: usize) -> Result<Option<Zone>, CallError> {
+    match zone.as_literal() {
+        Some(Value::Text(name)) => Zone::new(name)
+            .map(Some)
+            .map_err(|message| CallError::at(place, message)),
+        _ => Ok(None),
+    }
+}
+
+impl Library {
+    pub(in crate::expr) fn sign(&self) -> &'static str {
+        match self {
+            Library::Assert(_) => "ASSERT",
+            Library::JsonObject { .. } => "JSON_OBJECT",
+            Library::JsonArray { .. } => "JSON_ARRAY",
+            Library::JsonString => "JSON_STRING",
+            Library::Json => "JSON",
+            Library::JsonExists(_) => "JSON_EXISTS",
+            Library::StrToMap(..) => "STR_TO_MAP",
+            Library::MapKeys => "MAP_KEYS",
+            Library::MapValues => "MAP_VALUES",
+            Library::ArrayDistinct => "ARRAY_DISTINCT",
+            Library::ParseUrl(_) => "PARSE_URL",
+            Library::UrlEncode => "URL_ENCODE",
+            Library::UrlDecode => "URL_DECODE",
+            Library::ToBase64 => "TO_BASE64",
+            Library::FromBase64 => "FROM_BASE64",
+            Library::ToLocalTime => "TO_LOCAL_TIME",
+            Library::FromLocalTime => "FROM_LOCAL_TIME",
+        }
+    }
+
+    /// The constant texts that are part of the function.
+    pub(in crate::expr) fn constants(&self) -> Vec<&str> {
+        match self {
+            Library::StrToMap(pairs, keys) => vec![&pairs.text, &keys.text],
+            Library::ParseUrl(part) => {
+                let names = UrlPart::ALL.iter().filter(|(_, known)| known == part);
+                names.map(|(name, _)| *name).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}

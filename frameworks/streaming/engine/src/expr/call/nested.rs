@@ -1,0 +1,284 @@
+//! Functions of arrays and rows by their names in SQL.
+
+use std::sync::Arc;
+
+use arrow_schema::Fields;
+
+use super::CallError;
+use crate::batch::{DataType, Field};
+use crate::encoding::json_nested::is_nested;
+use crate::expr::function::Function;
+use crate::expr::types::{common_type, is_number};
+use crate::expr::value::type_name;
+use crate::expr::{Expr, Value};
+
+/// A function of values that have others within, or that makes such.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Nested {
+    /// `ARRAY[a, b, ...]`
+    Array,
+    /// `ROW(a, b, ...)`
+    Row,
+    /// `a[n]`, from 1.
+    Element,
+    /// `r.name`, by its place.
+    Field(usize),
+    /// How many elements.
+    Cardinality,
+    /// Whether an array has an element.
+    Contains,
+    /// The elements as one text, with another one between them; those that are NULL are left out.
+    Joined,
+    /// The parts of a text between another one.
+    Split,
+    /// The sum of the elements.
+    Sum,
+    /// The value below which a fraction of the elements lies, between two of them if need be.
+    Percentile(f64),
+    /// The ends of the windows of so many milliseconds, growing by a step, in which a moment lies.
+    Ends {
+        /// How long the last of them is.
+        size_ms: i64,
+        /// How much longer each is than the one before.
+        step_ms: i64,
+    },
+    /// The start of those windows.
+    Start {
+        /// How long the last of them is.
+        size_ms: i64,
+    },
+}
+
+pub(in crate::expr) const NAMES: [&str; 13] = [
+    "ARRAY",
+    "ARRAY_CONTAINS",
+    "ARRAY_JOIN",
+    "ARRAY_LENGTH",
+    "ARRAY_TO_STRING",
+    "CARDINALITY",
+    "ELEMENT_AT",
+    "ROW",
+    "SPLIT",
+    "STRING_TO_ARRAY",
+    "STRUCT",
+    "ARRAY_SUM",
+    "ARRAY_PERCENTILE",
+];
+
+/// The type of arrays of a type.
+pub(crate) fn list_of(element: DataType) -> DataType {
+    DataType::List(Arc::new(Field::new_list_field(element, true)))
+}
+
+/// A function by its name, if it is one of these.
+pub(in crate::expr) fn call(name: &str, arguments: &[Expr]) -> Option<Result<Expr, CallError>> {
+    NAMES.contains(&name).then(|| made(name, arguments))
+}
+
+fn made(name: &str, arguments: &[Expr]) -> Result<Expr, CallError> {
+    let count = arguments.len();
+    let mut given = arguments.iter().cloned();
+    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
+    let takes = |expected: usize, what: &str| match count == expected {
+        true => Ok(()),
+        false => Err(CallError::new(format!(
+            "{name} takes ({what}); here are {count} arguments"
+        ))),
+    };
+    match name {
+        "ARRAY" => Expr::array(given.collect()),
+        "ROW" | "STRUCT" => Ok(Expr::row(given.map(|value| (String::new(), value)).collect())),
+        "CARDINALITY" | "ARRAY_LENGTH" => {
+            takes(1, "ARRAY")?;
+            let list = next();
+            element_type(&list, name)?;
+            Ok(nested(Nested::Cardinality, vec![list], DataType::Int32))
+        }
+        "ARRAY_CONTAINS" => {
+            takes(2, "ARRAY, value")?;
+            let (list, value) = (next(), next());
+            let element = element_type(&list, name)?;
+            if is_nested(&element) || common_type(&element, &value.data_type).as_ref() != Some(&element) {
+                let message = format!(
+                    "the array has {}; this is {}",
+                    type_name(&element),
+                    type_name(&value.data_type)
+                );
+                return Err(CallError::at(1, message));
+            }
+            Ok(nested(
+                Nested::Contains,
+                vec![list, value.cast_to(&element)],
+                DataType::Boolean,
+            ))
+        }
+        "ELEMENT_AT" => {
+            takes(2, "ARRAY, place")?;
+            Expr::element(next(), next())
+        }
+        "ARRAY_JOIN" | "ARRAY_TO_STRING" => {
+            takes(2, "ARRAY, text between the elements")?;
+            let (list, between) = (next(), next());
+            element_type(&list, name)?;
+            Ok(nested(
+                Nested::Joined,
+                vec![list, between.cast(&DataType::Utf8)?],
+                DataType::Utf8,
+            ))
+        }
+        "ARRAY_SUM" => {
+            takes(1, "ARRAY")?;
+            let list = next();
+            let element = element_type(&list, name)?;
+            let sum = match element {
+                DataType::Int32 | DataType::Int64 => DataType::Int64,
+                DataType::Decimal128(_, scale) => DataType::Decimal128(38, scale),
+                DataType::Float64 => DataType::Float64,
+                _ => return Err(CallError::at(0, "ARRAY_SUM takes numbers")),
+            };
+            Ok(nested(Nested::Sum, vec![list], sum))
+        }
+        "ARRAY_PERCENTILE" => {
+            takes(2, "ARRAY, fraction")?;
+            let (list, fraction) = (next(), next().cast_to(&DataType::Float64));
+            let Some(Value::Double(fraction)) = fraction.as_literal() else {
+                return Err(CallError::at(
+                    1,
+                    "a fraction from 0 to 1 stands here, the same for all rows",
+                ));
+            };
+            percentile(list, *fraction)
+        }
+        _ => {
+            takes(2, "VARCHAR, text between the parts")?;
+            let (text, between) = (next(), next());
+            let parts = vec![text.cast(&DataType::Utf8)?, between.cast(&DataType::Utf8)?];
+            Ok(nested(Nested::Split, parts, list_of(DataType::Utf8)))
+        }
+    }
+}
+
+/// The value of the elements below which a fraction of them lies.
+pub(crate) fn percentile(list: Expr, fraction: f64) -> Result<Expr, CallError> {
+    let element = element_type(&list, "a percentile")?;
+    match is_number(&element) && (0.0..=1.0).contains(&fraction) {
+        true => Ok(nested(Nested::Percentile(fraction), vec![list], DataType::Float64)),
+        false => Err(CallError::new("a percentile takes numbers, and a fraction from 0 to 1")),
+    }
+}
+
+pub(in crate::expr) fn element_type(list: &Expr, name: &str) -> Result<DataType, CallError> {
+    match list.data_type() {
+        DataType::List(item) => Ok(item.data_type().clone()),
+        other => {
+            let message = format!("{name} takes an ARRAY here; this is {}", type_name(other));
+            Err(CallError::at(0, message))
+        }
+    }
+}
+
+fn nested(function: Nested, arguments: Vec<Expr>, data_type: DataType) -> Expr {
+    Expr::typed(Function::Nested(function), arguments, data_type, true)
+}
+
+impl Expr {
+    /// `ARRAY[a, b, ...]`
+    ///
+    /// # Errors
+    /// The elements have no type in common.
+    pub(crate) fn array(elements: Vec<Expr>) -> Result<Expr, CallError> {
+        let mut common = DataType::Null;
+        for (place, element) in elements.iter().enumerate() {
+            common = common_type(&common, element.data_type()).ok_or_else(|| {
+                let (one, other) = (type_name(&common), type_name(element.data_type()));
+                CallError::at(
+                    place,
+                    format!("the elements of an ARRAY have one type; here are {one} and {other}"),
+                )
+            })?;
+        }
+        if common == DataType::Null {
+            common = DataType::Utf8;
+        }
+        let elements = elements.into_iter().map(|element| element.cast_to(&common)).collect();
+        Ok(nested(Nested::Array, elements, list_of(common)))
+    }
+
+    /// `ROW(a, b, ...)`, whose fields are called as the columns are, or f0, f1 and so on.
+    pub(crate) fn row(fields: Vec<(String, Expr)>) -> Expr {
+        let mut names: Vec<Field> = Vec::with_capacity(fields.len());
+        for (place, (name, value)) in fields.iter().enumerate() {
+            let column = match (&value.kind, name.as_str()) {
+                (crate::expr::Kind::Column { name, .. }, "") => name.clone(),
+                (_, name) => name.to_owned(),
+            };
+            let taken = column.is_empty() || names.iter().any(|known| *known.name() == column);
+            let name = if taken { format!("f{place}") } else { column };
+            let data_type = match value.data_type() {
+                DataType::Null => DataType::Utf8,
+                other => other.clone(),
+            };
+            names.push(Field::new(name, data_type, true));
+        }
+        let values = fields.into_iter().zip(&names);
+        let values = values
+            .map(|((_, value), field)| value.cast_to(field.data_type()))
+            .collect();
+        let data_type = DataType::Struct(Fields::from(names));
+        Expr::typed(Function::Nested(Nested::Row), values, data_type, false)
+    }
+
+    /// `list[n]`, from 1. NULL where there is no such element.
+    ///
+    /// # Errors
+    /// It is no array, or the place no whole number.
+    pub(crate) fn element(list: Expr, place: Expr) -> Result<Expr, CallError> {
+        let element = element_type(&list, "[...]")?;
+        if !matches!(place.data_type(), DataType::Int32 | DataType::Int64) {
+            return Err(CallError::at(1, "the place in an ARRAY is a whole number, from 1"));
+        }
+        Ok(nested(
+            Nested::Element,
+            vec![list, place.cast_to(&DataType::Int64)],
+            element,
+        ))
+    }
+
+    /// A field of a row, by its name.
+    pub(crate) fn field(self, name: &str, exact: bool) -> Option<Expr> {
+        let DataType::Struct(fields) = self.data_type() else {
+            return None;
+        };
+        let same = |known: &&str| *known == name || (!exact && known.eq_ignore_ascii_case(name));
+        let place = fields.iter().position(|field| same(&field.name().as_str()))?;
+        let data_type = fields[place].data_type().clone();
+        Some(nested(Nested::Field(place), vec![self], data_type))
+    }
+
+    /// The ends of the growing windows in which a moment lies, and their start.
+    pub(crate) fn growing_windows(self, size_ms: i64, step_ms: i64) -> (Expr, Expr) {
+        let time = crate::batch::EVENT_TIME;
+        let start = nested(Nested::Start { size_ms }, vec![self.clone()], time.clone());
+        let ends = nested(Nested::Ends { size_ms, step_ms }, vec![self], list_of(time));
+        (start, ends)
+    }
+}
+
+impl Nested {
+    pub(in crate::expr) fn sign(self) -> &'static str {
+        match self {
+            Nested::Array => "ARRAY",
+            Nested::Row => "ROW",
+            Nested::Element => "ELEMENT_AT",
+            Nested::Field(_) => "FIELD",
+            Nested::Cardinality => "CARDINALITY",
+            Nested::Contains => "ARRAY_CONTAINS",
+            Nested::Joined => "ARRAY_JOIN",
+            Nested::Split => "SPLIT",
+            Nested::Sum => "ARRAY_SUM",
+            Nested::Percentile(_) => "ARRAY_PERCENTILE",
+            Nested::Ends { .. } => "ENDS",
+            Nested::Start { .. } => "START",
+        }
+    }
+}

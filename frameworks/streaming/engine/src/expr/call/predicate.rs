@@ -1,0 +1,297 @@
+//! Type checking of comparisons, Boolean operators, IN and CASE.
+
+use std::sync::Arc;
+
+use super::CallError;
+use crate::batch::{DataType, EVENT_TIME, TIME};
+use crate::encoding::json_nested::is_nested;
+use crate::expr::function::{Comparison, Function, Keys, Set};
+use crate::expr::types::common_type;
+use crate::expr::value::{Value, type_name};
+use crate::expr::{Expr, accepted};
+
+impl Expr {
+    /// `left = right` and its like.
+    ///
+    /// # Errors
+    /// The two cannot be compared.
+    pub fn compare(comparison: Comparison, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        let (left, right) = comparable(left, right)?;
+        let nullable = left.nullable || right.nullable;
+        Ok(Expr::typed(
+            Function::Compare(comparison),
+            vec![left, right],
+            DataType::Boolean,
+            nullable,
+        ))
+    }
+
+    /// `left IS DISTINCT FROM right`, or, with `not`, IS NOT DISTINCT FROM: NULL is like NULL.
+    ///
+    /// # Errors
+    /// The two cannot be compared.
+    pub fn distinct(not: bool, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        let (left, right) = comparable(left, right)?;
+        Ok(Expr::typed(
+            Function::Distinct { not },
+            vec![left, right],
+            DataType::Boolean,
+            false,
+        ))
+    }
+
+    /// `left AND right`.
+    ///
+    /// # Errors
+    /// One is no condition.
+    pub fn and(left: Expr, right: Expr) -> Result<Expr, CallError> {
+        Expr::both(Function::And, left, right)
+    }
+
+    /// `left OR right`.
+    ///
+    /// # Errors
+    /// One is no condition.
+    pub fn or(left: Expr, right: Expr) -> Result<Expr, CallError> {
+        Expr::both(Function::Or, left, right)
+    }
+
+    pub(in crate::expr) fn both(function: Function, left: Expr, right: Expr) -> Result<Expr, CallError> {
+        let (left, right) = (left.condition(0, &function)?, right.condition(1, &function)?);
+        let decides = Value::Boolean(function == Function::Or);
+        for (one, other) in [(&left, &right), (&right, &left)] {
+            match one.as_literal() {
+                Some(value) if *value == decides => return Ok(one.clone()),
+                Some(Value::Boolean(_)) => return Ok(other.clone()),
+                _ => {}
+            }
+        }
+        let nullable = left.nullable || right.nullable;
+        Ok(Expr::typed(function, vec![left, right], DataType::Boolean, nullable))
+    }
+
+    /// `NOT self`.
+    ///
+    /// # Errors
+    /// It is no condition.
+    pub fn opposite(self) -> Result<Expr, CallError> {
+        let condition = self.condition(0, &Function::Not)?;
+        let nullable = condition.nullable;
+        Ok(Expr::typed(Function::Not, vec![condition], DataType::Boolean, nullable))
+    }
+
+    fn condition(self, argument: usize, function: &Function) -> Result<Expr, CallError> {
+        match self.data_type {
+            DataType::Boolean => Ok(self),
+            DataType::Null => Ok(Expr::null(DataType::Boolean)),
+            other => {
+                let message = format!("{} takes conditions; this is {}", function.sign(), type_name(&other));
+                Err(CallError::at(argument, message))
+            }
+        }
+    }
+
+    /// `self IS NULL`.
+    pub fn is_null(self) -> Expr {
+        Expr::typed(Function::IsNull, vec![self], DataType::Boolean, false)
+    }
+
+    /// `self IS TRUE`, or `self IS FALSE`.
+    ///
+    /// # Errors
+    /// It is no condition.
+    pub fn is(self, truth: bool) -> Result<Expr, CallError> {
+        let condition = self.condition(0, &Function::Is(truth))?;
+        Ok(Expr::typed(
+            Function::Is(truth),
+            vec![condition],
+            DataType::Boolean,
+            false,
+        ))
+    }
+
+    /// `self IN (list)`.
+    ///
+    /// # Errors
+    /// The values cannot be compared.
+    pub fn in_list(self, list: Vec<Expr>) -> Result<Expr, CallError> {
+        let mut common = self.data_type.clone();
+        for (place, item) in list.iter().enumerate() {
+            let text = item.data_type == DataType::Utf8 && example_literal(&self.data_type).is_some();
+            if text && item.as_literal().is_some() && !accepted::is_accepted() {
+                comparable(self.clone(), item.clone()).map_err(|error| CallError::at(place + 1, error.message))?;
+            }
+            common = match common_type(&common, &item.data_type) {
+                Some(common) => common,
+                None if text => common,
+                None => return Err(CallError::at(place + 1, incomparable(&self.data_type, &item.data_type))),
+            };
+        }
+        if list.iter().all(|item| item.as_literal().is_some()) {
+            let list = list.into_iter().map(|item| item.cast_to(&common));
+            let values: Vec<Value> = list.filter_map(|item| item.as_literal().cloned()).collect();
+            if let Some(set) = Set::new(values) {
+                return Ok(Expr::typed(
+                    Function::In(set),
+                    vec![self.cast_to(&common)],
+                    DataType::Boolean,
+                    true,
+                ));
+            }
+            return Ok(Expr::null(DataType::Boolean));
+        }
+        let mut any = Expr::literal(Value::Boolean(false));
+        for item in list {
+            any = Expr::or(any, Expr::compare(Comparison::Equal, self.clone(), item)?)?;
+        }
+        Ok(any)
+    }
+
+    /// `CASE WHEN condition THEN result ... ELSE otherwise END`.
+    ///
+    /// # Errors
+    /// A condition is none, or the results have no type in common.
+    pub fn case(branches: Vec<(Expr, Expr)>, otherwise: Option<Expr>) -> Result<Expr, CallError> {
+        let otherwise = otherwise.unwrap_or_else(|| Expr::literal(Value::Null));
+        let results = branches.iter().map(|(_, result)| result).chain([&otherwise]);
+        let common = common(results, "the results of CASE")?;
+        let mut arguments = Vec::with_capacity(branches.len() * 2 + 1);
+        let mut nullable = otherwise.nullable;
+        for (condition, result) in branches {
+            nullable |= result.nullable;
+            arguments.push(condition.condition(arguments.len(), &Function::Case)?);
+            arguments.push(result.cast_to(&common));
+        }
+        arguments.push(otherwise.cast_to(&common));
+        Ok(Expr::typed(Function::Case, arguments, common, nullable))
+    }
+}
+
+impl Set {
+    /// None where there is nothing but NULL.
+    fn new(values: Vec<Value>) -> Option<Set> {
+        let some = || values.iter().filter(|value| **value != Value::Null);
+        let keys = match some().next()? {
+            Value::Text(_) => Keys::Texts(some().filter_map(text_of).collect()),
+            Value::Bytes(_) => Keys::Bytes(some().filter_map(bytes_of).collect()),
+            Value::Double(_) => Keys::Floats(sorted(some().filter_map(float_bits_of))),
+            _ => Keys::Numbers(sorted(some().filter_map(number_of))),
+        };
+        Some(Set {
+            keys: Arc::new(keys),
+            values,
+        })
+    }
+}
+
+fn sorted<T: Ord>(keys: impl Iterator<Item = T>) -> Vec<T> {
+    let mut keys: Vec<T> = keys.collect();
+    keys.sort_unstable();
+    keys
+}
+
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::Text(text) => Some(text.clone()),
+        _ => None,
+    }
+}
+
+fn bytes_of(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Bytes(bytes) => Some(bytes.clone()),
+        _ => None,
+    }
+}
+
+/// The bits of a DOUBLE, such that equal ones have the same.
+pub(in crate::expr) fn float_bits(value: f64) -> u64 {
+    if value.is_nan() {
+        f64::NAN.to_bits()
+    } else {
+        (value + 0.0).to_bits()
+    }
+}
+
+fn float_bits_of(value: &Value) -> Option<u64> {
+    match value {
+        Value::Double(value) => Some(float_bits(*value)),
+        _ => None,
+    }
+}
+
+fn number_of(value: &Value) -> Option<i128> {
+    Some(match value {
+        Value::Boolean(value) => i128::from(*value),
+        Value::Int(value) => i128::from(*value),
+        Value::BigInt(value) | Value::Timestamp(value) | Value::Time(value) | Value::Interval(value) => {
+            i128::from(*value)
+        }
+        Value::Date(value) => i128::from(*value),
+        Value::Decimal { digits, .. } => *digits,
+        Value::Null | Value::Double(_) | Value::Text(_) | Value::Bytes(_) | Value::Nested(_) => return None,
+    })
+}
+
+fn incomparable(left: &DataType, right: &DataType) -> String {
+    format!(
+        "{} and {} cannot be compared; CAST(... AS ...) makes one the other",
+        type_name(left),
+        type_name(right)
+    )
+}
+
+/// An example of a value, for the types that a string literal is coerced to in a comparison.
+fn example_literal(data_type: &DataType) -> Option<&'static str> {
+    match *data_type {
+        EVENT_TIME => Some("'2026-01-31 12:00:00'"),
+        DataType::Date32 => Some("'2026-01-31'"),
+        TIME => Some("'12:00:00'"),
+        DataType::Binary => Some("X'00ff'"),
+        _ => None,
+    }
+}
+
+/// Two expressions as one type. A string literal beside a TIMESTAMP, a DATE, a TIME or BYTES is cast to that type.
+pub(super) fn comparable(left: Expr, right: Expr) -> Result<(Expr, Expr), CallError> {
+    for (text, moment, place) in [(&left, &right, 0), (&right, &left, 1)] {
+        let literal = matches!(text.as_literal(), Some(Value::Text(_)));
+        if literal && let Some(example) = example_literal(&moment.data_type) {
+            let read = text
+                .clone()
+                .cast(&moment.data_type)
+                .map_err(|error| CallError::at(place, error.message))?;
+            if read.as_literal() == Some(&Value::Null) {
+                let message = format!("{text} is no {}; {example} is one", type_name(&moment.data_type));
+                return Err(CallError::at(place, message));
+            }
+            return Ok(if place == 0 {
+                (read, right.clone())
+            } else {
+                (left.clone(), read)
+            });
+        }
+    }
+    match common_type(&left.data_type, &right.data_type) {
+        Some(common) if is_nested(&common) => {
+            let message = format!("{} cannot be compared; its parts can: a[1], r.name", type_name(&common));
+            Err(CallError::new(message))
+        }
+        Some(common) => Ok((left.cast_to(&common), right.cast_to(&common))),
+        None => Err(CallError::new(incomparable(&left.data_type, &right.data_type))),
+    }
+}
+
+pub(super) fn common<'a>(exprs: impl Iterator<Item = &'a Expr> + Clone, what: &str) -> Result<DataType, CallError> {
+    let mut common = DataType::Null;
+    let has_days = exprs.clone().any(|expr| expr.data_type == DataType::Date32);
+    for expr in exprs {
+        let day = expr.clone().day();
+        let data_type = if has_days { &day.data_type } else { &expr.data_type };
+        common = common_type(&common, data_type).ok_or_else(|| {
+            let (one, other) = (type_name(&common), type_name(data_type));
+            CallError::new(format!("{what} must have one type; here are {one} and {other}"))
+        })?;
+    }
+    Ok(common)
+}

@@ -1,0 +1,117 @@
+//! Type checking of LIKE, concatenation, and the regular expression and JSON functions.
+
+use super::signature::Takes;
+use super::{CallError, bytes, constant_text, constant_whole, json_path};
+use crate::batch::DataType;
+use crate::expr::function::Function;
+use crate::expr::matcher::Matcher;
+use crate::expr::replacement::Replacement;
+use crate::expr::value::Value;
+use crate::expr::{Expr, accepted};
+
+/// Binds a string function. The number of arguments is already checked.
+pub(super) fn call(name: &str, mut given: impl Iterator<Item = Expr>) -> Result<Expr, CallError> {
+    let mut next = || given.next().unwrap_or_else(|| Expr::literal(Value::Null));
+    match name {
+        "REGEXP_LIKE" => {
+            let text = next();
+            matches(text, regex(&next(), name)?)
+        }
+        "REGEXP_EXTRACT" => {
+            let text = Takes::Text.take(next(), 0, name)?;
+            let pattern = regex(&next(), name)?;
+            let group = given
+                .next()
+                .map(|group| constant_whole(&group, 2, "the number of the group"));
+            let groups = pattern.as_regex().map_or(1, regex::Regex::captures_len);
+            let group = group.transpose()?.unwrap_or(i64::from(groups > 1));
+            let group = usize::try_from(group).ok().filter(|group| *group < groups);
+            let group = group.ok_or_else(|| {
+                CallError::at(2, format!("the pattern has no such group; it has 0 to {}", groups - 1))
+            })?;
+            Ok(Expr::typed(
+                Function::Extract(pattern, group),
+                vec![text],
+                DataType::Utf8,
+                true,
+            ))
+        }
+        "REGEXP_REPLACE" => {
+            let text = Takes::Text.take(next(), 0, name)?;
+            let pattern = regex(&next(), name)?;
+            let by = Takes::Text.take(next(), 2, name)?;
+            if let (Some(Value::Text(by)), Some(regex), false) =
+                (by.as_literal(), pattern.as_regex(), accepted::is_accepted())
+            {
+                Replacement::check(by, regex).map_err(|message| CallError::at(2, message))?;
+            }
+            Ok(Expr::typed(
+                Function::ReplaceMatches(pattern),
+                vec![text, by],
+                DataType::Utf8,
+                true,
+            ))
+        }
+        "JSON_VALUE" | "JSON_QUERY" => {
+            let text = Takes::Text.take(next(), 0, name)?;
+            let steps = json_path::of_argument(&next(), name)?;
+            let whole = name == "JSON_QUERY";
+            Ok(Expr::typed(
+                Function::Json { steps, whole },
+                vec![text],
+                DataType::Utf8,
+                true,
+            ))
+        }
+        "INSTR" => {
+            let (text, part) = (next(), next());
+            Expr::call("POSITION", vec![part, text])
+        }
+        "LOCATE" => Expr::call("POSITION", vec![next(), next()]),
+        _ => unreachable!("`special` dispatches only these names"),
+    }
+}
+
+impl Expr {
+    /// `self LIKE pattern`, without regard to case where `any_case`.
+    ///
+    /// # Errors
+    /// It is no text, or the pattern is not a value that is one.
+    pub fn like(self, pattern: &Expr, escape: Option<char>, any_case: bool) -> Result<Expr, CallError> {
+        let pattern = constant_text(pattern, 1, "the pattern of LIKE")?;
+        let matcher = Matcher::like(&pattern, escape, any_case).map_err(|message| CallError::at(1, message))?;
+        matches(self, matcher)
+    }
+
+    /// `left || right`.
+    pub(crate) fn joined(left: Expr, right: Expr) -> Result<Expr, CallError> {
+        if left.data_type == DataType::Binary || right.data_type == DataType::Binary {
+            return bytes::concatenated(left, right);
+        }
+        let left = Takes::Any.take(left, 0, "||")?;
+        let right = Takes::Any.take(right, 1, "||")?;
+        let mut parts = Vec::new();
+        for side in [left, right] {
+            match side.as_call() {
+                Some((Function::Join, before)) => parts.extend(before.iter().cloned()),
+                _ => parts.push(side),
+            }
+        }
+        Ok(Expr::typed(Function::Join, parts, DataType::Utf8, true))
+    }
+}
+
+pub(super) fn matches(text: Expr, matcher: Matcher) -> Result<Expr, CallError> {
+    let text = Takes::Text.take(text, 0, matcher.word)?;
+    Ok(Expr::typed(
+        Function::Matches(matcher),
+        vec![text],
+        DataType::Boolean,
+        true,
+    ))
+}
+
+fn regex(expr: &Expr, name: &str) -> Result<Matcher, CallError> {
+    let pattern = constant_text(expr, 1, &format!("the pattern of {name}"))?;
+    Matcher::regex(&pattern).map_err(|message| CallError::at(1, message))
+}

@@ -1,0 +1,50 @@
+//! The steps that wait for the watermark of each source.
+
+use std::collections::{BTreeSet, HashMap};
+
+use crate::dataflow::Trigger;
+use crate::plan::{Due, Kind, Plan, Window};
+
+impl Plan {
+    /// For each source, the triggers of the first steps behind it that wait for its watermark.
+    pub(crate) fn triggers(&self) -> HashMap<String, Vec<Trigger>> {
+        let mut triggers = vec![Vec::new(); self.nodes.len()];
+        // For each step, the sources whose rows reach it without having waited.
+        let mut direct: Vec<BTreeSet<usize>> = Vec::with_capacity(self.nodes.len());
+        for (index, node) in self.nodes.iter().enumerate() {
+            let inputs = node.inputs.iter().filter_map(|input| direct.get(*input));
+            let mut sources: BTreeSet<usize> = inputs.flatten().copied().collect();
+            sources.extend(node.inputs.is_empty().then_some(index));
+            if let Some(trigger) = trigger(&node.kind) {
+                for source in std::mem::take(&mut sources) {
+                    triggers[source].push(trigger);
+                }
+            }
+            direct.push(sources);
+        }
+        let nodes = self.nodes.iter().zip(triggers);
+        let sources = nodes.filter(|(node, _)| matches!(node.kind, Kind::Source(_)));
+        sources.map(|(node, triggers)| (node.name.clone(), triggers)).collect()
+    }
+}
+
+fn trigger(kind: &Kind) -> Option<Trigger> {
+    let boundary = |period_ms, offset_ms| Some(Trigger::Boundary { period_ms, offset_ms });
+    match kind {
+        Kind::Assign(window) | Kind::Aggregate { window, .. } => match *window {
+            Window::Tumble { size_ms, offset_ms, .. } => boundary(size_ms, offset_ms),
+            Window::Hop { size_ms, slide_ms, .. } => boundary(slide_ms, size_ms),
+            Window::Session { gap_ms, .. } => Some(Trigger::Advance(gap_ms)),
+            Window::Processing { .. } | Window::Global | Window::All => None,
+        },
+        Kind::IntervalJoin { .. }
+        | Kind::WindowJoin { .. }
+        | Kind::VersionJoin { .. }
+        | Kind::TopN { window: Some(_), .. }
+        | Kind::Over {
+            due: Due::Time(_) | Due::Window(_),
+            ..
+        } => Some(Trigger::ANY),
+        _ => None,
+    }
+}

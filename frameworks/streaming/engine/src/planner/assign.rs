@@ -1,0 +1,79 @@
+//! The conversions that INSERT applies without a CAST.
+
+use super::builder::Planner;
+use super::relation::Column;
+use crate::batch::{DataType, Field};
+use crate::expr::{Expr, Function, common_type, type_name};
+use crate::plan::{self, Kind, OverFunction, Statistic};
+
+impl Planner {
+    /// A column over a node as the column of a sink takes it: numbers may be widened.
+    pub(super) fn assigned(&self, node: usize, column: &Column, field: &Field) -> Result<Expr, String> {
+        if *field.data_type() == DataType::Date32 && *column.expr.clone().day().data_type() == DataType::Date32 {
+            return Ok(column.expr.clone().day());
+        }
+        let (from, to) = (column.expr.data_type(), field.data_type());
+        let decimals = matches!(
+            (from, to),
+            (
+                DataType::Int32 | DataType::Int64 | DataType::Decimal128(..),
+                DataType::Decimal128(..)
+            )
+        );
+        // In Flink, the AVG of integers has their type.
+        let averaged = || self.averaged_integers(node, column.expr.as_column()?);
+        let takes = |from: &DataType| common_type(from, to).as_ref() == Some(to);
+        if takes(from) || decimals || averaged().as_ref().is_some_and(takes) {
+            return Ok(column.expr.clone().cast_to(to));
+        }
+        let (from, to) = (type_name(from), type_name(to));
+        Err(format!(
+            "{} is {to}, and the query gives it {from}: CAST(... AS {to}) makes it one",
+            field.name()
+        ))
+    }
+
+    /// The type of the integers whose AVG a column of a node is.
+    fn averaged_integers(&self, node: usize, column: usize) -> Option<DataType> {
+        let node = &self.nodes[node];
+        let input = *node.inputs.first()?;
+        let width = self.nodes[input].schema.fields().len();
+        // What a step computes are its last columns.
+        let computed = |count: usize| (column + count).checked_sub(node.schema.fields().len());
+        let (function, argument) = match &node.kind {
+            Kind::Project(exprs) => return self.averaged_integers(input, exprs[column].as_column()?),
+            Kind::Aggregate { aggregates, .. } => {
+                let aggregate = &aggregates[computed(aggregates.len())?];
+                (aggregate.function, aggregate.argument?)
+            }
+            Kind::Over { calls, .. } if column >= width => {
+                let call = &calls[computed(calls.len())?];
+                let OverFunction::Aggregate(function, _) = call.function else {
+                    return None;
+                };
+                (function, call.argument?)
+            }
+            Kind::Filter(_) | Kind::TopN { .. } | Kind::Over { .. } if column < width => {
+                return self.averaged_integers(input, column);
+            }
+            _ => return None,
+        };
+        let is_mean = matches!(
+            function,
+            plan::Function::Avg | plan::Function::Statistic(Statistic::Mean)
+        );
+        let values = self.type_before_cast(input, argument);
+        (is_mean && matches!(values, DataType::Int32 | DataType::Int64)).then_some(values)
+    }
+
+    /// The type of a column of a node, or of its operand if the node has cast it.
+    fn type_before_cast(&self, node: usize, column: usize) -> DataType {
+        let node = &self.nodes[node];
+        match &node.kind {
+            Kind::Project(exprs) if let Some((Function::Cast, [value])) = exprs[column].as_call() => {
+                value.data_type().clone()
+            }
+            _ => node.schema.field(column).data_type().clone(),
+        }
+    }
+}

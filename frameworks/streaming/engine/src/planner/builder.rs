@@ -1,0 +1,566 @@
+//! The plan while it is made: its nodes and their names, and what the script has declared.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::{Location, Span};
+
+use super::column_type::storable;
+use super::error::Refusal;
+use super::parse::{Declaration, Setting, Statement, find, plain_name};
+use super::relation::{Bounds, Relation, Shape, WINDOW_END, WINDOW_START, Windows, is_last_moment};
+use super::trim::trim;
+use super::updates::{self, Wishes, time_to_live};
+use super::{flink, version};
+use crate::batch::{EVENT_TIME, Field, Schema, SchemaRef};
+use crate::capabilities::Connectors;
+use crate::expr::{Expr, Function, Value, type_name};
+use crate::plan::{Kind, Node, Plan, SinkSpec, Window};
+
+/// How many steps a job has at most.
+const NODES_MAX: usize = 2_000;
+/// How many SELECTs are planned at most: some are more than once, and those within them as well.
+const SELECTS_MAX: usize = 10_000;
+/// How many columns a table or a query has at most.
+const COLUMNS_MAX: usize = 1_000;
+/// An expression that is larger is computed once, by a step of its own, and not wherever a view is used.
+const INLINE_MAX: usize = 12;
+
+/// The setting that says after how long state is forgotten.
+pub(super) const STATE_TTL: &str = "state_ttl";
+
+/// What becomes of a query whose rows go nowhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loose {
+    Refused,
+    /// The nodes that give the rows are told.
+    Explained,
+    Printed,
+}
+
+/// Makes a plan of the statements of a script.
+#[derive(Debug)]
+pub(super) struct Planner {
+    pub(super) connectors: &'static dyn Connectors,
+    pub(super) nodes: Vec<Node>,
+    /// The nodes whose event time is the end of the window that a row came of.
+    pub(super) window_ends: HashSet<usize>,
+    pub(super) names: HashSet<String>,
+    selects: usize,
+    /// What queries read, in the order of the script.
+    pub(super) tables: Vec<(String, Relation)>,
+    pub(super) sinks: Vec<Sink>,
+    /// Where what a source cannot read goes: the source's node, the sink, and whether it was asked for yet.
+    pub(super) dead_letters: Vec<(usize, Ident)>,
+    /// Queries that are only explained.
+    pub(super) roots: Vec<usize>,
+    wishes: Wishes,
+}
+
+#[derive(Debug)]
+pub(super) struct Sink {
+    pub(super) spec: SinkSpec,
+    /// Whether the columns are those of the first query.
+    pub(super) open: bool,
+    pub(super) inputs: Vec<usize>,
+    /// Where it is said what each input is.
+    pub(super) places: Vec<Location>,
+}
+
+impl Planner {
+    /// A plan whose steps give changes while their input goes on, or answer at its end.
+    pub(super) fn new(updates: bool, connectors: &'static dyn Connectors) -> Planner {
+        Planner {
+            wishes: Wishes {
+                updates,
+                ..Wishes::default()
+            },
+            connectors,
+            nodes: Vec::new(),
+            window_ends: HashSet::new(),
+            names: HashSet::new(),
+            selects: 0,
+            tables: Vec::new(),
+            sinks: Vec::new(),
+            dead_letters: Vec::new(),
+            roots: Vec::new(),
+        }
+    }
+
+    /// Carries out all statements.
+    pub(super) fn plan(mut self, statements: &[Statement], loose: Loose) -> Result<(Plan, Vec<usize>), Refusal> {
+        version::select(statements)?;
+        // Names are given away first, so that no step takes that of a sink that is declared later.
+        for statement in statements {
+            let name = match statement {
+                Statement::Source(declaration) | Statement::Sink(declaration, _) => &declaration.name,
+                Statement::View { name, .. } => name,
+                _ => continue,
+            };
+            if !self.names.insert(plain_name(name)?) {
+                return Err(Refusal::new(
+                    name.span,
+                    format!("the name {name} is taken: each is given once"),
+                ));
+            }
+        }
+        // What is written to is a sink, though other engines have but one word for both.
+        let written = |declaration: &Declaration| {
+            let name = &declaration.name.value;
+            let writes = |statement: &Statement| matches!(statement, Statement::Insert { sink, .. } if sink.value.eq_ignore_ascii_case(name));
+            declaration.table && statements.iter().any(writes)
+        };
+        for statement in statements {
+            match statement {
+                Statement::Source(declaration) if written(declaration) => self.sink(declaration)?,
+                statement => self.statement(statement, loose)?,
+            }
+        }
+        for (source, sink) in std::mem::take(&mut self.dead_letters) {
+            if self.is_read(source) {
+                self.dead_letter(source, &sink)?;
+            }
+        }
+        for sink in std::mem::take(&mut self.sinks) {
+            if !sink.inputs.is_empty() {
+                self.wishes.places.insert(sink.spec.name.clone(), sink.places);
+                let schema = Arc::clone(&sink.spec.schema);
+                self.nodes.push(Node {
+                    name: sink.spec.name.clone(),
+                    inputs: sink.inputs,
+                    schema,
+                    event_time: None,
+                    kind: Kind::Sink(sink.spec),
+                });
+            }
+        }
+        self.normalize_upserts(self.wishes.updates)?;
+        let (plan, roots) = trim(Plan { nodes: self.nodes }, &self.roots);
+        updates::apply(&plan, &roots, &self.wishes)
+    }
+
+    /// Whether somebody takes the rows of a node: a step, a sink, or whoever asked for a query that goes nowhere.
+    fn is_read(&self, node: usize) -> bool {
+        let steps = self.nodes.iter().map(|node| &node.inputs);
+        let inputs = steps.chain(self.sinks.iter().map(|sink| &sink.inputs));
+        inputs.chain([&self.roots]).any(|inputs| inputs.contains(&node))
+    }
+
+    fn statement(&mut self, statement: &Statement, loose: Loose) -> Result<(), Refusal> {
+        match statement {
+            Statement::Source(declaration) => self.source(declaration),
+            Statement::Sink(declaration, query) => {
+                self.sink(declaration)?;
+                match query {
+                    Some(query) => self.write(&declaration.name, &[], query),
+                    None => Ok(()),
+                }
+            }
+            Statement::View {
+                name,
+                columns,
+                options,
+                query,
+            } => {
+                for setting in options {
+                    self.keep_for(Some(&name.value), setting)?;
+                }
+                let mut relation = self.query(query, &[], &name.value)?;
+                self.rename(&mut relation, columns)?;
+                let relation = self.settled(relation, &name.value)?.named(&name.value);
+                let relation = self.small(relation, &name.value)?;
+                self.tables.push((name.value.clone(), relation));
+                Ok(())
+            }
+            Statement::Insert { sink, columns, query } => self.write(sink, columns, query),
+            Statement::Set(setting) if setting.key == version::SETTING => Ok(()),
+            Statement::Set(setting) => self.keep_for(None, setting),
+            Statement::Query(_, at) if loose == Loose::Refused => Err(Refusal::new(
+                *at,
+                "the rows of this query go nowhere: INSERT INTO a sink; `proffer stream try` prints them",
+            )),
+            Statement::Query(query, at) if loose == Loose::Printed => self.print(query, *at),
+            Statement::Query(query, _) => {
+                let relation = self.query(query, &[], "query")?;
+                let relation = self.settled(relation, "query")?;
+                let exprs = relation
+                    .shown()
+                    .map(|column| (column.name.clone(), column.expr.clone()))
+                    .collect();
+                let root = self.project(relation.node, exprs, "query.select")?;
+                self.roots.push(root);
+                Ok(())
+            }
+        }
+    }
+
+    /// Learns for how long the state of a sink's or view's steps is kept, or that of all.
+    pub(super) fn keep_for(&mut self, statement: Option<&str>, setting: &Setting) -> Result<(), Refusal> {
+        if ![STATE_TTL, flink::STATE_TTL].contains(&&*setting.key) {
+            let message = format!("there is no setting {} here; there is: {STATE_TTL}", setting.key);
+            return Err(Refusal::new(setting.at, message));
+        }
+        let ttl_ms = time_to_live(&setting.value);
+        let message = format!("{STATE_TTL}: expected a time such as '1 day', '12 hours' or '30 minutes'");
+        let ttl_ms = ttl_ms.ok_or_else(|| Refusal::new(setting.at, message))?;
+        match statement {
+            Some(name) => drop(self.wishes.ttls_ms.insert(name.to_owned(), ttl_ms)),
+            None => self.wishes.ttl_ms = Some(ttl_ms),
+        }
+        Ok(())
+    }
+
+    /// Refuses queries that are nested so that planning them takes for ever.
+    pub(super) fn count_select(&mut self, at: Span) -> Result<(), Refusal> {
+        self.selects += 1;
+        match self.selects <= SELECTS_MAX {
+            true => Ok(()),
+            false => Err(Refusal::new(
+                at,
+                "there are too many queries within queries: CREATE VIEW gives one a name",
+            )),
+        }
+    }
+
+    /// Does something of which nothing is left but what it returns.
+    pub(super) fn tried<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.undone(of, |_| true)
+    }
+
+    /// Does something of which nothing is left if it is refused.
+    pub(super) fn attempt<T>(&mut self, of: impl FnOnce(&mut Planner) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.undone(of, Result::is_err)
+    }
+
+    fn undone<T>(&mut self, of: impl FnOnce(&mut Planner) -> T, is_undone: impl FnOnce(&T) -> bool) -> T {
+        let (count, names, window_ends) = (self.nodes.len(), self.names.clone(), self.window_ends.clone());
+        let written: Vec<usize> = self.sinks.iter().map(|sink| sink.inputs.len()).collect();
+        let made = of(self);
+        if is_undone(&made) {
+            self.nodes.truncate(count);
+            (self.names, self.window_ends) = (names, window_ends);
+            // A window may have written its late rows to a sink.
+            for (sink, count) in self.sinks.iter_mut().zip(written) {
+                sink.inputs.truncate(count);
+                sink.places.truncate(count);
+            }
+        }
+        made
+    }
+
+    /// Adds a step under a name that is free.
+    pub(super) fn push(
+        &mut self,
+        name: &str,
+        inputs: Vec<usize>,
+        schema: SchemaRef,
+        event_time: Option<usize>,
+        kind: Kind,
+    ) -> Result<usize, Refusal> {
+        if self.nodes.len() >= NODES_MAX {
+            let message = format!("the script has too many steps: {NODES_MAX} are the most");
+            return Err(Refusal::new(Location::new(1, 1), message));
+        }
+        let mut free = name.to_owned();
+        for number in 2.. {
+            if self.names.insert(free.clone()) {
+                break;
+            }
+            free = format!("{name}_{number}");
+        }
+        if event_time.is_some_and(|time| self.is_window_end(&inputs, &kind, time)) {
+            self.window_ends.insert(self.nodes.len());
+        }
+        self.nodes.push(Node {
+            name: free,
+            inputs,
+            schema,
+            event_time,
+            kind,
+        });
+        Ok(self.nodes.len() - 1)
+    }
+
+    /// Whether the event time of a new node is the end of the window that a row came of.
+    fn is_window_end(&self, inputs: &[usize], kind: &Kind, time: usize) -> bool {
+        let input = |port: usize| self.window_ends.contains(&inputs[port]);
+        match kind {
+            Kind::Aggregate { .. } | Kind::TopN { .. } | Kind::WindowJoin { .. } => true,
+            Kind::Over { due, .. } => matches!(due, crate::plan::Due::Window(_)) || input(0),
+            Kind::Project(exprs) => input(0) && exprs[time].as_column().is_some(),
+            Kind::Filter(_) | Kind::Assign(_) | Kind::Unnest { .. } => input(0),
+            Kind::Union => (0..inputs.len()).all(input),
+            Kind::IntervalJoin { .. } | Kind::TableJoin { .. } | Kind::VersionJoin { .. } | Kind::Join { .. } => {
+                input(usize::from(time >= self.nodes[inputs[0]].schema.fields().len()))
+            }
+            Kind::Source(_) | Kind::Latest { .. } | Kind::Late | Kind::Rejected | Kind::Changing(_) | Kind::Sink(_) => {
+                false
+            }
+        }
+    }
+
+    /// The schema of what a node gives out.
+    pub(super) fn schema(&self, node: usize) -> SchemaRef {
+        Arc::clone(&self.nodes[node].schema)
+    }
+
+    /// Makes a node's columns of the expressions. No step is added where they are the columns as they are.
+    pub(super) fn project(&mut self, node: usize, exprs: Vec<(String, Expr)>, name: &str) -> Result<usize, Refusal> {
+        let schema = self.schema(node);
+        let same = exprs.len() == schema.fields().len()
+            && exprs
+                .iter()
+                .zip(schema.fields())
+                .enumerate()
+                .all(|(place, ((name, expr), field))| expr.as_column() == Some(place) && name == field.name());
+        if same {
+            return Ok(node);
+        }
+        let twice = repeated(exprs.iter().map(|(_, expr)| expr));
+        if !twice.is_empty() {
+            // What is used more than once is computed once, by a step before.
+            let (node, places) = self.as_columns(node, &twice, name)?;
+            let schema = self.schema(node);
+            let column = |part: &Expr| {
+                let known = twice.iter().position(|other| other == part)?;
+                Some(Expr::column(&schema, places[known]))
+            };
+            let exprs = exprs
+                .into_iter()
+                .map(|(name, expr)| (name, expr.replaced(&mut |part| column(part))));
+            return self.project(node, exprs.collect(), name);
+        }
+        let fields = exprs
+            .iter()
+            .map(|(name, expr)| Field::new(name, expr.data_type().clone(), expr.nullable()));
+        let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        let event_time = self.nodes[node].event_time.and_then(|time| {
+            let itself = exprs.iter().position(|(_, expr)| expr.as_column() == Some(time));
+            // The last moment of a window serves as well as its end.
+            let last = || exprs.iter().position(|(_, expr)| is_last_moment(expr, time));
+            itself.or_else(|| self.window_ends.contains(&node).then(last).flatten())
+        });
+        let exprs = exprs.into_iter().map(|(_, expr)| expr).collect();
+        self.push(name, vec![node], schema, event_time, Kind::Project(exprs))
+    }
+
+    /// Makes sure that expressions are columns of a node: those of the node that comes back, where its own are first.
+    pub(super) fn as_columns(
+        &mut self,
+        node: usize,
+        exprs: &[Expr],
+        scope: &str,
+    ) -> Result<(usize, Vec<usize>), Refusal> {
+        if let Some(expr) = exprs.iter().find(|expr| !storable(expr.data_type())) {
+            let found = type_name(expr.data_type());
+            let message = format!("{expr} is {found}: rows cannot be grouped, joined or ordered by that");
+            return Err(Refusal::new(Span::empty(), message));
+        }
+        let schema = self.schema(node);
+        let count = schema.fields().len();
+        let mut more: Vec<&Expr> = Vec::new();
+        let mut places = Vec::with_capacity(exprs.len());
+        for expr in exprs {
+            places.push(expr.as_column().unwrap_or_else(|| {
+                let known = more.iter().position(|other| *other == expr);
+                count
+                    + known.unwrap_or_else(|| {
+                        more.push(expr);
+                        more.len() - 1
+                    })
+            }));
+        }
+        if more.is_empty() {
+            return Ok((node, places));
+        }
+        let own = (0..count).map(|column| (schema.field(column).name().clone(), Expr::column(&schema, column)));
+        let more = more.into_iter().map(|expr| (short(expr), expr.clone()));
+        let node = self.project(node, own.chain(more).collect(), &format!("{scope}.compute"))?;
+        Ok((node, places))
+    }
+
+    /// Lets through the rows for which all conditions are TRUE.
+    pub(super) fn filter(&mut self, node: usize, mut conditions: Vec<Expr>, scope: &str) -> Result<usize, Refusal> {
+        let node = self.store_copied(node, &mut conditions, scope)?;
+        let Some(condition) = all(conditions) else {
+            return Ok(node);
+        };
+        let (schema, event_time) = (self.schema(node), self.nodes[node].event_time);
+        self.push(
+            &format!("{scope}.where"),
+            vec![node],
+            schema,
+            event_time,
+            Kind::Filter(condition),
+        )
+    }
+
+    /// Puts rows into their windows, if that was not done yet, and makes sure that no number is missing.
+    pub(super) fn settled(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+        self.numbered(&mut relation, scope)?;
+        self.put_in_windows(&mut relation, scope)?;
+        Ok(relation)
+    }
+
+    /// Gives each row once for each window that it is in.
+    pub(super) fn put_in_windows(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+        let Windows::Pending(pending) = &relation.windows else {
+            return Ok(());
+        };
+        let pending = pending.as_ref().clone();
+        let at = Location::new(0, 0);
+        if matches!(pending.window, Window::Session { .. } | Window::Processing { .. }) {
+            let message = "a window of this kind is there when its rows are grouped: GROUP BY window_start, window_end";
+            return Err(Refusal::new(at, message));
+        }
+        if pending.lateness_ms > 0 || pending.late.is_some() {
+            let message = "rows are late for a window that groups them: GROUP BY window_start, window_end";
+            return Err(Refusal::new(at, message));
+        }
+        let schema = self.schema(relation.node);
+        let (start, end) = (schema.fields().len(), schema.fields().len() + 1);
+        let mut fields: Vec<_> = schema.fields().iter().cloned().collect();
+        fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
+        let schema = Arc::new(Schema::new(fields));
+        let event_time = self.nodes[relation.node].event_time;
+        let kind = Kind::Assign(pending.window);
+        relation.node = self.push(
+            &format!("{scope}.windows"),
+            vec![relation.node],
+            Arc::clone(&schema),
+            event_time,
+            kind,
+        )?;
+        relation.replace(|expr| match expr.as_column()? {
+            WINDOW_START => Some(Expr::column(&schema, start)),
+            WINDOW_END => Some(Expr::column(&schema, end)),
+            _ => None,
+        });
+        relation.windows = match Shape::of(&pending.window) {
+            Some(shape) => Windows::Columns(Bounds {
+                start: Some(start),
+                end,
+                shape,
+            }),
+            None => Windows::None,
+        };
+        Ok(())
+    }
+
+    /// Computes what is large or volatile once, instead of wherever it is used. A view of a TABLE keeps its primary key.
+    pub(super) fn small(&mut self, mut relation: Relation, scope: &str) -> Result<Relation, Refusal> {
+        relation.table = self.table_key(&relation).unwrap_or_default();
+        self.store_volatile(&mut relation, scope)?;
+        let large =
+            |expr: &Expr| expr.size() > INLINE_MAX && !super::relation::uses(expr, |column| column >= WINDOW_START);
+        let exprs: Vec<Expr> = relation
+            .columns
+            .iter()
+            .map(|column| column.expr.clone())
+            .filter(|expr| large(expr))
+            .collect();
+        if exprs.is_empty() {
+            return Ok(relation);
+        }
+        let (node, places) = self.as_columns(relation.node, &exprs, scope)?;
+        let schema = self.schema(node);
+        relation.node = node;
+        relation.replace(|expr| {
+            let place = exprs.iter().position(|large| large == expr)?;
+            Some(Expr::column(&schema, places[place]))
+        });
+        Ok(relation)
+    }
+
+    /// Gives the visible columns other names, if there are some.
+    pub(super) fn rename(&self, relation: &mut Relation, names: &[Ident]) -> Result<(), Refusal> {
+        let shown = relation.shown().count();
+        if let (Some(first), true) = (names.first(), names.len() != shown) {
+            let message = format!("there are {} names for {shown} columns", names.len());
+            return Err(Refusal::new(first.span, message));
+        }
+        let columns = relation.columns.iter_mut().filter(|column| !column.hidden);
+        for (column, name) in columns.zip(names) {
+            column.name.clone_from(&name.value);
+        }
+        Ok(())
+    }
+
+    /// What a name in FROM stands for.
+    pub(super) fn table(&self, name: &Ident, near: &[(String, Relation)]) -> Result<Relation, Refusal> {
+        let is = |known: &str| known.eq_ignore_ascii_case(&name.value);
+        let known = near.iter().chain(&self.tables).any(|(known, _)| is(known));
+        if !known && self.sinks.iter().any(|sink| is(&sink.spec.name)) {
+            let message = format!(
+                "this script writes {name}, so it cannot be read here as well: CREATE VIEW gives a query a name that others read"
+            );
+            return Err(Refusal::new(name.span, message));
+        }
+        let known = near.iter().rev().chain(&self.tables);
+        find(
+            name,
+            "source, table or view",
+            known.map(|(name, relation)| (name.as_str(), relation)),
+        )
+        .cloned()
+    }
+}
+
+/// Refuses more columns than can be dealt with.
+pub(super) fn countable(count: usize, at: Span) -> Result<(), Refusal> {
+    match count <= COLUMNS_MAX {
+        true => Ok(()),
+        false => Err(Refusal::new(
+            at,
+            format!("there are {count} columns here: {COLUMNS_MAX} are the most"),
+        )),
+    }
+}
+
+/// The parts that several expressions, or one in several places, are made of: the largest, without what is part of them alone.
+fn repeated<'a>(exprs: impl Iterator<Item = &'a Expr>) -> Vec<Expr> {
+    /// Comparing more parts with each other costs more than it saves.
+    const PARTS_MAX: usize = 500;
+    fn parts<'a>(expr: &'a Expr, seen: &mut Vec<&'a Expr>, twice: &mut Vec<Expr>) {
+        let Some((_, arguments)) = expr.as_call() else { return };
+        if twice.contains(expr) {
+            return;
+        }
+        if seen.contains(&expr) {
+            return twice.push(expr.clone());
+        }
+        if seen.len() < PARTS_MAX {
+            seen.push(expr);
+            arguments.iter().for_each(|argument| parts(argument, seen, twice));
+        }
+    }
+    let (mut seen, mut twice) = (Vec::new(), Vec::new());
+    exprs.for_each(|expr| parts(expr, &mut seen, &mut twice));
+    twice
+}
+
+/// What a computed column is called where nobody named it.
+fn short(expr: &Expr) -> String {
+    let text = expr.to_string();
+    match text.char_indices().nth(40) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
+
+/// All conditions as one.
+pub(super) fn all(conditions: Vec<Expr>) -> Option<Expr> {
+    let mut conditions = conditions.into_iter();
+    let first = conditions.next()?;
+    Some(conditions.fold(first, |all, next| Expr::and(all.clone(), next).unwrap_or(all)))
+}
+
+/// The parts of a condition that must all be TRUE.
+pub(super) fn conjuncts(condition: Expr, parts: &mut Vec<Expr>) {
+    match condition.as_call() {
+        Some((Function::And, both)) => both.iter().for_each(|part| conjuncts(part.clone(), parts)),
+        _ if condition.as_literal() == Some(&Value::Boolean(true)) => {}
+        _ => parts.push(condition),
+    }
+}

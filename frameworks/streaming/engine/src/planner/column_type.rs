@@ -1,0 +1,81 @@
+//! Maps SQL type names to Arrow types.
+
+use sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, ExactNumberInfo, StructField};
+
+use crate::batch::{DataType, EVENT_TIME, Field, TIME};
+use crate::expr::{INTERVAL, list_of};
+
+/// The type that a declaration or CAST names.
+pub(super) fn data_type(data_type: &SqlType) -> Result<DataType, String> {
+    let decimal = |precision: u64, scale: i64| {
+        let fits = (1..=38).contains(&precision) && (0..=precision as i64).contains(&scale);
+        let made = DataType::Decimal128(precision.min(38) as u8, scale.clamp(0, 38) as i8);
+        fits.then_some(made)
+            .ok_or_else(|| "a DECIMAL has 1 to 38 digits, and of them so many behind the point".to_owned())
+    };
+    Ok(match data_type {
+        SqlType::Boolean | SqlType::Bool => DataType::Boolean,
+        SqlType::TinyInt(_)
+        | SqlType::SmallInt(_)
+        | SqlType::Int(_)
+        | SqlType::Integer(_)
+        | SqlType::Int2(_)
+        | SqlType::Int4(_) => DataType::Int32,
+        SqlType::BigInt(_) | SqlType::Int8(_) | SqlType::Int64 => DataType::Int64,
+        SqlType::Float(_) | SqlType::Real | SqlType::Float4 | SqlType::Float8 | SqlType::Float64 => DataType::Float64,
+        SqlType::Double(_) | SqlType::DoublePrecision => DataType::Float64,
+        SqlType::Decimal(info) | SqlType::Numeric(info) | SqlType::Dec(info) => match info {
+            ExactNumberInfo::None => decimal(38, 9)?,
+            ExactNumberInfo::Precision(precision) => decimal(*precision, 0)?,
+            ExactNumberInfo::PrecisionAndScale(precision, scale) => decimal(*precision, *scale)?,
+        },
+        SqlType::Varchar(_) | SqlType::Text | SqlType::String(_) | SqlType::Char(_) | SqlType::CharacterVarying(_) => {
+            DataType::Utf8
+        }
+        SqlType::Timestamp(precision, _) | SqlType::Datetime(precision)
+            if precision.is_none_or(|precision| precision <= 9) =>
+        {
+            EVENT_TIME
+        }
+        SqlType::Date => DataType::Date32,
+        SqlType::Time(precision, _) if precision.is_none_or(|precision| precision <= 9) => TIME,
+        SqlType::Bytes(_) | SqlType::Bytea | SqlType::Varbinary(_) | SqlType::Binary(_) | SqlType::Blob(_) => {
+            DataType::Binary
+        }
+        SqlType::Uuid => DataType::Utf8,
+        SqlType::Array(
+            ArrayElemTypeDef::AngleBracket(element)
+            | ArrayElemTypeDef::SquareBracket(element, _)
+            | ArrayElemTypeDef::Parenthesis(element)
+            | ArrayElemTypeDef::Qualified(element, _),
+        ) => list_of(self::data_type(element)?),
+        SqlType::Struct(fields, _) => {
+            let field = |(place, field): (usize, &StructField)| {
+                let name = field
+                    .field_name
+                    .as_ref()
+                    .map_or_else(|| format!("f{place}"), |name| name.value.clone());
+                Ok(Field::new(name, self::data_type(&field.field_type)?, true))
+            };
+            let fields = fields
+                .iter()
+                .enumerate()
+                .map(field)
+                .collect::<Result<Vec<Field>, String>>()?;
+            DataType::Struct(fields.into())
+        }
+        // An object of JSON, as a text.
+        SqlType::Map(..) | SqlType::JSON | SqlType::JSONB => DataType::Utf8,
+        other => {
+            return Err(format!(
+                "there is no type {other}; there is: BOOLEAN, INT, BIGINT, DOUBLE, DECIMAL(p, s), VARCHAR, BYTES, DATE, TIME, \
+                 ARRAY<...>, ROW<name TYPE, ...>, and TIMESTAMP, which is UTC and has milliseconds"
+            ));
+        }
+    })
+}
+
+/// Whether a value of the type can be in a column.
+pub(super) fn storable(data_type: &DataType) -> bool {
+    *data_type != INTERVAL && *data_type != DataType::Null
+}

@@ -1,0 +1,464 @@
+//! Decorrelation, after Neumann and Kemper, "Unnesting Arbitrary Queries" (BTW 2015).
+//!
+//! A correlated subquery is planned once for all outer rows. It gets key columns that say for which outer values each of its rows is,
+//! and everything in it that looks at several rows (GROUP BY, DISTINCT, OVER, LIMIT) does so for each key. The keys come from one of
+//! two places:
+//! - If the only outer references are in equalities `inner = outer` of its WHERE, the inner sides are the keys.
+//! - Otherwise it is joined with its domain, the distinct outer values, and these are the keys: see `domain`.
+
+use sqlparser::ast::{
+    BinaryOperator, Distinct, Expr as Ast, GroupByExpr, Ident, NamedWindowDefinition, NamedWindowExpr, OrderBy,
+    OrderByExpr, OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, Spanned, Value as SqlValue,
+    WindowSpec,
+};
+
+use super::builder::Planner;
+use super::domain::{Dependent, outer_column};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::lookup::Lookup;
+use super::relation::{Column, Relation, uses};
+use super::select::{Near, is_cut, limit, offset, order_of};
+use super::within::{all_of, conjuncts, numbered};
+use crate::batch::DataType;
+use crate::expr::{Comparison, Expr, Value, accepted};
+use crate::plan::{Function, Kind};
+
+/// The name of a window whose partition is added to every OVER of its SELECT.
+pub(super) const KEY_WINDOW: &str = "subquery keys";
+
+/// How the rows of a subquery are used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Usage {
+    Scalar,
+    Exists,
+    Any(Comparison),
+    Lateral,
+}
+
+/// A subquery without outer references.
+#[derive(Debug)]
+pub(super) struct Decorrelated {
+    pub(super) rows: Rows,
+    /// The outer values that it is joined by.
+    pub(super) outer: Vec<Expr>,
+    /// The types of its own columns.
+    pub(super) types: Vec<DataType>,
+}
+
+#[derive(Debug)]
+pub(super) enum Rows {
+    Keyed(Box<Keyed>),
+    /// Planned when the outer rows are known.
+    Dependent(Box<Dependent>),
+    Lookup(Box<Lookup>),
+}
+
+/// The rows of a subquery for all outer rows.
+#[derive(Debug, Clone)]
+pub(super) struct Keyed {
+    /// Its own columns, then the keys.
+    pub(super) relation: Relation,
+    /// The number of keys: one for each outer value.
+    pub(super) keys: usize,
+    /// Whether a NULL key matches a NULL outer value.
+    pub(super) is_null_safe: bool,
+    /// Whether a key has one row at most.
+    pub(super) is_unique: bool,
+    /// The value of a scalar subquery for keys without a row, unless it is NULL.
+    pub(super) empty: Option<Expr>,
+}
+
+impl Decorrelated {
+    fn keyed(rows: Keyed, outer: Vec<Expr>) -> Decorrelated {
+        Decorrelated {
+            types: rows.types(),
+            rows: Rows::Keyed(Box::new(rows)),
+            outer,
+        }
+    }
+
+    pub(super) fn as_lookup(&self) -> Option<&Lookup> {
+        match &self.rows {
+            Rows::Lookup(lookup) => Some(lookup),
+            _ => None,
+        }
+    }
+}
+
+impl Keyed {
+    /// Rows whose last columns are values of a domain.
+    pub(super) fn by_domain(relation: Relation, keys: usize) -> Keyed {
+        Keyed {
+            relation,
+            keys,
+            is_null_safe: true,
+            is_unique: false,
+            empty: None,
+        }
+    }
+
+    pub(super) fn values(&self) -> &[Column] {
+        &self.relation.columns[..self.relation.columns.len() - self.keys]
+    }
+
+    pub(super) fn key_columns(&self) -> &[Column] {
+        &self.relation.columns[self.values().len()..]
+    }
+
+    pub(super) fn types(&self) -> Vec<DataType> {
+        let values = self.values().iter();
+        values.map(|column| column.expr.data_type().clone()).collect()
+    }
+
+    /// The join condition of the keys. `left` begins with the outer values, and `right` ends with the keys.
+    pub(super) fn condition(&self, left: &[Expr], right: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+        let pairs = left.iter().zip(&right[right.len() - self.keys..]);
+        pairs
+            .map(|(outer, key)| same_key(outer.clone(), key.clone(), self.is_null_safe))
+            .collect()
+    }
+}
+
+/// Compares an outer value with a key.
+pub(super) fn same_key(outer: Expr, key: Expr, is_null_safe: bool) -> Result<Expr, Refusal> {
+    Ok(match is_null_safe && outer.nullable() && key.nullable() {
+        true => Expr::distinct(true, outer, key)?,
+        false => Expr::compare(Comparison::Equal, outer, key)?,
+    })
+}
+
+/// The name of the column of a key, from 0.
+pub(super) fn key_name(key: usize) -> String {
+    format!("key {}", key + 1)
+}
+
+impl Planner {
+    /// Decorrelates a subquery in an expression over a relation.
+    pub(super) fn decorrelate(
+        &mut self,
+        query: &Query,
+        usage: Usage,
+        outer: &Relation,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Decorrelated, Refusal> {
+        match self.expression_lookup(query, usage, outer, near) {
+            Some(plan) => Ok(plan),
+            None => self.decorrelate_rows(query, usage, &outer.columns, near, scope),
+        }
+    }
+
+    /// Decorrelates a subquery into rows with keys.
+    pub(super) fn decorrelate_rows(
+        &mut self,
+        query: &Query,
+        usage: Usage,
+        outer: &[Column],
+        near: &Near,
+        scope: &str,
+    ) -> Result<Decorrelated, Refusal> {
+        let query = &normalized(query, usage);
+        let unresolved = match self.attempt(|planner| planner.uncorrelated(query, near, scope)) {
+            Ok(rows) => return Ok(Decorrelated::keyed(rows, Vec::new())),
+            Err(refusal) => refusal.or_at(query.span()),
+        };
+        outer_column(outer, &unresolved)?;
+        let mut needs_domain = false;
+        let by_equalities = self.attempt(|planner| {
+            let plan = planner.by_equalities(query, usage, outer, near, scope)?;
+            needs_domain = plan.is_none();
+            plan.ok_or_else(|| unresolved.clone())
+        });
+        match by_equalities {
+            Err(refusal) if needs_domain || refusal.unresolved.is_some() => {
+                self.dependent(query, outer, unresolved, near, scope)
+            }
+            other => other.map_err(|refusal| refusal.or_at(query.span())),
+        }
+    }
+
+    /// The rows of a subquery for the values `outer` of a relation.
+    pub(super) fn keyed_rows(
+        &mut self,
+        plan: &Decorrelated,
+        relation: &Relation,
+        outer: &[Expr],
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        match &plan.rows {
+            Rows::Keyed(rows) => Ok(rows.as_ref().clone()),
+            Rows::Dependent(dependent) => self.over_domain(dependent, relation, outer, scope),
+            Rows::Lookup(_) => unreachable!("a lookup joins its table directly"),
+        }
+    }
+
+    fn uncorrelated(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Keyed, Refusal> {
+        let relation = self.query(query, near, scope)?;
+        let relation = visible(self.settled(relation, scope)?);
+        Ok(Keyed {
+            is_unique: self.has_one_row(relation.node),
+            is_null_safe: false,
+            ..Keyed::by_domain(relation, 0)
+        })
+    }
+
+    /// Plans a subquery without a domain. None if it needs one.
+    fn by_equalities(
+        &mut self,
+        query: &Query,
+        usage: Usage,
+        outer: &[Column],
+        near: &Near,
+        scope: &str,
+    ) -> Result<Option<Decorrelated>, Refusal> {
+        let SetExpr::Select(select) = &*query.body else {
+            return Ok(None);
+        };
+        let near = &self.with(query.with.as_ref(), near, scope)?;
+        let Some(inner) = self.inner_columns(select, near, scope) else {
+            return Ok(None);
+        };
+        let mut select = select.as_ref().clone();
+        let (keys, outer): (Vec<Ast>, Vec<Expr>) = take_equalities(&mut select, &inner, outer).into_iter().unzip();
+        let is_version_1 = accepted::is_version_1();
+        // A column of a view can be a constant too.
+        let is_constant = |key: &Ast| Binder::new(&inner).bind(key).is_ok_and(|key| !uses(&key, |_| true));
+        if keys.is_empty() || (keys.iter().all(is_constant) && !is_version_1) {
+            return Ok(None);
+        }
+        if usage == Usage::Exists && is_version_1 {
+            select.projection.clear();
+        }
+        let order = order_of(query)?;
+        let is_global = self.add_keys(&mut select, order, &keys, !is_version_1, near, scope)?;
+        let relation = self.select(&select, order, near, scope)?;
+        let mut rows = self.limited(relation, query, keys.len(), is_global, scope)?;
+        rows.is_null_safe = false;
+        if is_global {
+            // An aggregate without GROUP BY has a row even for a key without rows. Only a scalar subquery can add it after the join.
+            let row = self.empty_row(rows.relation.node).filter(|_| usage == Usage::Scalar);
+            let has_no_domain = is_version_1 && matches!(usage, Usage::Scalar | Usage::Exists | Usage::Lateral);
+            if row.is_none() && !has_no_domain {
+                return Ok(None);
+            }
+            let empty = row.map(|row| over(&rows.relation.columns[0].expr, &row));
+            rows.empty = empty.filter(|empty| empty.as_literal() != Some(&Value::Null));
+        }
+        Ok(Some(Decorrelated::keyed(rows, outer)))
+    }
+
+    /// The columns of the FROM of a subquery, unless it cannot be planned without the outer rows.
+    pub(super) fn inner_columns(&mut self, select: &Select, near: &Near, scope: &str) -> Option<Vec<Column>> {
+        let mut columns = |from: &[_]| {
+            let select = Select {
+                from: from.to_vec(),
+                selection: None,
+                ..select.clone()
+            };
+            self.tried(|planner| Ok(planner.from(&select, near, scope)?.columns))
+        };
+        // Streams with commas between them cannot be joined without WHERE.
+        columns(&select.from).ok().or_else(|| {
+            let each = select.from.chunks(1).map(|from| columns(from).ok());
+            Some(each.collect::<Option<Vec<_>>>()?.concat())
+        })
+    }
+
+    /// Makes a SELECT compute its rows for each key, and select the keys last. Returns whether it was an aggregate without GROUP BY.
+    /// Without `partitions`, OVER and DISTINCT ON stay as they are.
+    pub(super) fn add_keys(
+        &mut self,
+        select: &mut Select,
+        order: &[OrderByExpr],
+        keys: &[Ast],
+        partitions: bool,
+        near: &Near,
+        scope: &str,
+    ) -> Result<bool, Refusal> {
+        let is_plain = select.projection.iter().all(is_plain_item) && select.having.is_none() && order.is_empty();
+        let names = (0..keys.len()).map(|key| Ident::with_quote('"', key_name(key)));
+        let items = keys.iter().cloned().zip(names.clone());
+        select
+            .projection
+            .extend(items.map(|(expr, alias)| SelectItem::ExprWithAlias { expr, alias }));
+        if partitions {
+            if let Some(Distinct::On(exprs)) = &mut select.distinct {
+                exprs.extend(names.map(Ast::Identifier));
+            }
+            let window = NamedWindowExpr::WindowSpec(WindowSpec {
+                window_name: None,
+                partition_by: keys.to_vec(),
+                order_by: Vec::new(),
+                window_frame: None,
+            });
+            let name = Ident::with_quote('"', KEY_WINDOW);
+            select.named_window.push(NamedWindowDefinition(name, window));
+        }
+        let is_global = match &select.group_by {
+            // Planning on trial doubles the work at each level of nesting.
+            GroupByExpr::Expressions(by, _) if by.is_empty() && is_plain => return Ok(false),
+            GroupByExpr::Expressions(by, _) if by.is_empty() => {
+                // The keys are plain columns, so they are refused exactly if the SELECT aggregates.
+                match self.tried(|planner| planner.select(select, order, near, scope)) {
+                    Ok(_) => return Ok(false),
+                    Err(refusal) if refusal.unresolved.is_some() => return Err(refusal),
+                    Err(_) => true,
+                }
+            }
+            GroupByExpr::Expressions(by, _) if partitions && by.iter().any(is_grouping_sets) => {
+                let message = "a correlated subquery cannot have ROLLUP, CUBE or GROUPING SETS: use UNION ALL";
+                return Err(Refusal::new(select.span(), message));
+            }
+            _ => false,
+        };
+        if let GroupByExpr::Expressions(by, _) = &mut select.group_by {
+            by.extend(group_keys(keys));
+        }
+        Ok(is_global)
+    }
+
+    /// Applies the LIMIT of a subquery to the rows of each key.
+    pub(super) fn limited(
+        &mut self,
+        relation: Relation,
+        query: &Query,
+        keys: usize,
+        is_global: bool,
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        let mut relation = self.settled(relation, scope)?;
+        if is_cut(query) {
+            relation = self.first_rows(relation, query, order_of(query)?, keys, scope)?;
+        }
+        Ok(Keyed {
+            is_unique: is_global || limit(query) == Some(1),
+            ..Keyed::by_domain(visible(relation), keys)
+        })
+    }
+
+    /// The columns of an aggregate over no rows, with NULL for its keys. None if later steps make them depend on other rows.
+    pub(super) fn empty_row(&self, node: usize) -> Option<Vec<Expr>> {
+        let node = &self.nodes[node];
+        match &node.kind {
+            Kind::Aggregate { aggregates, .. } if !aggregates.is_empty() => {
+                let fields = node.schema.fields().iter();
+                let mut row: Vec<Expr> = fields.map(|field| Expr::null(field.data_type().clone())).collect();
+                for (value, aggregate) in row.iter_mut().rev().zip(aggregates.iter().rev()) {
+                    if aggregate.function == Function::Count {
+                        *value = Expr::literal(Value::BigInt(0));
+                    }
+                }
+                Some(row)
+            }
+            Kind::Project(exprs) => {
+                let row = self.empty_row(node.inputs[0])?;
+                Some(exprs.iter().map(|expr| over(expr, &row)).collect())
+            }
+            Kind::TopN { number: false, .. } => self.empty_row(node.inputs[0]),
+            _ => None,
+        }
+    }
+}
+
+/// The keys as GROUP BY takes them: in parentheses, a number is no position.
+pub(super) fn group_keys(keys: &[Ast]) -> impl Iterator<Item = Ast> {
+    keys.iter().map(|key| Ast::Nested(Box::new(key.clone())))
+}
+
+/// Whether a select item is a column, a literal or `*`.
+fn is_plain_item(item: &SelectItem) -> bool {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+            matches!(expr, Ast::Identifier(_) | Ast::CompoundIdentifier(_) | Ast::Value(_))
+        }
+        other => matches!(other, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)),
+    }
+}
+
+fn is_grouping_sets(ast: &Ast) -> bool {
+    matches!(ast, Ast::Rollup(_) | Ast::Cube(_) | Ast::GroupingSets(_))
+}
+
+fn over(expr: &Expr, row: &[Expr]) -> Expr {
+    expr.replaced(&mut |part| row.get(part.as_column()?).cloned())
+}
+
+fn visible(mut relation: Relation) -> Relation {
+    relation.columns.retain(|column| !column.hidden);
+    relation.table.clear();
+    relation
+}
+
+/// Removes parentheses around a subquery, and what has no effect on EXISTS. LIMIT without ORDER BY takes any rows.
+fn normalized(query: &Query, usage: Usage) -> Query {
+    if let SetExpr::Query(inner) = &*query.body
+        && query.with.is_none()
+        && query.order_by.is_none()
+        && !is_cut(query)
+    {
+        return normalized(inner, usage);
+    }
+    let mut query = query.clone();
+    if usage == Usage::Exists && offset(&query) == Some(0) && (!is_cut(&query) || limit(&query).is_some()) {
+        (query.order_by, query.limit_clause, query.fetch) = (None, None, None);
+    }
+    if is_cut(&query) && query.order_by.is_none() {
+        let constant = OrderByExpr {
+            expr: Ast::Value(SqlValue::Boolean(true).with_empty_span()),
+            options: OrderByOptions::default(),
+            with_fill: None,
+        };
+        query.order_by = Some(OrderBy {
+            kind: OrderByKind::Expressions(vec![constant]),
+            interpolate: None,
+        });
+    }
+    query
+}
+
+/// The columns of a subquery, numbered after the outer ones. Those are hidden, so that an inner name takes precedence.
+pub(super) fn scoped(outer: &[Column], inner: &[Column]) -> Vec<Column> {
+    let mut columns = numbered(outer, 0);
+    columns.iter_mut().for_each(|column| column.hidden = true);
+    columns.extend(numbered(inner, outer.len()));
+    columns
+}
+
+/// Removes the equalities `inner = outer` from a WHERE, and returns their sides.
+fn take_equalities(select: &mut Select, inner: &[Column], outer: &[Column]) -> Vec<(Ast, Expr)> {
+    let Some(condition) = select.selection.take() else {
+        return Vec::new();
+    };
+    let both = scoped(outer, inner);
+    let is_inner = |ast: &Ast| Binder::new(inner).bind(ast).is_ok();
+    let as_outer = |ast: &Ast| {
+        let bound = Binder::new(&both).bind(ast);
+        let is_mixed = bound.is_ok_and(|expr| uses(&expr, |column| column >= outer.len()));
+        Binder::new(outer)
+            .bind(ast)
+            .ok()
+            .filter(|_| !is_mixed && !is_inner(ast))
+    };
+    let (mut parts, mut rest, mut equalities) = (Vec::new(), Vec::new(), Vec::new());
+    conjuncts(&condition, &mut parts);
+    for part in parts {
+        let equality = match part {
+            Ast::BinaryOp {
+                left,
+                op: BinaryOperator::Eq,
+                right,
+            } => [(left, right), (right, left)]
+                .into_iter()
+                .filter(|(side, _)| is_inner(side))
+                .find_map(|(side, other)| Some((side.as_ref().clone(), as_outer(other)?))),
+            _ => None,
+        };
+        match equality {
+            Some(equality) => equalities.push(equality),
+            None => rest.push(part.clone()),
+        }
+    }
+    select.selection = all_of(rest);
+    equalities
+}

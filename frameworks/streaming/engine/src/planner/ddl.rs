@@ -1,0 +1,295 @@
+//! CREATE SOURCE, CREATE TABLE and CREATE SINK: columns, watermarks, primary keys and connector options.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sqlparser::ast::{Ident, Spanned};
+use sqlparser::tokenizer::{Location, Span};
+
+use super::builder::{Planner, STATE_TTL, Sink, countable};
+use super::column_type::{data_type, storable};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::parse::{ColumnKind, Declaration, Setting, find, plain_name};
+use super::relation::{Column, Relation, Windows};
+use super::{flink, volatile};
+use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::expr::{Expr, Function, Value, type_name};
+use crate::options::OptionError;
+use crate::plan::{DEBEZIUM, Kind, Node, SinkSpec, SourceSpec, Watermark};
+
+impl Planner {
+    pub(super) fn source(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
+        let declaration = &flink::translated(declaration, flink::Role::Source)?;
+        countable(declaration.columns.len(), declaration.name.span)?;
+        let name = plain_name(&declaration.name)?;
+        let mut fields: Vec<Field> = Vec::new();
+        let mut columns: Vec<Column> = Vec::new();
+        for (place, column) in declaration.columns.iter().enumerate() {
+            let before = declaration.columns[..place].iter();
+            new_name(&column.name, before.map(|column| column.name.value.as_str()))?;
+            if let ColumnKind::Plain {
+                data_type: written,
+                not_null,
+                at,
+            } = &column.kind
+            {
+                let data_type = data_type(written).map_err(|message| Refusal::new(*at, message))?;
+                let (place, name) = (fields.len(), &column.name.value);
+                let expr = Expr::column_of(place, name, data_type.clone(), !not_null);
+                columns.push(Column {
+                    hidden: column.hidden,
+                    ..Column::new(name, expr)
+                });
+                fields.push(Field::new(name, data_type, !not_null));
+            }
+        }
+        if fields.is_empty() {
+            return Err(Refusal::new(
+                declaration.name.span,
+                "a source has columns: (name TYPE, ...)",
+            ));
+        }
+        // Computed columns may look at all others before them.
+        let mut all = Vec::new();
+        let mut plain = columns.into_iter();
+        let mut seen: Vec<Column> = plain.clone().collect();
+        for column in &declaration.columns {
+            all.push(match &column.kind {
+                ColumnKind::Plain { .. } => plain.next().expect("there is one for each"),
+                ColumnKind::Computed(ast) => {
+                    let made = Column::new(&column.name.value, Binder::new(&seen).bind(ast)?);
+                    if !storable(made.expr.data_type()) {
+                        let found = type_name(made.expr.data_type());
+                        return Err(Refusal::new(ast.span(), format!("a column cannot be {found}")));
+                    }
+                    seen.push(made.clone());
+                    made
+                }
+            });
+        }
+        let schema = Arc::new(Schema::new(fields));
+        let mut spec = SourceSpec {
+            name: name.clone(),
+            options: BTreeMap::new(),
+            used: (0..schema.fields().len()).collect(),
+            schema: Arc::clone(&schema),
+            computed: Vec::new(),
+            watermark: None,
+            primary_key: Vec::new(),
+        };
+        let mut output = schema;
+        if let Some(watermark) = &declaration.watermark {
+            let (place, delay_ms) = watermark_of(watermark, &all)?;
+            let time = all[place].expr.clone();
+            let column = time.as_column().unwrap_or_else(|| {
+                // The event time is computed at the source, since watermarks are taken there.
+                let mut fields: Vec<_> = output.fields().iter().cloned().collect();
+                fields.push(Arc::new(Field::new(&all[place].name, EVENT_TIME, time.nullable())));
+                output = Arc::new(Schema::new(fields));
+                spec.computed.push((all[place].name.clone(), time.clone()));
+                let column = output.fields().len() - 1;
+                for other in &mut all {
+                    other.expr = other
+                        .expr
+                        .replaced(&mut |expr| (*expr == time).then(|| Expr::column(&output, column)));
+                }
+                column
+            });
+            spec.watermark = Some(Watermark { column, delay_ms });
+        }
+        volatile::store_at_source(&mut spec, &mut output, &mut all);
+        for key in &declaration.primary_key {
+            let columns = all.iter().map(|column| (column.name.as_str(), column.expr.as_column()));
+            let column = find(key, "column", columns.collect::<Vec<_>>())?;
+            let column =
+                column.ok_or_else(|| Refusal::new(key.span, "a computed column cannot be in the primary key"))?;
+            spec.primary_key.push(column);
+        }
+        if !declaration.table && !spec.primary_key.is_empty() {
+            let message = "a SOURCE has no primary key: it is a TABLE that has one row for each";
+            return Err(Refusal::new(declaration.name.span, message));
+        }
+        let (options, dead_letter) = options(declaration, &["dead_letter"])?;
+        spec.options = options;
+        if spec.options.get("format").is_some_and(|format| format == DEBEZIUM) {
+            has_changes(declaration, &spec)?;
+        }
+        if let Some((sink, at)) = dead_letter {
+            let sink = Ident::with_span(Span::new(at, at), sink);
+            self.dead_letters.push((self.nodes.len(), sink));
+        }
+        let checked = connector_options(&spec.options).map_err(|error| wrong_option(declaration, &error))?;
+        self.connectors
+            .check_source(&spec.schema, &checked)
+            .map_err(|error| wrong_option(declaration, &error))?;
+        let event_time = spec.watermark.map(|watermark| watermark.column);
+        let table = spec.primary_key.clone();
+        self.nodes.push(Node {
+            name: name.clone(),
+            inputs: Vec::new(),
+            schema: output,
+            event_time,
+            kind: Kind::Source(spec),
+        });
+        let relation = Relation {
+            node: self.nodes.len() - 1,
+            columns: all,
+            windows: Windows::None,
+            ranking: None,
+            table,
+        };
+        self.tables.push((name.clone(), relation.named(&name)));
+        Ok(())
+    }
+
+    pub(super) fn sink(&mut self, declaration: &Declaration) -> Result<(), Refusal> {
+        let declaration = &flink::translated(declaration, flink::Role::Sink)?;
+        countable(declaration.columns.len(), declaration.name.span)?;
+        let mut fields: Vec<Field> = Vec::new();
+        for column in &declaration.columns {
+            new_name(&column.name, fields.iter().map(|field| field.name().as_str()))?;
+            match &column.kind {
+                ColumnKind::Plain {
+                    data_type: written,
+                    not_null,
+                    at,
+                } => {
+                    let data_type = data_type(written).map_err(|message| Refusal::new(*at, message))?;
+                    fields.push(Field::new(&column.name.value, data_type, !not_null));
+                }
+                ColumnKind::Computed(ast) => {
+                    return Err(Refusal::new(
+                        ast.span(),
+                        "a sink computes nothing: INSERT INTO it SELECT what it takes",
+                    ));
+                }
+            }
+        }
+        if let Some(watermark) = &declaration.watermark {
+            return Err(Refusal::new(watermark.at, "a sink has no watermark: a source has one"));
+        }
+        if let Some(key) = declaration.primary_key.first() {
+            return Err(Refusal::new(
+                key.span,
+                "a sink has no primary key: every row is written",
+            ));
+        }
+        let (options, ttl) = options(declaration, &[STATE_TTL])?;
+        if let Some((value, at)) = ttl {
+            let key = STATE_TTL.to_owned();
+            self.keep_for(Some(&declaration.name.value), &Setting { key, value, at })?;
+        }
+        let open = fields.is_empty();
+        let schema = Arc::new(Schema::new(fields));
+        if !open {
+            self.connectors
+                .check_sink(&schema, &options)
+                .map_err(|error| wrong_option(declaration, &error))?;
+        }
+        self.sinks.push(Sink {
+            spec: SinkSpec {
+                name: plain_name(&declaration.name)?,
+                options,
+                schema,
+            },
+            open,
+            inputs: Vec::new(),
+            places: Vec::new(),
+        });
+        Ok(())
+    }
+}
+
+/// Makes sure that rows of Debezium can be deleted: of one that goes, there may be no more than its key.
+fn has_changes(declaration: &Declaration, spec: &SourceSpec) -> Result<(), Refusal> {
+    if !declaration.table {
+        let message = "format = 'debezium' has rows that change: CREATE TABLE ... PRIMARY KEY (...) reads them";
+        return Err(Refusal::new(declaration.name.span, message));
+    }
+    let fields = spec.schema.fields().iter().enumerate();
+    let mut needed = fields.filter(|(place, field)| !field.is_nullable() && !spec.primary_key.contains(place));
+    match needed.next() {
+        None => Ok(()),
+        Some((_, field)) => {
+            let message = format!(
+                "{} is NOT NULL, but a deletion may tell no more than the primary key: leave NOT NULL out",
+                field.name()
+            );
+            Err(Refusal::new(declaration.name.span, message))
+        }
+    }
+}
+
+fn new_name<'a>(name: &Ident, mut before: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+    match before.any(|known| known == name.value) {
+        true => Err(Refusal::new(name.span, format!("there is a column {name} already"))),
+        false => Ok(()),
+    }
+}
+
+/// An option that is the planner's, and where it stands.
+type Own = Option<(String, Location)>;
+
+/// The options of a WITH clause, each once. One of `own` is taken out.
+fn options(declaration: &Declaration, own: &[&str]) -> Result<(BTreeMap<String, String>, Own), Refusal> {
+    let (mut options, mut taken) = (BTreeMap::new(), None);
+    for setting in &declaration.options {
+        if own.contains(&setting.key.as_str()) {
+            taken = Some((setting.value.clone(), setting.at));
+        } else if options.insert(setting.key.clone(), setting.value.clone()).is_some() {
+            return Err(Refusal::new(setting.at, format!("{} is there twice", setting.key)));
+        }
+    }
+    Ok((options, taken))
+}
+
+/// Those of the options that are the connector's.
+fn connector_options(options: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, OptionError> {
+    let mut options = options.clone();
+    match options.remove("idle_ms").map(|text| text.parse::<u64>()) {
+        Some(Err(_)) => Err(OptionError::new("idle_ms", "a number of milliseconds")),
+        _ => Ok(options),
+    }
+}
+
+/// A mistake in an option, at the option, or, where it is missing, at the name of what has it.
+fn wrong_option(declaration: &Declaration, error: &OptionError) -> Refusal {
+    let setting = declaration.options.iter().find(|setting| setting.key == error.key);
+    let column = declaration.columns.iter().find(|column| column.name.value == error.key);
+    let at = match (setting, column) {
+        (Some(setting), _) => setting.at,
+        (None, Some(column)) => column.name.span.start,
+        (None, None) => declaration.name.span.start,
+    };
+    Refusal::new(at, error.to_string())
+}
+
+/// `ts` or `ts - INTERVAL '4' SECOND`: the place of the column, and the delay.
+fn watermark_of(watermark: &super::parse::WatermarkFor, columns: &[Column]) -> Result<(usize, i64), Refusal> {
+    let names = columns
+        .iter()
+        .enumerate()
+        .map(|(place, column)| (column.name.as_str(), place));
+    let place = find(&watermark.column, "column", names.collect::<Vec<_>>())?;
+    let time = &columns[place].expr;
+    if *time.data_type() != EVENT_TIME {
+        let message = format!("event time is a TIMESTAMP; this is {}", type_name(time.data_type()));
+        return Err(Refusal::new(watermark.column.span, message));
+    }
+    let expr = Binder::new(columns).bind(&watermark.expr)?;
+    let delay = match expr.as_call() {
+        _ if expr == *time => Some(0),
+        Some((Function::Subtract, [of, by])) if of == time => match by.as_literal() {
+            Some(Value::Interval(ms)) if *ms >= 0 => Some(*ms),
+            _ => None,
+        },
+        _ => None,
+    };
+    let name = &watermark.column;
+    let message =
+        format!("a watermark is {name}, or {name} - INTERVAL '4' SECOND, if rows may be so much out of order");
+    delay
+        .map(|delay| (place, delay))
+        .ok_or_else(|| Refusal::new(watermark.expr.span(), message))
+}

@@ -1,0 +1,63 @@
+//! Conditions with OR: what all branches have in common, and what they imply for one table.
+
+use super::builder::{all, conjuncts};
+use crate::expr::{Comparison, Expr, Function};
+
+/// The branches of an OR, each as its conjuncts. Any other condition has one branch.
+pub(super) fn branches(condition: &Expr) -> Vec<Vec<Expr>> {
+    let (mut found, mut open) = (Vec::new(), vec![condition]);
+    while let Some(expr) = open.pop() {
+        match expr.as_call() {
+            Some((Function::Or, both)) => open.extend(both.iter().rev()),
+            _ => {
+                let mut parts = Vec::new();
+                conjuncts(expr.clone(), &mut parts);
+                found.push(parts);
+            }
+        }
+    }
+    found
+}
+
+/// Rewrites each `(a AND b) OR (a AND c)` to the two conjuncts `a` and `b OR c`, so that `a` can be a join key.
+pub(super) fn factored(conditions: Vec<Expr>) -> Vec<Expr> {
+    let mut found = Vec::with_capacity(conditions.len());
+    for condition in conditions {
+        let mut branches = branches(&condition);
+        let has = |parts: &[Expr], part: &Expr| parts.iter().any(|other| is_same(part, other));
+        let is_common = |part: &&Expr| branches.iter().all(|branch| has(branch, part));
+        let common: Vec<Expr> = branches[0].iter().filter(is_common).cloned().collect();
+        if branches.len() == 1 || common.is_empty() {
+            found.push(condition);
+            continue;
+        }
+        for branch in &mut branches {
+            branch.retain(|part| !has(&common, part));
+        }
+        found.extend(common);
+        found.extend(any(branches));
+    }
+    found
+}
+
+/// The condition that an OR implies if only the `chosen` conjuncts of its branches are kept. None if a branch has none.
+pub(super) fn implied(branches: &[Vec<Expr>], chosen: impl Fn(&Expr) -> bool) -> Option<Expr> {
+    let kept = |branch: &Vec<Expr>| branch.iter().filter(|part| chosen(part)).cloned().collect();
+    any(branches.iter().map(kept).collect())
+}
+
+/// The OR of branches. None if one of them is empty, and so always TRUE.
+fn any(branches: Vec<Vec<Expr>>) -> Option<Expr> {
+    let mut branches = branches.into_iter().map(all);
+    let first = branches.next()??;
+    branches.try_fold(first, |any, branch| Expr::or(any, branch?).ok())
+}
+
+/// Whether two conditions are the same, but for the order of the sides of `=`.
+fn is_same(one: &Expr, other: &Expr) -> bool {
+    const EQUAL: Function = Function::Compare(Comparison::Equal);
+    match (one.as_call(), other.as_call()) {
+        (Some((&EQUAL, [a, b])), Some((&EQUAL, [c, d]))) => (a, b) == (c, d) || (a, b) == (d, c),
+        _ => one == other,
+    }
+}

@@ -1,0 +1,363 @@
+//! The domain of a correlated subquery: the distinct values of the outer columns that it uses.
+//!
+//! The domain is added to the FROM of the subquery as a table whose hidden columns have the outer names. Outer references then are
+//! ordinary columns, also for the subqueries within it. A name is an outer reference exactly if the subquery cannot resolve it, so the
+//! columns are found by planning it until no name is missing.
+
+use sqlparser::ast::{
+    Expr as Ast, GroupByExpr, Ident, JoinOperator, ObjectName, OrderByExpr, Query, Select, SetExpr, Spanned,
+    TableFactor, TableWithJoins,
+};
+use sqlparser::tokenizer::Span;
+
+use super::aggregate::Wanted;
+use super::builder::Planner;
+use super::correlated::{Decorrelated, Keyed, Rows, group_keys, key_name, same_key};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::relation::{self, Column, Relation, Windows, uses};
+use super::select::{Near, is_cut, order_of};
+use super::single::{sides, with_columns};
+use super::within::truth;
+use crate::batch::DataType;
+use crate::encoding::json_nested::is_nested;
+use crate::expr::{Expr, Value};
+use crate::plan::Kind;
+
+/// The name of the domain in FROM.
+const DOMAIN: &str = "outer rows";
+
+/// A subquery that needs a domain.
+#[derive(Debug)]
+pub(super) struct Dependent {
+    query: Query,
+    near: Vec<(String, Relation)>,
+    /// The outer columns that it uses.
+    columns: Vec<Column>,
+    /// Whether it looks up rows of a TABLE. Its domain then is a changelog, which keeps the results current for later outer rows.
+    has_lookup: bool,
+}
+
+/// A value that can be a key: arrays and rows become JSON.
+pub(super) fn packed(value: &Expr) -> Expr {
+    match is_nested(value.data_type()) {
+        true => value.clone().cast_to(&DataType::Utf8),
+        false => value.clone(),
+    }
+}
+
+/// The inverse of [`packed`].
+pub(super) fn unpacked(value: Expr, data_type: &DataType) -> Expr {
+    value.cast_to(data_type)
+}
+
+/// The outer column whose name a subquery could not resolve. Otherwise the refusal to report.
+pub(super) fn outer_column<'a>(outer: &'a [Column], refusal: &Refusal) -> Result<&'a Column, Refusal> {
+    let Some(path) = &refusal.unresolved else {
+        return Err(refusal.clone());
+    };
+    // The rest of a path names fields of a ROW.
+    let mut prefixes = (1..=path.len().min(2)).rev();
+    if let Some(column) = prefixes.find_map(|length| relation::column(outer, &path[..length]).ok()) {
+        return Ok(column);
+    }
+    let is_outer_table = |column: &Column| {
+        let table = column.table.as_ref().filter(|_| !column.hidden && path.len() == 2);
+        table.is_some_and(|table| table.eq_ignore_ascii_case(&path[0].value))
+    };
+    Err(match relation::column(outer, path) {
+        Err(other) if other.unresolved.is_none() || outer.iter().any(is_outer_table) => other,
+        _ => refusal.clone(),
+    })
+}
+
+/// The keys of the domain that is the last of `near`. Their names differ from those of the domains around it.
+fn domain_keys(near: &Near) -> Vec<Ast> {
+    let Some((_, domain)) = near.last().filter(|(name, _)| name == DOMAIN) else {
+        return Vec::new();
+    };
+    let keys = &domain.columns[..domain.columns.len() / 2];
+    let name = |key: &Column| Ast::Identifier(Ident::with_quote('"', &key.name));
+    keys.iter().map(name).collect()
+}
+
+/// Refuses an aggregate of outer columns alone. By the standard it is one of the outer query, over that query's rows.
+pub(super) fn check_aggregates(relation: &Relation, wanted: &[Wanted], near: &Near, span: Span) -> Result<(), Refusal> {
+    let keys = domain_keys(near);
+    let keys = keys
+        .iter()
+        .filter_map(|key| Binder::new(&relation.columns).bind(key).ok());
+    let outer: Vec<Expr> = keys.collect();
+    let is_inner = |column: usize| !outer.iter().any(|key| uses(key, |known| known == column));
+    let is_outer = |wanted: &Wanted| {
+        let mut inputs = wanted.argument.iter().chain(&wanted.filter);
+        inputs.clone().any(|input| uses(input, |_| true)) && !inputs.any(|input| uses(input, is_inner))
+    };
+    match wanted.iter().any(is_outer) {
+        true => Err(Refusal::new(
+            span,
+            "an aggregate in a subquery must use a column of the subquery: compute that of the outer rows in a query in FROM",
+        )),
+        false => Ok(()),
+    }
+}
+
+impl Planner {
+    /// Finds the outer columns of a subquery. `refusal` is that of planning it alone.
+    pub(super) fn dependent(
+        &mut self,
+        query: &Query,
+        outer: &[Column],
+        mut refusal: Refusal,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Decorrelated, Refusal> {
+        let mut dependent = Dependent {
+            query: query.clone(),
+            near: near.to_vec(),
+            columns: Vec::new(),
+            has_lookup: false,
+        };
+        loop {
+            let column = outer_column(outer, &refusal).map_err(|refusal| refusal.or_at(query.span()))?;
+            let is_it = |known: &Column| (&known.table, &known.name) == (&column.table, &column.name);
+            if dependent.columns.iter().any(is_it) {
+                let message = format!(
+                    "{} is a column of the outer query, which cannot be used here: a subquery can use it in SELECT, WHERE, ON, \
+                     GROUP BY, HAVING and ORDER BY, but not in WITH, VALUES or the table of a window",
+                    column.name
+                );
+                return Err(Refusal::new(refusal.at, message));
+            }
+            dependent.columns.push(column.clone());
+            let outer: Vec<Expr> = dependent.columns.iter().map(|column| packed(&column.expr)).collect();
+            match self.tried(|planner| planner.over_nulls(&dependent, &outer, scope)) {
+                Ok((types, has_lookup)) => {
+                    dependent.has_lookup = has_lookup;
+                    let rows = Rows::Dependent(Box::new(dependent));
+                    return Ok(Decorrelated { rows, outer, types });
+                }
+                Err(next) => refusal = next,
+            }
+        }
+    }
+
+    /// Plans a subquery for one outer row of NULLs. Returns the types of its columns, and whether it looks up rows of a TABLE.
+    fn over_nulls(
+        &mut self,
+        dependent: &Dependent,
+        outer: &[Expr],
+        scope: &str,
+    ) -> Result<(Vec<DataType>, bool), Refusal> {
+        let mut row = self.one_row(scope)?;
+        let nulls = outer
+            .iter()
+            .map(|value| ("outer".to_owned(), Expr::null(value.data_type().clone())));
+        row.node = self.project(row.node, nulls.collect(), scope)?;
+        let schema = self.schema(row.node);
+        let outer: Vec<Expr> = (0..outer.len()).map(|place| Expr::column(&schema, place)).collect();
+        let types = self.over_domain(dependent, &row, &outer, scope)?.types();
+        let mut added = self.nodes[row.node..].iter();
+        Ok((types, added.any(|node| matches!(node.kind, Kind::TableJoin { .. }))))
+    }
+
+    /// Plans a subquery for the distinct values `outer` of a relation.
+    pub(super) fn over_domain(
+        &mut self,
+        dependent: &Dependent,
+        relation: &Relation,
+        outer: &[Expr],
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        let query = &dependent.query;
+        let mut near = self.with(query.with.as_ref(), &dependent.near, scope)?;
+        let domain = self.domain(dependent, relation, outer, near.len(), &format!("{scope}.domain"))?;
+        near.push((DOMAIN.to_owned(), domain));
+        let (mut body, order) = (query.body.clone(), order_of(query)?);
+        let is_global = self.add_domain(&mut body, order, &near, scope)?;
+        let relation = match &*body {
+            SetExpr::Select(select) => self.select(select, order, &near, scope)?,
+            body => self.set(body, &near, scope)?,
+        };
+        self.limited(relation, query, outer.len(), is_global, scope)
+    }
+
+    /// The domain: its keys, then the same values with the names and types of the outer columns.
+    fn domain(
+        &mut self,
+        dependent: &Dependent,
+        relation: &Relation,
+        outer: &[Expr],
+        depth: usize,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let mut domain = with_columns(relation, outer);
+        for (key, column) in domain.columns.iter_mut().zip(&dependent.columns) {
+            key.name.clone_from(&column.name);
+        }
+        if dependent.has_lookup {
+            let rows = Keyed::by_domain(domain, outer.len());
+            domain = self
+                .summarize(&rows, vec![("rows", "COUNT", None, None)], scope)?
+                .relation;
+            domain.columns.remove(0);
+            domain.table.clear();
+        } else {
+            self.distinct(&mut domain, scope)?;
+        }
+        for (place, column) in dependent.columns.iter().enumerate() {
+            let key = &mut domain.columns[place];
+            key.name = format!("outer {depth}.{place}");
+            let expr = unpacked(key.expr.clone(), column.expr.data_type());
+            domain.columns.push(Column { expr, ..column.clone() });
+        }
+        domain.columns.iter_mut().for_each(|column| column.hidden = true);
+        Ok(domain)
+    }
+
+    /// Adds the domain and its keys to each SELECT of a query. Returns whether the query is an aggregate without GROUP BY.
+    fn add_domain(
+        &mut self,
+        body: &mut SetExpr,
+        order: &[OrderByExpr],
+        near: &Near,
+        scope: &str,
+    ) -> Result<bool, Refusal> {
+        match body {
+            SetExpr::Select(select) => {
+                self.join_domain(select, near, scope)?;
+                return self.add_keys(select, order, &domain_keys(near), true, near, scope);
+            }
+            SetExpr::SetOperation { left, right, .. } => {
+                self.add_domain(left, &[], near, scope)?;
+                self.add_domain(right, &[], near, scope)?;
+            }
+            SetExpr::Query(query) if query.with.is_none() && query.order_by.is_none() && !is_cut(query) => {
+                self.add_domain(&mut query.body, &[], near, scope)?;
+            }
+            other => {
+                let message =
+                    "this part of a correlated subquery must be a SELECT: write SELECT * FROM (...) around it";
+                return Err(Refusal::new(other.span(), message));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Adds the domain to a FROM: first, so that its windows stay and the other tables can use it, or else after the outer joins.
+    fn join_domain(&mut self, select: &mut Select, near: &Near, scope: &str) -> Result<(), Refusal> {
+        let is_correlated = self.inner_columns(select, near, scope).is_none();
+        let (mut has_left_join, mut has_right_join) = (false, false);
+        for table in &mut select.from {
+            for join in &table.joins {
+                match join.join_operator {
+                    JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => has_left_join = true,
+                    JoinOperator::Right(_) | JoinOperator::RightOuter(_) | JoinOperator::FullOuter(_) => {
+                        has_right_join = true;
+                    }
+                    _ => {}
+                }
+            }
+            let joined = table.joins.iter_mut().map(|join| &mut join.relation);
+            for factor in joined.chain([&mut table.relation]) {
+                if let TableFactor::Derived { lateral, .. } = factor {
+                    *lateral |= is_correlated;
+                }
+            }
+        }
+        if is_correlated && has_right_join {
+            let message = "a FROM with a RIGHT or FULL JOIN cannot use columns of the outer query: use them in WHERE";
+            return Err(Refusal::new(select.span(), message));
+        }
+        let is_last = !is_correlated && (has_left_join || has_right_join);
+        let place = if is_last { select.from.len() } else { 0 };
+        select.from.insert(place, domain_table());
+        Ok(())
+    }
+
+    /// If a SELECT is an aggregate without GROUP BY over a domain, adds a group for each key without rows. `relation` has the groups, and
+    /// the columns of its node keep their places.
+    pub(super) fn add_empty_groups(
+        &mut self,
+        relation: &mut Relation,
+        select: &Select,
+        near: &Near,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let keys = domain_keys(near);
+        let is_by_keys =
+            matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.iter().cloned().eq(group_keys(&keys)));
+        let Some((_, domain)) = near.last().filter(|_| !keys.is_empty() && is_by_keys) else {
+            return Ok(());
+        };
+        let Some(mut row) = self.empty_row(relation.node) else {
+            let message = "a correlated subquery cannot have this aggregate: join a query with GROUP BY instead";
+            return Err(Refusal::new(select.span(), message));
+        };
+        let schema = self.schema(relation.node);
+        let mut columns: Vec<Expr> = (0..row.len()).map(|place| Expr::column(&schema, place)).collect();
+        columns.push(truth(true));
+        let groups = with_columns(relation, &columns);
+        let outer: Vec<Expr> = domain.columns[..keys.len()]
+            .iter()
+            .map(|key| key.expr.clone())
+            .collect();
+        let keys = (0..keys.len()).map(|key| relation::column(&relation.columns, &[Ident::new(key_name(key))]));
+        let keys = keys.map(|key| Ok(key?.expr.clone()));
+        let keys = keys.collect::<Result<Vec<Expr>, Refusal>>()?;
+        let pairs = sides(&outer, &groups).0.into_iter().zip(&keys);
+        let on = pairs.map(|(value, key)| same_key(value, key.moved(&|column| column + outer.len()), true));
+        let on = on.collect::<Result<_, _>>()?;
+        let scope = format!("{scope}.empty");
+        let joined = self.left_join(&mut domain.clone(), &outer, groups, on, &scope)?;
+        let (outer, columns) = joined.exprs.split_at(outer.len());
+        let is_empty = columns[row.len()].clone().is_null();
+        for (value, column) in row.iter_mut().zip(columns) {
+            *value = match value.as_literal() {
+                Some(Value::Null) => column.clone(),
+                _ => Expr::case(vec![(is_empty.clone(), value.clone())], Some(column.clone()))?,
+            };
+        }
+        for (key, value) in keys.iter().zip(outer) {
+            if let Some(place) = key.as_column() {
+                row[place] = value.clone();
+            }
+        }
+        match (&relation.windows, &joined.windows) {
+            (Windows::Columns(bounds), Windows::Columns(of_domain)) => {
+                for (place, from) in bounds
+                    .start
+                    .zip(of_domain.start)
+                    .into_iter()
+                    .chain([(bounds.end, of_domain.end)])
+                {
+                    row[place] = Expr::column(&self.schema(joined.node), from);
+                }
+            }
+            _ => relation.windows = Windows::None,
+        }
+        let names = schema.fields().iter().map(|field| field.name().clone());
+        relation.node = self.project(joined.node, names.zip(row).collect(), &scope)?;
+        Ok(())
+    }
+}
+
+fn domain_table() -> TableWithJoins {
+    let relation = TableFactor::Table {
+        name: ObjectName::from(vec![Ident::with_quote('"', DOMAIN)]),
+        alias: None,
+        args: None,
+        with_hints: Vec::new(),
+        version: None,
+        with_ordinality: false,
+        partitions: Vec::new(),
+        json_path: None,
+        sample: None,
+        index_directives: Vec::new(),
+        inheritance: None,
+    };
+    TableWithJoins {
+        relation,
+        joins: Vec::new(),
+    }
+}

@@ -1,0 +1,667 @@
+//! From the expressions that sqlparser gives to those that are computed.
+
+use sqlparser::ast::{
+    BinaryOperator, CastKind, CeilFloorKind, DataType as SqlType, DateTimeField, Expr as Ast, Function as Call,
+    FunctionArg, FunctionArgExpr, FunctionArguments, InTarget, OrderByExpr, OrderByOptions, OrderBySort, Spanned,
+    TrimWhereField, UnaryOperator,
+};
+use sqlparser::tokenizer::Span;
+
+use super::aggregate::{self, Wanted};
+use super::column_type::data_type;
+use super::error::Refusal;
+use super::literal::{Length, length_of, literal, no_unit};
+use super::over::{Overs, is_over};
+use super::relation::{Column, Ranking};
+use super::single::Subquery;
+use super::window;
+use crate::batch::{DataType, EVENT_TIME};
+use crate::expr::{CallError, Comparison, Expr, Function, Part, Unit, Value, accepted, budget, unit};
+use crate::plan::Descending;
+
+/// Reads expressions over some columns.
+pub(super) struct Binder<'a> {
+    pub(super) columns: &'a [Column],
+    /// The aggregates that were asked for, where there may be some.
+    pub(super) aggregates: Option<&'a mut Vec<Wanted>>,
+    /// How rows are numbered, where they may be.
+    pub(super) ranking: Option<&'a mut Option<Ranking>>,
+    /// The functions with OVER that were asked for, where there may be some.
+    pub(super) overs: Option<&'a mut Overs>,
+    /// The subqueries that are not planned yet, where there may be some.
+    pub(super) queries: Option<&'a mut Vec<Subquery>>,
+}
+
+impl<'a> Binder<'a> {
+    /// Over columns alone.
+    pub(super) fn new(columns: &'a [Column]) -> Binder<'a> {
+        Binder {
+            columns,
+            aggregates: None,
+            ranking: None,
+            overs: None,
+            queries: None,
+        }
+    }
+
+    /// An expression that is a condition.
+    pub(super) fn condition(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+        let expr = self.bind(ast)?;
+        match expr.data_type() {
+            DataType::Boolean => Ok(expr),
+            DataType::Null => Ok(Expr::null(DataType::Boolean)),
+            other => {
+                let found = crate::expr::type_name(other);
+                Err(Refusal::new(
+                    ast.span(),
+                    format!("this must be a condition; it is {found}"),
+                ))
+            }
+        }
+    }
+
+    /// An expression.
+    pub(super) fn bind(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+        match ast {
+            Ast::Identifier(name) => self.column(std::slice::from_ref(name)),
+            Ast::CompoundIdentifier(path) => self.column(path),
+            Ast::Nested(inner) => self.bind(inner),
+            Ast::Value(value) => {
+                budget::at(value.span.start);
+                literal(&value.value, value.span)
+            }
+            Ast::TypedString(text) => {
+                let value = literal(&text.value.value, text.value.span)?;
+                let data_type = match text.data_type {
+                    // Stored state may hold it as a TIMESTAMP. Beside a DATE it is one: see [`Expr::day`].
+                    SqlType::Date if accepted::is_version_1() => EVENT_TIME,
+                    ref other => self::data_type(other).map_err(|message| Refusal::new(text.value.span, message))?,
+                };
+                let cast = value
+                    .cast(&data_type)
+                    .map_err(|error| Refusal::new(text.value.span, error.message))?;
+                match cast.as_literal() {
+                    Some(Value::Null) => {
+                        let name = crate::expr::type_name(&data_type);
+                        Err(Refusal::new(text.value.span, format!("this is no {name}")))
+                    }
+                    _ => Ok(cast),
+                }
+            }
+            Ast::Interval(interval) => match length_of(interval)? {
+                Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
+                Length::Months(_) => Err(Refusal::new(
+                    ast.span(),
+                    "months have no fixed length: they can be added to a TIMESTAMP, or taken from one",
+                )),
+            },
+            Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Ast::UnaryOp { op, expr } => self.unary(op, expr),
+            Ast::IsNull(inner) => Ok(self.bind(inner)?.is_null()),
+            Ast::IsNotNull(inner) => self.bind(inner)?.is_null().opposite().or_at(&[inner]),
+            Ast::IsTrue(inner) => self.bind(inner)?.is(true).or_at(&[inner]),
+            Ast::IsFalse(inner) => self.bind(inner)?.is(false).or_at(&[inner]),
+            Ast::IsNotTrue(inner) => self.bind(inner)?.is(true).and_then(Expr::opposite).or_at(&[inner]),
+            Ast::IsNotFalse(inner) => self.bind(inner)?.is(false).and_then(Expr::opposite).or_at(&[inner]),
+            Ast::IsUnknown(inner) => Ok(self.condition(inner)?.is_null()),
+            Ast::IsNotUnknown(inner) => self.condition(inner)?.is_null().opposite().or_at(&[inner]),
+            Ast::IsDistinctFrom(left, right) => {
+                Expr::distinct(false, self.bind(left)?, self.bind(right)?).or_at(&[left, right])
+            }
+            Ast::IsNotDistinctFrom(left, right) => {
+                Expr::distinct(true, self.bind(left)?, self.bind(right)?).or_at(&[left, right])
+            }
+            Ast::Between {
+                expr,
+                negated,
+                low,
+                high,
+            } => {
+                let (value, low_value, high_value) = (self.bind(expr)?, self.bind(low)?, self.bind(high)?);
+                let above = Expr::compare(Comparison::GreaterEqual, value.clone(), low_value).or_at(&[expr, low])?;
+                let below = Expr::compare(Comparison::LessEqual, value, high_value).or_at(&[expr, high])?;
+                let between = Expr::and(above, below).or_at(&[expr])?;
+                negate(*negated, between)
+            }
+            Ast::In {
+                expr, target, negated, ..
+            } => {
+                let InTarget::List(list) = target else {
+                    return self.subquery_predicate(ast);
+                };
+                if let Ast::Tuple(values) = &**expr {
+                    return self.rows_in(values, list, *negated);
+                }
+                let value = self.bind(expr)?;
+                let values = list.iter().map(|item| self.bind(item)).collect::<Result<_, _>>()?;
+                let places: Vec<&Ast> = std::iter::once(&**expr).chain(list).collect();
+                negate(*negated, value.in_list(values).or_at(&places)?)
+            }
+            Ast::AnyOp {
+                left,
+                compare_op: BinaryOperator::Eq,
+                right,
+                ..
+            } if !matches!(**right, Ast::Subquery(_)) => {
+                let arguments = vec![self.bind(right)?, self.bind(left)?];
+                Expr::call("ARRAY_CONTAINS", arguments).or_at(&[right, left])
+            }
+            Ast::Like {
+                negated,
+                any: false,
+                expr,
+                pattern,
+                escape_char,
+            } => self.like(*negated, expr, pattern, escape_char.as_deref(), false),
+            Ast::ILike {
+                negated,
+                any: false,
+                expr,
+                pattern,
+                escape_char,
+            } => self.like(*negated, expr, pattern, escape_char.as_deref(), true),
+            Ast::Cast {
+                kind: CastKind::Cast | CastKind::TryCast | CastKind::SafeCast | CastKind::DoubleColon,
+                expr,
+                data_type: wanted,
+                format: None,
+            } => {
+                let made = data_type(wanted).map_err(|message| Refusal::new(expr.span(), message))?;
+                let value = self.bind(expr)?.cast(&made).or_at(&[expr])?;
+                super::cast::cut(value, wanted).or_at(&[expr])
+            }
+            Ast::Case {
+                operand,
+                conditions,
+                else_result,
+                ..
+            } => {
+                let operand = operand.as_ref().map(|operand| self.bind(operand)).transpose()?;
+                let mut branches = Vec::with_capacity(conditions.len());
+                for when in conditions {
+                    let condition = match &operand {
+                        Some(operand) => {
+                            let value = self.bind(&when.condition)?;
+                            Expr::compare(Comparison::Equal, operand.clone(), value).or_at(&[&when.condition])?
+                        }
+                        None => self.condition(&when.condition)?,
+                    };
+                    branches.push((condition, self.bind(&when.result)?));
+                }
+                let otherwise = else_result.as_ref().map(|otherwise| self.bind(otherwise)).transpose()?;
+                Expr::case(branches, otherwise).map_err(|error| Refusal::new(ast.span(), error.message))
+            }
+            Ast::Function(call) => self.function(call),
+            Ast::Array(array) => {
+                let elements = array
+                    .elem
+                    .iter()
+                    .map(|element| self.bind(element))
+                    .collect::<Result<_, _>>()?;
+                let places: Vec<&Ast> = array.elem.iter().collect();
+                Expr::array(elements).or_at(&places)
+            }
+            Ast::Tuple(values) => {
+                let values = values.iter().map(|value| Ok((String::new(), self.bind(value)?)));
+                Ok(Expr::row(values.collect::<Result<_, Refusal>>()?))
+            }
+            Ast::CompoundFieldAccess { root, access_chain } => {
+                let mut value = self.bind(root)?;
+                for access in access_chain {
+                    value = self.part(value, access, root)?;
+                }
+                Ok(value)
+            }
+            _ => self.worded(ast),
+        }
+    }
+
+    /// `(a, b) IN ((1, 2), (3, 4))`
+    fn rows_in(&mut self, values: &[Ast], list: &[Ast], negated: bool) -> Result<Expr, Refusal> {
+        let mut found = Expr::literal(Value::Boolean(false));
+        for row in list {
+            let others = match row {
+                Ast::Tuple(others) if others.len() == values.len() => others,
+                _ => {
+                    let message = format!(
+                        "{} values are looked for, and so many belong together here",
+                        values.len()
+                    );
+                    return Err(Refusal::new(row.span(), message));
+                }
+            };
+            let mut is_row = Expr::literal(Value::Boolean(true));
+            for (value, other) in values.iter().zip(others) {
+                let (one, two) = (self.bind(value)?, self.bind(other)?);
+                let equal = Expr::compare(Comparison::Equal, one, two).or_at(&[value, other])?;
+                is_row = Expr::and(is_row, equal).or_at(&[value])?;
+            }
+            found = Expr::or(found, is_row).or_at(&[row])?;
+        }
+        negate(negated, found)
+    }
+
+    /// Functions whose arguments have words between them.
+    fn worded(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+        match ast {
+            Ast::Extract { field, expr, .. } => {
+                let name = field.to_string().to_ascii_uppercase();
+                let part = Part::ALL.iter().find(|(known, _)| *known == name);
+                let Some((_, part)) = part else {
+                    let names = super::error::listed(Part::ALL.map(|(name, _)| name));
+                    return Err(Refusal::new(
+                        expr.span(),
+                        format!("there is no part {name}; there is: {names}"),
+                    ));
+                };
+                self.bind(expr)?.part(*part).or_at(&[expr])
+            }
+            Ast::Ceil { expr, field } | Ast::Floor { expr, field } => {
+                let floor = matches!(ast, Ast::Floor { .. });
+                let value = self.bind(expr)?;
+                match field {
+                    CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => {
+                        Expr::call(if floor { "FLOOR" } else { "CEIL" }, vec![value]).or_at(&[expr])
+                    }
+                    CeilFloorKind::DateTimeField(field) if floor => {
+                        let unit = unit(&field.to_string()).ok_or_else(|| no_unit(&field.to_string(), expr.span()))?;
+                        value
+                            .floored(unit)
+                            .map_err(|error| Refusal::new(expr.span(), error.message))
+                    }
+                    _ => Err(Refusal::new(
+                        expr.span(),
+                        "CEIL and FLOOR take a number; FLOOR(ts TO HOUR) cuts off a time",
+                    )),
+                }
+            }
+            Ast::Position { expr, r#in } => {
+                let arguments = vec![self.bind(expr)?, self.bind(r#in)?];
+                Expr::call("POSITION", arguments).or_at(&[expr, r#in])
+            }
+            Ast::Substring {
+                expr,
+                substring_from,
+                substring_for,
+                ..
+            } => {
+                let mut arguments = vec![self.bind(expr)?];
+                arguments.push(match substring_from {
+                    Some(from) => self.bind(from)?,
+                    None => Expr::literal(Value::Int(1)),
+                });
+                if let Some(length) = substring_for {
+                    arguments.push(self.bind(length)?);
+                }
+                Expr::call("SUBSTRING", arguments).or_at(&[expr])
+            }
+            Ast::Trim {
+                trim_where,
+                trim_what,
+                expr,
+                trim_characters: None,
+            } => {
+                let name = match trim_where {
+                    Some(TrimWhereField::Leading) => "LTRIM",
+                    Some(TrimWhereField::Trailing) => "RTRIM",
+                    Some(TrimWhereField::Both) | None => "TRIM",
+                };
+                let mut arguments = vec![self.bind(expr)?];
+                if let Some(what) = trim_what {
+                    arguments.push(self.bind(what)?);
+                }
+                Expr::call(name, arguments).or_at(&[expr])
+            }
+            Ast::SimilarTo {
+                negated,
+                expr,
+                pattern,
+                escape_char: None,
+            } => {
+                let (text, found) = (self.bind(expr)?, self.bind(pattern)?);
+                let Some(Value::Text(similar)) = found.as_literal() else {
+                    let message = "the pattern of SIMILAR TO is a text in single quotes, the same for all rows";
+                    return Err(Refusal::new(pattern.span(), message));
+                };
+                let regex = Expr::literal(Value::Text(similar_as_regex(similar)));
+                negate(
+                    *negated,
+                    Expr::call("REGEXP_LIKE", vec![text, regex]).or_at(&[expr, pattern])?,
+                )
+            }
+            Ast::RLike {
+                negated, expr, pattern, ..
+            } => {
+                let arguments = vec![self.bind(expr)?, self.bind(pattern)?];
+                negate(*negated, Expr::call("REGEXP_LIKE", arguments).or_at(&[expr, pattern])?)
+            }
+            Ast::AtTimeZone { timestamp, time_zone } => {
+                let (moment, zone) = (self.bind(timestamp)?, self.bind(time_zone)?);
+                moment.local_time(&zone, 1).or_at(&[timestamp, time_zone])
+            }
+            Ast::Subquery(query) => self.single(query),
+            Ast::Exists { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => self.subquery_predicate(ast),
+            Ast::Wildcard(_) | Ast::QualifiedWildcard(..) => Err(Refusal::new(ast.span(), "* is no value")),
+            _ => Err(Refusal::new(
+                ast.span(),
+                "this kind of expression is not supported; there are + - * / % || = <> < <= > >= AND OR NOT, IS, IN, \
+                 BETWEEN, LIKE, CASE, CAST, EXTRACT and functions",
+            )),
+        }
+    }
+
+    /// A column, or a field of one that is a ROW.
+    fn column(&self, path: &[Ident]) -> Result<Expr, Refusal> {
+        if let Some(name) = path.first() {
+            budget::at(name.span.start);
+        }
+        let refusal = match relation::column(self.columns, path) {
+            Ok(column) => return Ok(column.expr.clone()),
+            Err(refusal) => refusal,
+        };
+        let Some((name, before)) = path.split_last().filter(|(_, before)| !before.is_empty()) else {
+            return Err(refusal);
+        };
+        let Ok(row) = self.column(before) else {
+            return Err(refusal);
+        };
+        self.field(row, name)
+    }
+
+    fn field(&self, row: Expr, name: &Ident) -> Result<Expr, Refusal> {
+        let known = match row.data_type() {
+            DataType::Struct(fields) => super::error::listed(fields.iter().map(|field| field.name())),
+            other => {
+                let message = format!("{row} is {}, which has no fields", crate::expr::type_name(other));
+                return Err(Refusal::new(name.span, message));
+            }
+        };
+        let message = format!("{row} has no field {name}; it has: {known}");
+        let field = row.field(&name.value, name.quote_style.is_some());
+        field.ok_or_else(|| Refusal::new(name.span, message))
+    }
+
+    /// `value[n]` and `value.name`.
+    fn part(&mut self, value: Expr, access: &AccessExpr, root: &Ast) -> Result<Expr, Refusal> {
+        let place = match access {
+            AccessExpr::Dot(Ast::Identifier(name)) => return self.field(value, name),
+            AccessExpr::Subscript(Subscript::Index { index }) => index,
+            _ => {
+                let message = "a part of a value is written a[1], m['key'] or r.name";
+                return Err(Refusal::new(root.span(), message));
+            }
+        };
+        let key = self.bind(place)?;
+        match (value.data_type(), key.as_literal()) {
+            // A MAP is a text that is JSON.
+            (DataType::Utf8, Some(Value::Text(key))) => {
+                let path = format!("$.\"{}\"", key.replace('\\', "\\\\").replace('"', "\\\""));
+                let path = Expr::literal(Value::Text(path));
+                Expr::call("JSON_VALUE", vec![value, path]).or_at(&[root, place])
+            }
+            _ => Expr::element(value, key).or_at(&[root, place]),
+        }
+    }
+
+    fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast) -> Result<Expr, Refusal> {
+        // Months have no fixed length, and depend on the moment that they are added to.
+        if let (BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(interval)) = (op, right)
+            && let Length::Months(months) = length_of(interval)?
+        {
+            let sign = if *op == BinaryOperator::Minus { -1 } else { 1 };
+            let months = Expr::literal(Value::BigInt(sign * months));
+            return self.bind(left)?.plus(months, Unit::Month).or_at(&[left, right]);
+        }
+        if let (BinaryOperator::Plus, Ast::Interval(interval)) = (op, left)
+            && let Length::Months(months) = length_of(interval)?
+        {
+            let months = Expr::literal(Value::BigInt(months));
+            return self.bind(right)?.plus(months, Unit::Month).or_at(&[right, left]);
+        }
+        if let BinaryOperator::Arrow | BinaryOperator::LongArrow = op {
+            return self.member(left, *op == BinaryOperator::LongArrow, right);
+        }
+        let (one, other) = (self.bind(left)?, self.bind(right)?);
+        let comparison = match op {
+            BinaryOperator::Eq => Comparison::Equal,
+            BinaryOperator::NotEq => Comparison::NotEqual,
+            BinaryOperator::Lt => Comparison::Less,
+            BinaryOperator::LtEq => Comparison::LessEqual,
+            BinaryOperator::Gt => Comparison::Greater,
+            BinaryOperator::GtEq => Comparison::GreaterEqual,
+            BinaryOperator::And => return Expr::and(one, other).or_at(&[left, right]),
+            BinaryOperator::Or => return Expr::or(one, other).or_at(&[left, right]),
+            BinaryOperator::StringConcat => return Expr::joined(one, other).or_at(&[left, right]),
+            _ => {
+                let function = match op {
+                    BinaryOperator::Plus => Function::Add,
+                    BinaryOperator::Minus => Function::Subtract,
+                    BinaryOperator::Multiply => Function::Multiply,
+                    BinaryOperator::Divide => Function::Divide,
+                    BinaryOperator::Modulo => Function::Modulo,
+                    _ => {
+                        let known = "+ - * / % || = <> < <= > >= AND OR";
+                        return Err(Refusal::new(
+                            right.span(),
+                            format!("there is no operator {op}; there is: {known}"),
+                        ));
+                    }
+                };
+                return Expr::arithmetic(function, one, other).or_at(&[left, right]);
+            }
+        };
+        Expr::compare(comparison, one, other).or_at(&[left, right])
+    }
+
+    /// `json -> 'name'`, which may be an object, and `json ->> 'name'`, which is a text; or `row -> name`.
+    fn member(&mut self, left: &Ast, is_text: bool, right: &Ast) -> Result<Expr, Refusal> {
+        let value = self.bind(left)?;
+        if let (DataType::Struct(_), Ast::Identifier(name)) = (value.data_type(), right) {
+            return self.field(value, name);
+        }
+        let path = match self.bind(right)?.as_literal() {
+            Some(Value::Text(name)) => format!("$.\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\"")),
+            Some(Value::Int(place @ 0..)) => format!("$[{place}]"),
+            _ => {
+                return Err(Refusal::new(
+                    right.span(),
+                    "the name of a member stands here, in single quotes",
+                ));
+            }
+        };
+        let path = Expr::literal(Value::Text(path));
+        let part = |name: &str| Expr::call(name, vec![value.clone(), path.clone()]).or_at(&[left, right]);
+        match is_text {
+            true => part("JSON_VALUE"),
+            false => {
+                let parts = vec![part("JSON_QUERY")?, part("JSON_VALUE")?];
+                Expr::call("COALESCE", parts).or_at(&[left, right])
+            }
+        }
+    }
+
+    fn unary(&mut self, op: &UnaryOperator, inner: &Ast) -> Result<Expr, Refusal> {
+        match op {
+            UnaryOperator::Not => self.bind(inner)?.opposite().or_at(&[inner]),
+            UnaryOperator::Plus => self.bind(inner),
+            UnaryOperator::Minus => self.bind(inner)?.negated().or_at(&[inner]),
+            _ => Err(Refusal::new(
+                inner.span(),
+                format!("there is no operator {op}; there is: - + NOT"),
+            )),
+        }
+    }
+
+    fn like(
+        &mut self,
+        negated: bool,
+        expr: &Ast,
+        pattern: &Ast,
+        escape: Option<&Ast>,
+        any_case: bool,
+    ) -> Result<Expr, Refusal> {
+        let escape = match escape {
+            None => None,
+            Some(ast) => match self.bind(ast)?.as_literal() {
+                Some(Value::Text(text)) if text.chars().count() == 1 => text.chars().next(),
+                _ => {
+                    return Err(Refusal::new(
+                        ast.span(),
+                        "the escape character is one character in single quotes",
+                    ));
+                }
+            },
+        };
+        let (value, of) = (self.bind(expr)?, self.bind(pattern)?);
+        negate(negated, value.like(&of, escape, any_case).or_at(&[expr, pattern])?)
+    }
+
+    fn function(&mut self, call: &Call) -> Result<Expr, Refusal> {
+        let name = call.name.to_string().to_ascii_uppercase();
+        let span = call.name.span();
+        if super::json::is_constructor(&name) {
+            return self.json_constructor(&name, call);
+        }
+        super::modifiers::check(&name, call)?;
+        if let Some(over) = &call.over {
+            let numbers = name == "ROW_NUMBER" && self.ranking.as_ref().is_some_and(|ranking| ranking.is_none());
+            return match numbers {
+                true => self.number(over, span),
+                false => self.over(&name, call, over),
+            };
+        }
+        if is_over(&name) {
+            let message = format!("{name} goes with OVER: {name}(...) OVER (PARTITION BY ... ORDER BY ...)");
+            return Err(Refusal::new(span, message));
+        }
+        if let Some(bound) = window::bound(&name) {
+            return Ok(bound);
+        }
+        if aggregate::is_aggregate(&name) {
+            return self.aggregate(&name, call);
+        }
+        if window::is_window(&name) {
+            let message = format!(
+                "{name} makes windows: it stands in FROM or in GROUP BY; {name}_START and {name}_END are values"
+            );
+            return Err(Refusal::new(span, message));
+        }
+        let arguments = arguments(call)?;
+        let mut values = Vec::with_capacity(arguments.len());
+        for (place, argument) in arguments.iter().enumerate() {
+            values.push(match (name.as_str(), place, argument) {
+                // A unit is written without quotes here.
+                ("TIMESTAMPADD" | "TIMESTAMPDIFF", 0, Ast::Identifier(unit)) => {
+                    Expr::literal(Value::Text(unit.value.clone()))
+                }
+                _ => self.bind(argument)?,
+            });
+        }
+        let made = Expr::call(&name, values).map(|expr| super::volatile::identified(expr, span));
+        made.map_err(|error| {
+            let place = error
+                .argument
+                .and_then(|place| arguments.get(place))
+                .map(|argument| argument.span());
+            Refusal::new(place.unwrap_or(span), error.message).or_at(span)
+        })
+    }
+
+    /// Adds what rows are ordered by.
+    pub(super) fn ordered(&mut self, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
+        let expr = self.bind(&by.expr)?;
+        add_order(expr, by, order)
+    }
+}
+
+/// Adds something that rows are ordered by. NULLs come last, and with DESC first, unless it is said otherwise.
+pub(super) fn add_order(expr: Expr, by: &OrderByExpr, order: &mut Vec<(Expr, Descending)>) -> Result<(), Refusal> {
+    let OrderByExpr {
+        expr: _,
+        options: OrderByOptions { sort, nulls_first },
+        with_fill,
+    } = by;
+    let descending = match sort {
+        _ if with_fill.is_some() => return Err(Refusal::new(by.expr.span(), "there is no WITH FILL")),
+        None | Some(OrderBySort::Asc) => false,
+        Some(OrderBySort::Desc) => true,
+        Some(_) => return Err(Refusal::new(by.expr.span(), "the order is ASC or DESC")),
+    };
+    if let Some(first) = nulls_first.filter(|first| *first != descending) {
+        order.push((expr.clone().is_null(), Descending(first)));
+    }
+    order.push((expr, Descending(descending)));
+    Ok(())
+}
+
+/// The regular expression that says the same as a pattern of SIMILAR TO, whose signs % and _ are those of LIKE.
+fn similar_as_regex(pattern: &str) -> String {
+    let mut regex = "^(?s:".to_owned();
+    let mut characters = pattern.chars();
+    let mut within = false;
+    while let Some(character) = characters.next() {
+        match character {
+            '%' if !within => regex.push_str(".*"),
+            '_' if !within => regex.push('.'),
+            '.' | '^' | '$' if !within => regex.extend(['\\', character]),
+            '\\' => regex.push_str(&regex::escape(&characters.next().unwrap_or('\\').to_string())),
+            other => {
+                within = (within || other == '[') && other != ']';
+                regex.push(other);
+            }
+        }
+    }
+    regex.push_str(")$");
+    regex
+}
+
+/// A mistake in a call, at the argument that it is about.
+trait AtArgument {
+    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, Refusal>;
+}
+
+impl AtArgument for Result<Expr, CallError> {
+    fn or_at(self, arguments: &[&Ast]) -> Result<Expr, Refusal> {
+        self.map_err(|error| {
+            let place = error
+                .argument
+                .and_then(|place| arguments.get(place))
+                .or(arguments.first());
+            let span = place.map_or(Span::empty(), |argument| argument.span());
+            Refusal::new(span, error.message)
+        })
+    }
+}
+
+fn negate(negated: bool, expr: Expr) -> Result<Expr, Refusal> {
+    match negated {
+        true => expr
+            .opposite()
+            .map_err(|error| Refusal::new(Span::empty(), error.message)),
+        false => Ok(expr),
+    }
+}
+
+pub(super) fn is_star(call: &Call) -> bool {
+    match &call.args {
+        FunctionArguments::List(list) => {
+            matches!(list.args[..], [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)])
+        }
+        _ => false,
+    }
+}
+
+/// The arguments of a function that has no names for them.
+pub(super) fn arguments(call: &Call) -> Result<Vec<&Ast>, Refusal> {
+    let span = call.name.span();
+    let list = match &call.args {
+        FunctionArguments::None => return Ok(Vec::new()),
+        FunctionArguments::List(list) if list.clauses.is_empty() => &list.args,
+        _ => return Err(Refusal::new(span, "a function takes values with commas between them")),
+    };
+    let each = list.iter().map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
+        _ => Err(Refusal::new(span, format!("{} takes values, without names", call.name))),
+    });
+    each.collect()
+}

@@ -1,0 +1,555 @@
+//! FROM and WHERE: tables, windows over them, subqueries, and what joins them.
+
+use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Join, Query, Select, Spanned, TableWithJoins};
+use sqlparser::tokenizer::Span;
+
+use super::builder::{Planner, conjuncts};
+use super::correlated::{self, Usage};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::factor::{Alias, Factor, Rows, join_of};
+use super::join::Joined;
+use super::join_order::{Constraint, Part};
+use super::relation::{Column, NUMBER, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::select::{Near, plain_text, rows_wanted};
+use super::single::queries_in;
+use super::unnest::Unnested;
+use super::volatile::is_volatile;
+use super::{relation, window, within};
+use crate::expr::{Expr, Function, Value, accepted};
+use crate::plan::{Descending, JoinKind, Kind};
+
+/// The tables of one FROM that are planned so far.
+#[derive(Default)]
+struct Tables<'a> {
+    parts: Vec<Part<'a>>,
+    /// The part of WHERE that may be applied as soon as its columns are there.
+    early: Option<&'a Ast>,
+}
+
+impl Planner {
+    /// The rows that a SELECT looks at.
+    pub(super) fn from(&mut self, select: &Select, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+        let (partners, selection) = match &select.selection {
+            Some(condition) => within::taken_apart(condition),
+            None => (Vec::new(), None),
+        };
+        let mut parts = self.parts_of(&select.from, selection.as_ref(), near, scope)?;
+        let (selection, mut asking) = without_queries(selection.clone(), &parts);
+        let split = split_join_conditions(&parts);
+        for (place, plain, queries) in &split {
+            parts[*place].constraint = plain.as_ref().map_or(Constraint::None, Constraint::On);
+            asking.extend(queries.iter().cloned());
+        }
+        let mut relation = match parts.len() {
+            0 => {
+                let relation = self.one_row(scope)?;
+                self.alone(relation, selection.as_ref(), scope)?
+            }
+            1 => {
+                let relation = parts.remove(0).relation;
+                self.alone(relation, selection.as_ref(), scope)?
+            }
+            _ => self.joined(parts, selection.as_ref(), scope)?,
+        };
+        for partner in &partners {
+            relation = self.within(relation, partner, near, scope)?;
+        }
+        for condition in &asking {
+            relation = self.filter_by_queries(relation, condition, near, scope)?;
+        }
+        Ok(relation)
+    }
+
+    /// Plans the tables of a comma list, and how each is joined.
+    fn parts_of<'a>(
+        &mut self,
+        list: &'a [TableWithJoins],
+        selection: Option<&'a Ast>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Vec<Part<'a>>, Refusal> {
+        let pads_left = |join: &Join| matches!(join_of(join), Ok((JoinKind::Right | JoinKind::Full, _)));
+        let is_padded = list.first().is_some_and(|item| item.joins.iter().any(pads_left));
+        let mut tables = Tables {
+            parts: Vec::new(),
+            early: selection.filter(|_| !is_padded && !accepted::is_version_1()),
+        };
+        for item in list {
+            let TableWithJoins { relation, joins } = item;
+            // A comma binds less tightly than JOIN, which matters for RIGHT and FULL JOIN.
+            if !tables.parts.is_empty() && joins.iter().any(pads_left) && !accepted::is_version_1() {
+                let joined = self.nested(item, near, scope)?;
+                tables.parts.push(Part::listed(joined, relation.span()));
+                continue;
+            }
+            self.add_part(&mut tables, &Factor::of(relation)?, None, near, scope)?;
+            for join in joins {
+                let factor = Factor::of(&join.relation)?;
+                self.add_part(&mut tables, &factor, Some(join_of(join)?), near, scope)?;
+            }
+        }
+        Ok(tables.parts)
+    }
+
+    /// Joins in parentheses.
+    fn nested(&mut self, joins: &TableWithJoins, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+        let parts = self.parts_of(std::slice::from_ref(joins), None, near, scope)?;
+        self.joined(parts, None, scope)
+    }
+
+    /// Adds an item that stands behind a JOIN, or else behind FROM or a comma.
+    fn add_part<'a>(
+        &mut self,
+        tables: &mut Tables<'a>,
+        factor: &Factor<'_>,
+        join: Option<(JoinKind, Constraint<'a>)>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let (alias, span, is_listed) = (factor.alias.as_ref(), factor.span, join.is_none());
+        let (outer, constraint) = join.unwrap_or((JoinKind::Inner, Constraint::None));
+        let (mut versions, mut lateral) = (None, Vec::new());
+        let relation = match factor.rows {
+            Rows::Unnest { array, number } => {
+                let array = Unnested { array, alias, number };
+                return self.join_elements(tables, &array, (outer, constraint), span, scope);
+            }
+            Rows::Named { name, as_of: time } => {
+                let relation = self.table(name, near)?;
+                if let Some(time) = time {
+                    let before = if is_listed {
+                        Vec::new()
+                    } else {
+                        columns_of(&tables.parts)
+                    };
+                    versions = as_of(time, &before, &relation)?;
+                }
+                relation
+            }
+            Rows::Function { name, arguments } => {
+                self.windows(&plain_text(name), arguments, name.span(), near, scope)?
+            }
+            Rows::Joins(joins) => self.nested(joins, near, scope)?,
+            Rows::Query { query, lateral: false } => {
+                let inner = alias.map_or_else(|| scope.to_owned(), |alias| format!("{scope}.{}", alias.name));
+                self.query(query, near, &inner)?.named("")
+            }
+            Rows::Query { query, lateral: true } => {
+                let inner = format!("{scope}.{}", alias.map_or("lateral", |alias| alias.name));
+                let relation;
+                (relation, lateral) = self.lateral(query, tables, near, &inner)?;
+                relation.named("")
+            }
+        };
+        tables.parts.push(Part {
+            relation: self.aliased(relation, alias)?,
+            outer,
+            constraint,
+            is_listed,
+            versions,
+            lateral,
+            span,
+        });
+        Ok(())
+    }
+
+    /// Puts the elements of an array beside the rows of the tables before it.
+    fn join_elements(
+        &mut self,
+        tables: &mut Tables<'_>,
+        array: &Unnested<'_>,
+        (outer, constraint): (JoinKind, Constraint<'_>),
+        span: Span,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let before = self.joined_so_far(tables, span, scope)?;
+        let mut relation = self.unnest(before, array, outer == JoinKind::Left, scope)?;
+        let condition = match constraint {
+            Constraint::On(on) => Some(Binder::new(&relation.columns).condition(on)?),
+            _ => None,
+        };
+        let condition = condition.filter(|condition| condition.as_literal() != Some(&Value::Boolean(true)));
+        let is_on = matches!(constraint, Constraint::On(_) | Constraint::None);
+        match (outer, condition) {
+            (JoinKind::Inner, condition) if is_on => {
+                relation.node = self.filter(relation.node, condition.into_iter().collect(), scope)?;
+            }
+            (JoinKind::Left, None) if is_on => {}
+            _ if accepted::is_accepted() => {}
+            _ => {
+                let message = "UNNEST is joined by CROSS JOIN, JOIN ... ON a condition, or LEFT JOIN ... ON TRUE";
+                return Err(Refusal::new(span, message));
+            }
+        }
+        tables.parts.push(Part::listed(relation, span));
+        Ok(())
+    }
+
+    /// A query behind LATERAL, and the conditions that join its keys to the tables before it.
+    fn lateral(
+        &mut self,
+        query: &Query,
+        tables: &mut Tables<'_>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<(Relation, Vec<Expr>), Refusal> {
+        if let Ok(relation) = self.attempt(|planner| planner.query(query, near, scope)) {
+            return Ok((relation, Vec::new()));
+        }
+        let outer = within::numbered(&columns_of(&tables.parts), 0);
+        let mut plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+        let mut rows = match plan.rows {
+            correlated::Rows::Keyed(rows) => *rows,
+            _ => {
+                // The domain is taken from the joined tables.
+                let before = self.joined_so_far(tables, query.span(), scope)?;
+                let outer = within::numbered(&before.columns, 0);
+                plan = self.decorrelate_rows(query, Usage::Lateral, &outer, near, scope)?;
+                let joined = Joined::new(before.clone());
+                let values: Vec<Expr> = plan.outer.iter().map(|value| joined.over(value)).collect();
+                let rows = self.keyed_rows(&plan, &before, &values, scope)?;
+                tables.parts.push(Part::listed(before, query.span()));
+                rows
+            }
+        };
+        let columns = within::numbered(&rows.relation.columns, columns_of(&tables.parts).len());
+        let columns: Vec<Expr> = columns.into_iter().map(|column| column.expr).collect();
+        let on = rows.condition(&plan.outer, &columns);
+        let keys = rows.relation.columns.iter_mut().rev().take(rows.keys);
+        keys.for_each(|key| key.hidden = true);
+        Ok((rows.relation, on.map_err(|refusal| refusal.or_at(query.span()))?))
+    }
+
+    /// Takes the tables that are planned so far, and joins them. Without any there is one row.
+    fn joined_so_far(&mut self, tables: &mut Tables<'_>, span: Span, scope: &str) -> Result<Relation, Refusal> {
+        let mut parts = std::mem::take(&mut tables.parts);
+        let joined = match parts.len() {
+            0 => self.one_row(scope)?,
+            1 => parts.remove(0).relation,
+            _ => {
+                let early = tables.early.and_then(|condition| known_part(condition, &parts));
+                self.joined(parts, early.as_ref(), scope)?
+            }
+        };
+        self.settled(joined, scope).map_err(|refusal| refusal.or_at(span))
+    }
+
+    /// The rows of one relation for which the condition is TRUE.
+    fn alone(&mut self, relation: Relation, condition: Option<&Ast>, scope: &str) -> Result<Relation, Refusal> {
+        let mut conditions = Vec::new();
+        let span = condition.map_or(Span::empty(), Ast::span);
+        if let Some(ast) = condition {
+            conjuncts(Binder::new(&relation.columns).condition(ast)?, &mut conditions);
+        }
+        self.restricted(relation, conditions, span, scope)
+    }
+
+    /// The rows for which all conditions are TRUE. A bound on a pending ROW_NUMBER makes a top-n step.
+    pub(super) fn restricted(
+        &mut self,
+        mut relation: Relation,
+        mut conditions: Vec<Expr>,
+        span: Span,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        if let Some(ranking) = relation.ranking.take() {
+            let rows = conditions
+                .iter()
+                .filter_map(rows_wanted)
+                .min()
+                .filter(|rows| *rows < i64::MAX);
+            let Some(rows) = rows else {
+                relation.ranking = Some(ranking);
+                along(&mut relation, &mut conditions, |relation| {
+                    self.numbered(relation, scope)
+                })?;
+                relation.node = self.filter(relation.node, conditions, scope)?;
+                return Ok(relation);
+            };
+            let rows = usize::try_from(rows).ok().filter(|rows| *rows > 0);
+            let rows = rows.ok_or_else(|| Refusal::new(span, "rows are numbered from 1"))?;
+            conditions.retain(|condition| rows_wanted(condition).is_none());
+            along(&mut relation, &mut conditions, |relation| {
+                self.rank(relation, ranking.partition, ranking.order, rows, scope)
+            })?;
+        }
+        let windowed = |condition: &Expr| uses(condition, |column| column >= WINDOW_START);
+        let (mut inside, outside): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(windowed);
+        if !outside.is_empty() {
+            relation.node = self.filter(relation.node, outside, scope)?;
+            relation.table.clear();
+        }
+        if !inside.is_empty() {
+            along(&mut relation, &mut inside, |relation| {
+                self.put_in_windows(relation, scope)
+            })
+            .map_err(|refusal| refusal.or_at(span))?;
+            relation.node = self.filter(relation.node, inside, scope)?;
+        }
+        Ok(relation)
+    }
+
+    /// Keeps the first rows of each partition, and numbers them if somebody looks at the number.
+    pub(super) fn rank(
+        &mut self,
+        relation: &mut Relation,
+        partition: Vec<Expr>,
+        order: Vec<(Expr, Descending)>,
+        n: usize,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let (mut partition, mut order) = (partition, order);
+        if let Windows::Pending(_) = relation.windows {
+            let mut moved: Vec<Expr> = partition
+                .into_iter()
+                .chain(order.iter().map(|(expr, _)| expr.clone()))
+                .collect();
+            along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            let by = moved.split_off(moved.len() - order.len());
+            partition = moved;
+            order.iter_mut().zip(by).for_each(|((expr, _), moved)| *expr = moved);
+        }
+        let mut window = None;
+        if let Windows::Columns(bounds) = relation.windows {
+            let bound = |expr: &Expr, column: Option<usize>| column.is_some() && expr.as_column() == column;
+            if partition.iter().any(|expr| bound(expr, Some(bounds.end))) {
+                let (node, start) = self.window_start(relation.node, bounds, scope)?;
+                relation.node = node;
+                window = Some((start, bounds.end));
+                partition.retain(|expr| !bound(expr, Some(bounds.end)) && !bound(expr, bounds.start));
+            }
+        }
+        let exprs: Vec<Expr> = partition
+            .iter()
+            .chain(order.iter().map(|(expr, _)| expr))
+            .cloned()
+            .collect();
+        let (input, places) = self.as_columns(relation.node, &exprs, scope)?;
+        let (partition, by) = places.split_at(partition.len());
+        let by = by
+            .iter()
+            .zip(&order)
+            .map(|(place, (_, descending))| (*place, *descending))
+            .collect();
+        let number = relation
+            .columns
+            .iter()
+            .any(|column| uses(&column.expr, |column| column == NUMBER));
+        let mut schema = self.schema(input);
+        if number {
+            let mut fields: Vec<_> = schema.fields().iter().cloned().collect();
+            let field = crate::batch::Field::new("row_number", crate::batch::DataType::Int64, false);
+            fields.push(std::sync::Arc::new(field));
+            schema = std::sync::Arc::new(crate::batch::Schema::new(fields));
+        }
+        let kind = Kind::TopN {
+            partition: partition.to_vec(),
+            order: by,
+            n,
+            window,
+            number,
+        };
+        let event_time = window.map(|(_, end)| end);
+        let last = schema.fields().len() - 1;
+        relation.node = self.push(&format!("{scope}.first"), vec![input], schema, event_time, kind)?;
+        let schema = self.schema(relation.node);
+        relation.replace(|expr| (expr.as_column() == Some(NUMBER)).then(|| Expr::column(&schema, last)));
+        relation.table.clear();
+        if window.is_none() {
+            relation.windows = Windows::None;
+        }
+        Ok(())
+    }
+
+    /// The column with the start of the windows that rows are in.
+    pub(super) fn window_start(
+        &mut self,
+        node: usize,
+        bounds: relation::Bounds,
+        scope: &str,
+    ) -> Result<(usize, usize), Refusal> {
+        let start = match (bounds.start, bounds.shape) {
+            (Some(start), _) => return Ok((node, start)),
+            (None, relation::Shape::Fixed { size_ms, .. }) => size_ms,
+            (None, relation::Shape::Session) => 1,
+        };
+        let end = Expr::column(&self.schema(node), bounds.end);
+        let start = Expr::arithmetic(Function::Subtract, end, Expr::literal(Value::Interval(start)));
+        let start = start.map_err(|error| Refusal::new(Span::empty(), error.message))?;
+        let (node, places) = self.as_columns(node, &[start], scope)?;
+        Ok((node, places[0]))
+    }
+
+    fn aliased(&self, mut relation: Relation, alias: Option<&Alias<'_>>) -> Result<Relation, Refusal> {
+        let Some(Alias { name, columns }) = alias else {
+            return Ok(relation);
+        };
+        self.rename(&mut relation, columns)?;
+        Ok(relation.named(name))
+    }
+
+    /// `TUMBLE(table, ts, INTERVAL '10' SECOND)` and its like.
+    fn windows(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        span: Span,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let name = name.to_ascii_uppercase();
+        if !window::is_window(&name) && name != "CUMULATE" {
+            let message =
+                format!("there is no table function {name}; there is: TUMBLE, HOP, SESSION, CUMULATE, UNNEST");
+            return Err(Refusal::new(span, message));
+        }
+        let relation = match arguments.first() {
+            Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Identifier(table)))) => self.table(table, near)?,
+            Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Ast::Subquery(query)))) => {
+                self.query(query, near, scope)?
+            }
+            _ => {
+                return Err(Refusal::new(
+                    span,
+                    format!("the first argument of {name} is a table, or a query in parentheses"),
+                ));
+            }
+        };
+        let mut relation = self.settled(relation, scope)?;
+        let changing = self
+            .changing_windows(&name, &arguments[1..], &mut relation, span, scope)
+            .map_err(|refusal| refusal.or_at(span))?;
+        let unusual = changing
+            || self
+                .unusual_windows(&name, &arguments[1..], &mut relation, span, scope)
+                .map_err(|refusal| refusal.or_at(span))?;
+        let (start, end) = match &relation.windows {
+            Windows::Columns(bounds) if unusual => {
+                let schema = self.schema(relation.node);
+                let start = bounds
+                    .start
+                    .map_or_else(window_start, |start| Expr::column(&schema, start));
+                (start, Expr::column(&schema, bounds.end))
+            }
+            _ => {
+                let pending = self.window(&name, &arguments[1..], &mut relation, span, scope)?;
+                relation.windows = Windows::Pending(Box::new(pending));
+                (window_start(), window_end())
+            }
+        };
+        if changing {
+            // Groups of them are like any others.
+            relation.windows = Windows::None;
+        }
+        relation.table.clear();
+        let table = relation.columns.first().and_then(|column| column.table.clone());
+        let bounds = [
+            ("window_start", start, false),
+            ("window_end", end.clone(), false),
+            ("window_time", relation::last_moment(end), true),
+        ];
+        // A window of rows that had one before hides that.
+        relation
+            .columns
+            .retain(|column| bounds.iter().all(|(name, ..)| *name != column.name));
+        relation.columns.extend(bounds.map(|(name, expr, hidden)| Column {
+            table: table.clone(),
+            name: name.to_owned(),
+            expr,
+            hidden,
+        }));
+        Ok(relation)
+    }
+}
+
+/// The columns of all tables.
+fn columns_of(parts: &[Part<'_>]) -> Vec<Column> {
+    let columns = parts.iter().flat_map(|part| part.relation.columns.iter().cloned());
+    columns.collect()
+}
+
+/// The conjuncts of a condition that name only some tables, and can be evaluated twice.
+fn known_part(condition: &Ast, parts: &[Part<'_>]) -> Option<Ast> {
+    let columns = within::numbered(&columns_of(parts), 0);
+    let mut conditions = Vec::new();
+    within::conjuncts(condition, &mut conditions);
+    let is_known = |part: &&Ast| {
+        Binder::new(&columns)
+            .condition(part)
+            .is_ok_and(|expr| !is_volatile(&expr))
+    };
+    within::all_of(conditions.into_iter().filter(is_known).cloned())
+}
+
+/// Takes the conjuncts with subqueries out of a condition.
+fn without_queries(condition: Option<Ast>, parts: &[Part<'_>]) -> (Option<Ast>, Vec<Ast>) {
+    let columns = columns_of(parts);
+    let mut conditions = Vec::new();
+    condition
+        .iter()
+        .for_each(|condition| within::conjuncts(condition, &mut conditions));
+    let has_queries = |part: &&Ast| !queries_in(&columns, |binder| binder.condition(part)).is_empty();
+    let (asking, plain): (Vec<&Ast>, Vec<&Ast>) = conditions.into_iter().partition(has_queries);
+    let asking: Vec<Ast> = asking.into_iter().cloned().collect();
+    match asking.is_empty() {
+        true => (condition, asking),
+        false => (within::all_of(plain.into_iter().cloned()), asking),
+    }
+}
+
+/// The inner joins whose ON has subqueries: the place of each, the rest of its condition, and the conjuncts that move to WHERE.
+fn split_join_conditions(parts: &[Part<'_>]) -> Vec<(usize, Option<Ast>, Vec<Ast>)> {
+    // No condition moves across a join that pads the rows before it.
+    let pads_left = |part: &Part<'_>| matches!(part.outer, JoinKind::Right | JoinKind::Full);
+    let first = parts.iter().rposition(pads_left).unwrap_or(0);
+    let split = |(place, part): (usize, &Part<'_>)| {
+        let (JoinKind::Inner, Constraint::On(on)) = (part.outer, &part.constraint) else {
+            return None;
+        };
+        let (plain, queries) = without_queries(Some((*on).clone()), &parts[..=place]);
+        (!queries.is_empty()).then_some((place, plain, queries))
+    };
+    parts.iter().enumerate().skip(first).filter_map(split).collect()
+}
+
+/// The event time at which a table is looked at; none for the present one. `before` are the columns that can be named.
+fn as_of(moment: &Ast, before: &[Column], table: &Relation) -> Result<Option<Expr>, Refusal> {
+    // The tables before are numbered through, as they are joined.
+    let numbered = before.iter().enumerate().map(|(place, column)| Column {
+        expr: Expr::column_of(
+            place,
+            &column.name,
+            column.expr.data_type().clone(),
+            column.expr.nullable(),
+        ),
+        ..column.clone()
+    });
+    let time = Binder::new(&numbered.collect::<Vec<_>>()).bind(moment)?;
+    // A column that was computed as PROCTIME() means the same.
+    let meant = time.as_column().and_then(|place| before.get(place));
+    match meant.map_or(&time, |column| &column.expr).as_call() {
+        Some((Function::Now, _)) => Ok(None),
+        _ if accepted::is_accepted() => Ok(None),
+        _ if !table.table.is_empty() && !before.is_empty() => Ok(Some(time)),
+        _ => Err(Refusal::new(
+            moment.span(),
+            "versions by event time are those of a TABLE with a primary key and a WATERMARK, behind JOIN",
+        )),
+    }
+}
+
+/// Does something to a relation that changes what its columns are computed of, and changes the expressions likewise.
+pub(super) fn along(
+    relation: &mut Relation,
+    exprs: &mut Vec<Expr>,
+    change: impl FnOnce(&mut Relation) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let count = relation.columns.len();
+    relation
+        .columns
+        .extend(exprs.drain(..).map(|expr| Column::new("", expr)));
+    change(relation)?;
+    exprs.extend(relation.columns.drain(count..).map(|column| column.expr));
+    Ok(())
+}

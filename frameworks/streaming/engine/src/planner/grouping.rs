@@ -1,0 +1,258 @@
+//! The GROUP BY clause: its keys and windows, GROUPING SETS, ROLLUP and CUBE.
+
+use std::collections::HashSet;
+
+use sqlparser::ast::{Expr as Ast, Function as Call, FunctionArguments, GroupByExpr, Select, SelectItem, Spanned};
+use sqlparser::tokenizer::Span;
+
+use super::aggregate::Wanted;
+use super::builder::Planner;
+use super::error::Refusal;
+use super::expr::Binder;
+use super::group::{Grouped, Named};
+use super::relation::{self, AGGREGATES, Column, Relation, WINDOW_START, Windows, uses, window_end, window_start};
+use super::select::whole_number;
+use super::window;
+use crate::expr::{Expr, Value, accepted};
+
+/// The largest number of grouping sets in one SELECT.
+const SETS_MAX: usize = 64;
+
+/// One way in which a SELECT groups its rows.
+pub(super) struct GroupingSet {
+    keys: Vec<Ast>,
+    /// The keys of all sets. Those that this one leaves out are NULL.
+    all: Vec<Ast>,
+    /// Whether GROUPING SETS, ROLLUP or CUBE made it.
+    pub(super) is_explicit: bool,
+}
+
+/// The bound keys of a grouping set.
+pub(super) struct Keys {
+    /// None where all rows are one group, which exists even without rows.
+    pub(super) by: Option<Vec<Expr>>,
+    all: Vec<Expr>,
+    /// Whether rows are grouped even without an aggregate.
+    pub(super) is_grouped: bool,
+}
+
+/// The grouping sets of a SELECT. A plain GROUP BY, or none, is one set.
+pub(super) fn sets_of(select: &Select) -> Result<Vec<GroupingSet>, Refusal> {
+    let (by, modifiers) = match &select.group_by {
+        GroupByExpr::Expressions(by, modifiers) => (&by[..], modifiers),
+        GroupByExpr::All(modifiers) => (&[][..], modifiers),
+    };
+    if !modifiers.is_empty() {
+        let message = "GROUP BY takes no modifier; there are ROLLUP (...), CUBE (...) and GROUPING SETS (...)";
+        return Err(Refusal::new(select.group_by.span(), message).or_at(select.span()));
+    }
+    let too_many = || Refusal::new(select.span(), format!("rows are grouped in {SETS_MAX} ways at most"));
+    let (mut always, mut sets, mut is_explicit) = (Vec::new(), vec![Vec::new()], false);
+    for ast in by {
+        let several: Vec<Vec<Ast>> = match ast {
+            Ast::GroupingSets(sets) => sets.clone(),
+            Ast::Rollup(parts) if parts.len() >= SETS_MAX => return Err(too_many()),
+            Ast::Rollup(parts) => (0..=parts.len()).rev().map(|count| parts[..count].concat()).collect(),
+            Ast::Cube(parts) if parts.len() > SETS_MAX.ilog2() as usize => return Err(too_many()),
+            Ast::Cube(parts) => {
+                let set = |set: usize| {
+                    let kept = parts.iter().enumerate().filter(|(part, _)| set >> part & 1 == 0);
+                    kept.flat_map(|(_, keys)| keys.clone()).collect()
+                };
+                (0..1 << parts.len()).map(set).collect()
+            }
+            Ast::Tuple(keys) if !accepted::is_version_1() => {
+                always.extend(keys.iter().cloned());
+                continue;
+            }
+            key => {
+                always.push(key.clone());
+                continue;
+            }
+        };
+        if sets.len() * several.len() > SETS_MAX {
+            return Err(too_many());
+        }
+        let product = sets
+            .iter()
+            .flat_map(|set: &Vec<Ast>| several.iter().map(move |more| [&set[..], more].concat()));
+        (sets, is_explicit) = (product.collect(), true);
+    }
+    let mut all: Vec<Ast> = Vec::new();
+    for key in sets.iter().flatten() {
+        if !all.contains(key) {
+            all.push(key.clone());
+        }
+    }
+    let set = |set: Vec<Ast>| GroupingSet {
+        keys: [always.clone(), set].concat(),
+        all: all.clone(),
+        is_explicit,
+    };
+    Ok(sets.into_iter().map(set).collect())
+}
+
+impl Planner {
+    /// Binds the keys of a grouping set. Afterwards the relation's windows are those that the set asks for.
+    pub(super) fn group_by(
+        &mut self,
+        select: &Select,
+        set: &GroupingSet,
+        relation: &mut Relation,
+        scope: &str,
+    ) -> Result<Keys, Refusal> {
+        if set.is_explicit && !accepted::is_version_1() {
+            self.separate_columns(relation, scope)?;
+        }
+        let mut bounds = Vec::new();
+        for call in set.keys.iter().filter_map(as_window) {
+            if !bounds.is_empty() || matches!(relation.windows, Windows::Pending(_)) {
+                return Err(Refusal::new(call.span(), "rows are grouped by one window"));
+            }
+            let FunctionArguments::List(list) = &call.args else {
+                return Err(Refusal::new(call.span(), "a window has a time and a size"));
+            };
+            let name = call.name.to_string().to_ascii_uppercase();
+            let pending = self.window(&name, &list.args, relation, call.name.span(), scope)?;
+            relation.windows = Windows::Pending(Box::new(pending));
+            bounds = vec![window_start(), window_end()];
+        }
+        let keys = |relation: &Relation| match select.group_by {
+            GroupByExpr::All(_) => Ok(selected_keys(select, relation)),
+            GroupByExpr::Expressions(..) => {
+                let keys = set.keys.iter().filter(|ast| as_window(ast).is_none());
+                keys.map(|ast| key(ast, select, relation))
+                    .collect::<Result<Vec<Expr>, Refusal>>()
+            }
+        };
+        let mut by = [bounds, keys(relation)?].concat();
+        let is_one_group = by.is_empty();
+        let by_window = by.iter().any(|key| uses(key, |column| column >= WINDOW_START));
+        // In version 1, only an aggregate makes a group of all rows.
+        let has_clause = !matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty());
+        let is_grouped = !is_one_group || has_clause && !accepted::is_version_1();
+        if is_grouped && !by_window && matches!(relation.windows, Windows::Pending(_)) {
+            // Grouped by something else, a row counts for each window that it is in.
+            self.put_in_windows(relation, scope)?;
+            by = keys(relation)?;
+        }
+        let all = set.all.iter().map(|ast| key(ast, select, relation));
+        Ok(Keys {
+            by: (!is_one_group).then_some(by),
+            all: all.collect::<Result<_, _>>()?,
+            is_grouped,
+        })
+    }
+
+    /// Gives each column of a relation its own column of the node. Keys are recognized by their expressions, so a set could not
+    /// otherwise leave out a constant, or a column that repeats or is computed of another key.
+    fn separate_columns(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+        let schema = self.schema(relation.node);
+        let width = schema.fields().len();
+        let kept = (0..width).map(|place| (schema.field(place).name().clone(), Expr::column(&schema, place)));
+        let mut exprs: Vec<(String, Expr)> = kept.collect();
+        let (mut seen, mut moved) = (HashSet::new(), Vec::new());
+        for column in &mut relation.columns {
+            let is_own = column.expr.as_column().is_some_and(|place| seen.insert(place));
+            // The bounds of windows are recognized by their expressions too.
+            let stays = |place: usize| match &relation.windows {
+                Windows::Columns(bounds) if place == bounds.end || Some(place) == bounds.start => true,
+                _ => place >= width,
+            };
+            if !is_own && !uses(&column.expr, stays) {
+                exprs.push((column.name.clone(), column.expr.clone()));
+                moved.push(column);
+            }
+        }
+        if !moved.is_empty() {
+            relation.node = self.project(relation.node, exprs, &format!("{scope}.keys"))?;
+            let schema = self.schema(relation.node);
+            for (place, column) in (width..).zip(moved) {
+                column.expr = Expr::column(&schema, place);
+            }
+        }
+        Ok(())
+    }
+
+    /// Groups the rows of a relation. An aggregate that is one of the `selected` columns takes its name.
+    pub(super) fn grouped(
+        &mut self,
+        relation: &Relation,
+        keys: Keys,
+        selected: &[Column],
+        wanted: Vec<Wanted>,
+        scope: &str,
+    ) -> Result<Grouped, Refusal> {
+        let refuse = |message: String| Refusal::new(Span::empty(), message);
+        let (mut named, mut constants): (Vec<Named>, _) = (Vec::new(), Vec::new());
+        for (place, wanted) in wanted.into_iter().enumerate() {
+            if let Some(key) = wanted.argument.as_ref().filter(|_| wanted.is_grouping) {
+                let is_present = keys.by.iter().flatten().any(|by| by == key);
+                if !is_present && !keys.all.contains(key) {
+                    return Err(refuse(format!("GROUPING takes keys of GROUP BY; {key} is none")));
+                }
+                constants.push((place, Expr::literal(Value::BigInt((!is_present).into()))));
+                continue;
+            }
+            let is_it = |column: &&Column| !column.hidden && column.expr.as_column() == Some(AGGREGATES + place);
+            let name = selected.iter().find(is_it).map(|column| column.name.clone());
+            named.push((name.unwrap_or_else(|| wanted.function.name().to_lowercase()), wanted));
+        }
+        if keys.by.is_none() && named.is_empty() && !accepted::is_version_1() {
+            // The group of all rows exists even without rows, which takes an aggregate.
+            let count = Wanted::new("COUNT", Vec::new(), false, None).map_err(refuse)?;
+            named.push(("count".to_owned(), count));
+        }
+        let mut grouped = self.group(relation, keys.by, &named, scope)?;
+        keys.all.into_iter().for_each(|key| grouped.lacks(key));
+        for (place, constant) in constants {
+            grouped.aggregates.insert(place, constant);
+        }
+        Ok(grouped)
+    }
+}
+
+fn as_window(ast: &Ast) -> Option<&Call> {
+    match ast {
+        Ast::Function(call) if window::is_window(&call.name.to_string().to_ascii_uppercase()) => Some(call),
+        _ => None,
+    }
+}
+
+fn expr_of(item: &SelectItem) -> Option<&Ast> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ } => Some(expr),
+        _ => None,
+    }
+}
+
+/// The keys of GROUP BY ALL: the selected expressions that read columns and have no aggregate.
+fn selected_keys(select: &Select, relation: &Relation) -> Vec<Expr> {
+    let selected = select.projection.iter().filter_map(expr_of);
+    let plain = selected.filter_map(|ast| Binder::new(&relation.columns).bind(ast).ok());
+    plain.filter(|key| uses(key, |_| true)).collect()
+}
+
+/// A key: an expression over the columns, or the name or number of a selected one.
+fn key(ast: &Ast, select: &Select, relation: &Relation) -> Result<Expr, Refusal> {
+    let place = match ast {
+        Ast::Identifier(name) => {
+            if let Ok(column) = relation::column(&relation.columns, std::slice::from_ref(name)) {
+                return Ok(column.expr.clone());
+            }
+            select.projection.iter().position(|item| match item {
+                SelectItem::ExprWithAlias { alias, expr: _ } => alias.value.eq_ignore_ascii_case(&name.value),
+                _ => false,
+            })
+        }
+        _ => whole_number(ast).map(|number| number.wrapping_sub(1)),
+    };
+    let selected = place.and_then(|place| expr_of(select.projection.get(place)?));
+    let is_behind_star =
+        place.is_some_and(|place| select.projection.iter().take(place).any(|item| expr_of(item).is_none()));
+    if whole_number(ast).is_some() && (selected.is_none() || is_behind_star) && !accepted::is_accepted() {
+        let message = format!("GROUP BY {ast} names no selected expression before any *: name the column");
+        return Err(Refusal::new(ast.span(), message));
+    }
+    Binder::new(&relation.columns).bind(selected.unwrap_or(ast))
+}

@@ -1,0 +1,192 @@
+//! INSERT INTO and other writes to sinks: printed queries, late rows and dead letters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sqlparser::ast::{Ident, Query};
+use sqlparser::tokenizer::{Location, Span};
+
+use super::builder::{Planner, Sink};
+use super::column_type::storable;
+use super::error::Refusal;
+use super::parse::find;
+use super::relation::{Column, Relation, Windows};
+use super::select::{limit, offset};
+use crate::batch::{Field, Schema, rejected_schema};
+use crate::capabilities;
+use crate::expr::{Expr, type_name};
+use crate::plan::{Kind, SinkSpec};
+
+impl Planner {
+    /// Writes the rows of a query to a sink.
+    pub(super) fn write(&mut self, sink: &Ident, columns: &[Ident], query: &Query) -> Result<(), Refusal> {
+        let place = self.sink_of(sink)?;
+        let scope = self.free(&self.sinks[place].spec.name, self.sinks[place].inputs.len());
+        let relation = self.query(query, &[], &scope)?;
+        self.insert(relation, place, columns, sink, &scope)
+    }
+
+    /// The scope of the names of a statement's steps: the first into a sink has the sink's name.
+    fn free(&self, sink: &str, before: usize) -> String {
+        match before {
+            0 => sink.to_owned(),
+            before => format!("{sink}.{}", before + 1),
+        }
+    }
+
+    /// Prints the rows of a query as a table.
+    pub(super) fn print(&mut self, query: &Query, at: Location) -> Result<(), Refusal> {
+        let number = self.sinks.len() + 1;
+        let names = ["query".to_owned()].into_iter();
+        let mut names = names.chain((number..).map(|number| format!("query-{number}")));
+        let name = names.find(|name| self.names.insert(name.clone())).unwrap_or_default();
+        let mut options = BTreeMap::from([
+            ("connector".to_owned(), "print".to_owned()),
+            ("format".to_owned(), capabilities::TABLE_FORMAT.to_owned()),
+        ]);
+        let mut query = query.clone();
+        if let (None, Some(rows), Some(0)) = (&query.order_by, limit(&query), offset(&query)) {
+            // Any rows will do: the first that come.
+            options.insert(capabilities::ROWS_OPTION.to_owned(), rows.to_string());
+            (query.limit_clause, query.fetch) = (None, None);
+        }
+        self.sinks.push(Sink {
+            spec: SinkSpec {
+                name: name.clone(),
+                options,
+                schema: Arc::new(Schema::empty()),
+            },
+            open: true,
+            inputs: Vec::new(),
+            places: Vec::new(),
+        });
+        let sink = Ident::with_span(Span::new(at, at), name);
+        self.write(&sink, &[], &query)
+    }
+
+    pub(super) fn sink_of(&self, name: &Ident) -> Result<usize, Refusal> {
+        let sinks = self
+            .sinks
+            .iter()
+            .enumerate()
+            .map(|(place, sink)| (sink.spec.name.as_str(), place));
+        find(name, "sink", sinks)
+    }
+
+    /// Writes the rows of a relation to a sink: by position, or into the columns that are named.
+    fn insert(
+        &mut self,
+        relation: Relation,
+        sink: usize,
+        names: &[Ident],
+        at: &Ident,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let relation = self
+            .settled(relation, scope)
+            .map_err(|refusal| refusal.or_at(at.span))?;
+        let shown: Vec<Column> = relation.shown().cloned().collect();
+        if self.sinks[sink].open {
+            self.open_sink(sink, &shown, names, at)?;
+        }
+        let schema = Arc::clone(&self.sinks[sink].spec.schema);
+        let mut given: Vec<Option<&Column>> = vec![None; schema.fields().len()];
+        if names.is_empty() {
+            if shown.len() != given.len() {
+                let (sink, columns) = (&self.sinks[sink].spec.name, given.len());
+                let message = format!("{sink} has {columns} columns, and the query gives {}", shown.len());
+                return Err(Refusal::new(at.span, message));
+            }
+            given = shown.iter().map(Some).collect();
+        } else {
+            if names.len() != shown.len() {
+                let message = format!("{} columns are named, and the query gives {}", names.len(), shown.len());
+                return Err(Refusal::new(at.span, message));
+            }
+            for (name, column) in names.iter().zip(&shown) {
+                let fields = schema
+                    .fields()
+                    .iter()
+                    .enumerate()
+                    .map(|(place, field)| (field.name().as_str(), place));
+                given[find(name, "column", fields)?] = Some(column);
+            }
+        }
+        let mut exprs = Vec::new();
+        for (field, column) in schema.fields().iter().zip(given) {
+            let expr = match column {
+                Some(column) => self
+                    .assigned(relation.node, column, field)
+                    .map_err(|message| Refusal::new(at.span, message))?,
+                None => Expr::null(field.data_type().clone()),
+            };
+            if expr.nullable() && !field.is_nullable() {
+                let name = field.name();
+                let message = format!("{name} is NOT NULL, and what it is given may be NULL: COALESCE(..., ...) helps");
+                return Err(Refusal::new(at.span, message));
+            }
+            exprs.push((field.name().clone(), expr));
+        }
+        let node = self.project(relation.node, exprs, &format!("{scope}.select"))?;
+        self.sinks[sink].inputs.push(node);
+        self.sinks[sink].places.push(at.span.start);
+        Ok(())
+    }
+
+    /// A sink without columns has those of what is first written to it.
+    fn open_sink(&mut self, sink: usize, shown: &[Column], names: &[Ident], at: &Ident) -> Result<(), Refusal> {
+        let mut fields: Vec<Field> = Vec::new();
+        for (place, column) in shown.iter().enumerate() {
+            let name = names.get(place).map_or(&column.name, |name| &name.value);
+            if fields.iter().any(|field| field.name() == name) {
+                let message = format!("two columns would be called {name}: `... AS another` gives one another name");
+                return Err(Refusal::new(at.span, message));
+            }
+            if !storable(column.expr.data_type()) {
+                let found = type_name(column.expr.data_type());
+                return Err(Refusal::new(
+                    at.span,
+                    format!("{name} is {found}, which no column can be: TIMESTAMPDIFF(SECOND, a, b) is a number"),
+                ));
+            }
+            fields.push(Field::new(name, column.expr.data_type().clone(), true));
+        }
+        let sink = &mut self.sinks[sink];
+        sink.spec.schema = Arc::new(Schema::new(fields));
+        sink.open = false;
+        self.connectors
+            .check_sink(&sink.spec.schema, &sink.spec.options)
+            .map_err(|error| Refusal::new(at.span, format!("{}: {error}", sink.spec.name)))
+    }
+
+    /// Writes what is not the result of a query: columns of the same name, or, where the sink names none, all.
+    pub(super) fn write_aside(&mut self, relation: Relation, sink: &Ident, scope: &str) -> Result<(), Refusal> {
+        let place = self.sink_of(sink)?;
+        let mut relation = relation;
+        if !self.sinks[place].open {
+            let fields = self.sinks[place].spec.schema.fields().clone();
+            let mut chosen = Vec::new();
+            for field in &fields {
+                let name = Ident::with_span(sink.span, field.name().clone());
+                chosen.push(super::relation::column(&relation.columns, &[name])?.clone());
+            }
+            relation.columns = chosen;
+        }
+        self.insert(relation, place, &[], sink, scope)
+    }
+
+    pub(super) fn dead_letter(&mut self, source: usize, sink: &Ident) -> Result<(), Refusal> {
+        let schema = rejected_schema();
+        let name = format!("{}.rejected", self.nodes[source].name);
+        let node = self.push(&name, vec![source], Arc::clone(&schema), None, Kind::Rejected)?;
+        let column = |place: usize| Column::new(schema.field(place).name(), Expr::column(&schema, place));
+        let relation = Relation {
+            node,
+            columns: (0..schema.fields().len()).map(column).collect(),
+            windows: Windows::None,
+            ranking: None,
+            table: Vec::new(),
+        };
+        self.write_aside(relation, sink, &name)
+    }
+}

@@ -1,0 +1,738 @@
+//! Joins: which of the four it is follows from what its condition says of time, of windows and of keys.
+
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Span;
+
+use super::builder::{Planner, all};
+use super::error::{Refusal, listed};
+use super::relation::{Bounds, Relation, Windows, uses};
+use super::{disjunction, join_keys, volatile};
+use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::expr::{Comparison, Expr, Function, Value, accepted};
+use crate::plan::{JoinKind, Kind};
+
+/// An OR with more branches is not split into one join for each, since each of them keeps both sides.
+const KEYED_BRANCHES_MAX: usize = 8;
+
+/// Tables that were joined, whose columns are numbered through.
+#[derive(Debug)]
+pub(super) struct Joined {
+    pub(super) node: usize,
+    /// What became of each column.
+    pub(super) exprs: Vec<Expr>,
+    pub(super) windows: Windows,
+    table: Vec<usize>,
+}
+
+impl Joined {
+    pub(super) fn new(relation: Relation) -> Joined {
+        Joined {
+            node: relation.node,
+            exprs: relation.columns.into_iter().map(|column| column.expr).collect(),
+            windows: relation.windows,
+            table: relation.table,
+        }
+    }
+
+    /// An expression over the numbered columns, as one over those of the node.
+    pub(super) fn over(&self, expr: &Expr) -> Expr {
+        expr.replaced(&mut |part| self.exprs.get(part.as_column()?).cloned())
+    }
+
+    fn bounds(&self) -> Option<Bounds> {
+        match self.windows {
+            Windows::Columns(bounds) => Some(bounds),
+            _ => None,
+        }
+    }
+}
+
+/// What a condition says, in parts.
+#[derive(Debug, Default)]
+struct Condition {
+    /// What must be equal: of the left side, and of the right one.
+    keys: Vec<(Expr, Expr)>,
+    /// What else must be TRUE, over the columns of both.
+    rest: Vec<Expr>,
+    /// Whether it is TRUE for no pair.
+    never_holds: bool,
+}
+
+/// From when to when the right event time may be, after the left one.
+#[derive(Debug, Clone, Copy, Default)]
+struct Near {
+    lower_ms: Option<i64>,
+    upper_ms: Option<i64>,
+}
+
+impl Planner {
+    /// Joins a table to those before it. `on` is over the numbered columns, of which the right side has the last.
+    pub(super) fn join(
+        &mut self,
+        mut left: Joined,
+        right: Relation,
+        outer: JoinKind,
+        on: Vec<Expr>,
+        span: Span,
+        scope: &str,
+    ) -> Result<Joined, Refusal> {
+        let mut right = Joined::new(right);
+        let count = left.exprs.len();
+        if !looks_up(&left, &right, outer, &on) {
+            self.last_rows(&mut left)?;
+            self.last_rows(&mut right)?;
+        }
+        if !left.table.is_empty() {
+            return self.turned(left, right, on, span, scope);
+        }
+        // What is NULL without a partner must not be computed of NULLs later.
+        if matches!(outer, JoinKind::Left | JoinKind::Full) {
+            self.computed(&mut right, scope)?;
+        }
+        if matches!(outer, JoinKind::Right | JoinKind::Full) {
+            self.computed(&mut left, scope)?;
+        }
+        let mut condition = self.condition(&mut left, &mut right, outer, on, scope)?;
+        if let Some(call) = volatile::copied(&condition.rest).first() {
+            let message = format!("{call} would be evaluated twice in this join condition: select it in a subquery");
+            return Err(Refusal::new(span, message));
+        }
+        let joined = if right.table.is_empty() {
+            let windows = self.same_window(&left, &right, &mut condition);
+            match windows {
+                Some((one, other)) => self.window_join(&mut left, &mut right, (one, other), outer, condition, scope)?,
+                None => self.time_join(&mut left, &mut right, outer, condition, span, scope)?,
+            }
+        } else {
+            self.table_join(&mut left, &mut right, outer, condition, span, scope)?
+        };
+        let schema = self.schema(joined.0);
+        let first = self.schema(left.node).fields().len();
+        let fresh = |expr: &Expr| expr.replaced(&mut |part| Some(Expr::column(&schema, part.as_column()?)));
+        let mut exprs: Vec<Expr> = left.exprs.iter().map(fresh).collect();
+        exprs.extend(
+            right
+                .exprs
+                .iter()
+                .map(|expr| fresh(&expr.moved(&|column| column + first))),
+        );
+        debug_assert_eq!(exprs.len(), count + right.exprs.len());
+        Ok(Joined {
+            node: joined.0,
+            exprs,
+            windows: joined.1,
+            table: Vec::new(),
+        })
+    }
+
+    /// Puts the last rows of a table in the place of all that came.
+    fn last_rows(&mut self, side: &mut Joined) -> Result<(), Refusal> {
+        if side.table.is_empty() {
+            return Ok(());
+        }
+        let keys = std::mem::take(&mut side.table);
+        let name = format!("{}.latest", self.nodes[side.node].name);
+        side.node = self.push(
+            &name,
+            vec![side.node],
+            self.schema(side.node),
+            None,
+            Kind::Latest { keys },
+        )?;
+        Ok(())
+    }
+
+    /// A table that stands before the stream: the same with the sides exchanged.
+    fn turned(
+        &mut self,
+        left: Joined,
+        right: Joined,
+        on: Vec<Expr>,
+        span: Span,
+        scope: &str,
+    ) -> Result<Joined, Refusal> {
+        let (first, second) = (left.exprs.len(), right.exprs.len());
+        let on = on.iter().map(|expr| {
+            expr.moved(&|column| {
+                if column < first {
+                    column + second
+                } else {
+                    column - first
+                }
+            })
+        });
+        let table = Relation {
+            node: left.node,
+            columns: left
+                .exprs
+                .into_iter()
+                .map(|expr| super::relation::Column::new("", expr))
+                .collect(),
+            windows: left.windows,
+            ranking: None,
+            table: left.table,
+        };
+        let on = on.collect();
+        let mut joined = self.join(right, table, JoinKind::Inner, on, span, scope)?;
+        joined.exprs.rotate_left(second);
+        Ok(joined)
+    }
+
+    fn computed(&mut self, side: &mut Joined, scope: &str) -> Result<(), Refusal> {
+        let (node, places) = self.as_columns(side.node, &side.exprs, scope)?;
+        if node != side.node && accepted::is_version_1() {
+            side.table.clear();
+        }
+        let schema = self.schema(node);
+        side.node = node;
+        side.exprs = places.into_iter().map(|place| Expr::column(&schema, place)).collect();
+        Ok(())
+    }
+
+    /// Takes a condition apart. What is about one side filters that, if its rows are not wanted without a partner.
+    fn condition(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        outer: JoinKind,
+        on: Vec<Expr>,
+        scope: &str,
+    ) -> Result<Condition, Refusal> {
+        let count = left.exprs.len();
+        let is_left = |expr: &Expr| !uses(expr, |column| column >= count);
+        let is_right = |expr: &Expr| !uses(expr, |column| column < count);
+        let over_right = |right: &Joined, expr: &Expr| right.over(&expr.moved(&|column| column - count));
+        let (mut condition, mut rest) = (Condition::default(), Vec::new());
+        let (mut of_left, mut of_right) = (Vec::new(), Vec::new());
+        condition.never_holds = on.iter().any(join_keys::never_holds);
+        for part in on {
+            // A random condition is evaluated for each pair.
+            if volatile::is_random(&part) && join_keys::equated(&part).is_none() && !accepted::is_version_1() {
+                rest.push(part);
+            } else if is_left(&part) && matches!(outer, JoinKind::Inner | JoinKind::Right) {
+                of_left.push(left.over(&part));
+            } else if is_right(&part) && matches!(outer, JoinKind::Inner | JoinKind::Left) && right.table.is_empty() {
+                of_right.push(over_right(right, &part));
+            } else {
+                match keys_of(left, right, &part) {
+                    Some(keys) => condition.keys.extend(keys),
+                    None => rest.push(part),
+                }
+            }
+        }
+        left.node = self.filter(left.node, of_left, scope)?;
+        right.node = self.filter(right.node, of_right, scope)?;
+        condition.rest = rest;
+        Ok(condition)
+    }
+
+    /// The conditions that are left, over the output of the join.
+    fn rest(&self, left: &Joined, right: &Joined, rest: &[Expr]) -> Vec<Expr> {
+        let (count, first) = (left.exprs.len(), self.schema(left.node).fields().len());
+        let each = rest.iter().map(|part| {
+            part.replaced(&mut |expr| {
+                let column = expr.as_column()?;
+                Some(match column.checked_sub(count) {
+                    None => left.exprs[column].clone(),
+                    Some(column) => right.exprs[column].moved(&|column| column + first),
+                })
+            })
+        });
+        each.collect()
+    }
+
+    /// Makes keys columns of both sides.
+    fn keys(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        keys: &[(Expr, Expr)],
+        scope: &str,
+    ) -> Result<(Vec<usize>, Vec<usize>), Refusal> {
+        let (of_left, of_right): (Vec<Expr>, Vec<Expr>) = keys.iter().cloned().unzip();
+        let (left_node, left_keys) = self.as_columns(left.node, &of_left, scope)?;
+        let (right_node, right_keys) = self.as_columns(right.node, &of_right, scope)?;
+        (left.node, right.node) = (left_node, right_node);
+        Ok((left_keys, right_keys))
+    }
+
+    /// The columns of both sides; those of a side whose rows may be missing may be NULL.
+    fn both(&self, left: &Joined, right: &Joined, outer: JoinKind) -> Arc<Schema> {
+        let side = |side: &Joined, may_miss: bool| {
+            let schema = self.schema(side.node);
+            let field = |field: &Arc<Field>| field.as_ref().clone().with_nullable(may_miss || field.is_nullable());
+            schema.fields().iter().map(field).collect::<Vec<Field>>()
+        };
+        let mut fields = side(left, matches!(outer, JoinKind::Right | JoinKind::Full));
+        fields.extend(side(right, matches!(outer, JoinKind::Left | JoinKind::Full)));
+        Arc::new(Schema::new(fields))
+    }
+
+    /// The bounds of the windows of both sides, if the condition says that they are the same.
+    fn same_window(&self, left: &Joined, right: &Joined, condition: &mut Condition) -> Option<(Bounds, Bounds)> {
+        let (one, other) = (left.bounds()?, right.bounds()?);
+        let pair = |is_one: &dyn Fn(&Expr) -> bool, is_other: &dyn Fn(&Expr) -> bool| {
+            condition
+                .keys
+                .iter()
+                .position(|(left, right)| is_one(left) && is_other(right))
+        };
+        let ends = pair(&|expr| expr.as_column() == Some(one.end), &|expr| {
+            expr.as_column() == Some(other.end)
+        });
+        let starts = pair(&|expr| one.is_start(expr), &|expr| other.is_start(expr));
+        let same = one.shape == other.shape && one.shape != super::relation::Shape::Session;
+        match (starts, ends) {
+            (Some(_), Some(_)) => {}
+            (Some(_), None) | (None, Some(_)) if same => {}
+            _ => return None,
+        }
+        let mut place = 0;
+        condition.keys.retain(|_| {
+            place += 1;
+            Some(place - 1) != starts && Some(place - 1) != ends
+        });
+        Some((one, other))
+    }
+
+    fn window_join(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        (one, other): (Bounds, Bounds),
+        outer: JoinKind,
+        condition: Condition,
+        scope: &str,
+    ) -> Result<(usize, Windows), Refusal> {
+        let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
+        let (node, left_start) = self.window_start(left.node, one, scope)?;
+        left.node = node;
+        let (node, right_start) = self.window_start(right.node, other, scope)?;
+        right.node = node;
+        let schema = self.both(left, right, outer);
+        let first = self.schema(left.node).fields().len();
+        let windows = match outer {
+            JoinKind::Inner | JoinKind::Left => Windows::Columns(Bounds {
+                start: Some(left_start),
+                ..one
+            }),
+            JoinKind::Right => Windows::Columns(Bounds {
+                start: Some(right_start + first),
+                end: other.end + first,
+                shape: other.shape,
+            }),
+            JoinKind::Full => Windows::None,
+        };
+        let event_time = match &windows {
+            Windows::Columns(bounds) => Some(bounds.end),
+            _ => None,
+        };
+        let kind = Kind::WindowJoin {
+            left_keys,
+            right_keys,
+            left_window: (left_start, one.end),
+            right_window: (right_start, other.end),
+            outer,
+            condition: all(self.rest(left, right, &condition.rest)),
+        };
+        let node = self.push(
+            &format!("{scope}.join"),
+            vec![left.node, right.node],
+            schema,
+            event_time,
+            kind,
+        )?;
+        Ok((node, windows))
+    }
+
+    fn table_join(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        outer: JoinKind,
+        mut condition: Condition,
+        span: Span,
+        scope: &str,
+    ) -> Result<(usize, Windows), Refusal> {
+        let schema = self.schema(right.node);
+        let mut keys = Vec::new();
+        for &column in &right.table {
+            let found = condition
+                .keys
+                .iter()
+                .position(|(_, right)| right.as_column() == Some(column));
+            let Some(found) = found else {
+                let names = listed(right.table.iter().map(|column| schema.field(*column).name()));
+                let message = format!("the join with a TABLE compares its primary key, all of it: {names}");
+                return Err(Refusal::new(span, message));
+            };
+            keys.push(condition.keys.remove(found));
+        }
+        let (left_keys, right_keys) = self.keys(left, right, &keys, scope)?;
+        let first = self.schema(left.node).fields().len();
+        let mut rest = self.rest(left, right, &condition.rest);
+        for (one, other) in condition.keys {
+            let other = other.moved(&|column| column + first);
+            rest.extend(Expr::compare(Comparison::Equal, one, other).ok());
+        }
+        let kind = Kind::TableJoin {
+            left_keys,
+            right_keys,
+            outer,
+            condition: all(rest),
+        };
+        let (schema, event_time) = (self.both(left, right, outer), self.nodes[left.node].event_time);
+        let node = self.push(
+            &format!("{scope}.join"),
+            vec![left.node, right.node],
+            schema,
+            event_time,
+            kind,
+        )?;
+        Ok((node, left.windows.clone()))
+    }
+
+    /// Joins a table as it was at an event time of the stream.
+    pub(super) fn version_join(
+        &mut self,
+        mut left: Joined,
+        right: Relation,
+        outer: JoinKind,
+        on: Vec<Expr>,
+        (time, span): (&Expr, Span),
+        scope: &str,
+    ) -> Result<Joined, Refusal> {
+        let event_time = self.nodes[left.node].event_time;
+        if event_time.is_none() || left.over(time).as_column() != event_time {
+            return Err(Refusal::new(
+                span,
+                "a table is looked at FOR SYSTEM_TIME AS OF the event time of the stream, or PROCTIME()",
+            ));
+        }
+        let Some(from) = self.nodes[right.node].event_time else {
+            let message = "the rows of this TABLE have no times: WATERMARK FOR ts AS ts says from when on each counts";
+            return Err(Refusal::new(span, message));
+        };
+        let left_time = event_time.unwrap_or_default();
+        if !accepted::is_version_1() {
+            // Every row of a TABLE on the left is an event of its time.
+            left.table.clear();
+        }
+        let joined = self.join(left, right, outer, on, span, scope)?;
+        let Kind::TableJoin {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        } = self.nodes[joined.node].kind.clone()
+        else {
+            if accepted::is_accepted() {
+                return Ok(joined);
+            }
+            let message =
+                "FOR SYSTEM_TIME AS OF needs JOIN or LEFT JOIN, with an equality for each column of the primary key";
+            return Err(Refusal::new(span, message));
+        };
+        // A step before the join may have added columns to the table, but always behind its own.
+        self.nodes[joined.node].kind = Kind::VersionJoin {
+            left_keys,
+            right_keys,
+            left_time,
+            right_time: from,
+            outer,
+            condition,
+        };
+        Ok(joined)
+    }
+
+    /// The union of one inner join for each condition.
+    fn union_join(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        branches: &[Condition],
+        scope: &str,
+    ) -> Result<usize, Refusal> {
+        let keys: Vec<(Expr, Expr)> = branches.iter().flat_map(|branch| branch.keys.clone()).collect();
+        let (mut left_keys, mut right_keys) = self.keys(left, right, &keys, scope)?;
+        let schema = self.both(left, right, JoinKind::Inner);
+        let mut joins = Vec::with_capacity(branches.len());
+        for branch in branches {
+            let kind = Kind::Join {
+                left_keys: left_keys.drain(..branch.keys.len()).collect(),
+                right_keys: right_keys.drain(..branch.keys.len()).collect(),
+                outer: JoinKind::Inner,
+                condition: all(self.rest(left, right, &branch.rest)),
+            };
+            let inputs = vec![left.node, right.node];
+            joins.push(self.push(&format!("{scope}.join"), inputs, Arc::clone(&schema), None, kind)?);
+        }
+        self.push(&format!("{scope}.union"), joins, schema, None, Kind::Union)
+    }
+
+    /// Whether the conditions bound the distance of both event times in both directions.
+    fn is_interval(&self, left: &Joined, right: &Joined, times: (usize, usize), mut near: Near, rest: &[Expr]) -> bool {
+        let first = self.schema(left.node).fields().len();
+        for part in self.rest(left, right, rest) {
+            near.learn(&part, times.0, times.1 + first);
+        }
+        near.lower_ms.is_some() && near.upper_ms.is_some()
+    }
+
+    /// Refuses to compare every row of one unbounded stream with every row of another.
+    fn check_keyless(&self, left: &Joined, right: &Joined, condition: &Condition, span: Span) -> Result<(), Refusal> {
+        match (self.growing_source(left.node), self.growing_source(right.node)) {
+            (Some(one), Some(other)) if !condition.never_holds => Err(Refusal::new(
+                span,
+                format!(
+                    "this join would compare every row of {one} with every row of {other}, and both are unbounded: add an \
+                     equality (ON a.id = b.id), bounds on both event times, or equal windows; or make one side a TABLE, a \
+                     bounded source or an aggregate"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// A join by keys: of rows whose times are near, if the condition says so, and else of all.
+    fn time_join(
+        &mut self,
+        left: &mut Joined,
+        right: &mut Joined,
+        outer: JoinKind,
+        mut condition: Condition,
+        span: Span,
+        scope: &str,
+    ) -> Result<(usize, Windows), Refusal> {
+        let times = self.nodes[left.node].event_time.zip(self.nodes[right.node].event_time);
+        let mut near = Near::default();
+        if let Some((one, other)) = times {
+            condition.keys.retain(|(left, right)| {
+                let same = left.as_column() == Some(one) && right.as_column() == Some(other);
+                if same {
+                    near.at_least(0);
+                    near.at_most(0);
+                }
+                !same
+            });
+        }
+        let is_interval = times.is_some_and(|times| self.is_interval(left, right, times, near, &condition.rest));
+        let is_keyless = condition.keys.is_empty();
+        if is_keyless && !is_interval {
+            if outer == JoinKind::Inner
+                && let Some(branches) = keyed_branches(left, right, &condition.rest)
+            {
+                return Ok((self.union_join(left, right, &branches, scope)?, Windows::None));
+            }
+            self.check_keyless(left, right, &condition, span)?;
+            condition.keys.push(join_keys::constant(!condition.never_holds));
+        }
+        let (left_keys, right_keys) = self.keys(left, right, &condition.keys, scope)?;
+        let first = self.schema(left.node).fields().len();
+        let rest = self.rest(left, right, &condition.rest);
+        let schema = self.both(left, right, outer);
+        let inputs = vec![left.node, right.node];
+        let name = format!("{scope}.join");
+        let mut others = Vec::new();
+        if let Some((one, other)) = times {
+            others = rest
+                .iter()
+                .filter(|part| !near.learn(part, one, other + first))
+                .cloned()
+                .collect();
+        }
+        if let (Some((left_time, right_time)), Some(lower_ms), Some(upper_ms)) = (times, near.lower_ms, near.upper_ms) {
+            if lower_ms > upper_ms {
+                return Err(Refusal::new(
+                    span,
+                    "no two rows have such times: the bounds exclude each other",
+                ));
+            }
+            let (by_left, by_right) = (Some(left_time), Some(right_time + first));
+            let event_time = match outer {
+                // That of the side which is less behind.
+                JoinKind::Inner if upper_ms.max(0) > lower_ms.saturating_neg().max(0) => by_right,
+                JoinKind::Inner | JoinKind::Left => by_left,
+                JoinKind::Right => by_right,
+                JoinKind::Full => None,
+            };
+            let kind = Kind::IntervalJoin {
+                left_keys,
+                right_keys,
+                left_time,
+                right_time,
+                lower_ms,
+                upper_ms,
+                outer,
+                condition: all(others),
+            };
+            return Ok((self.push(&name, inputs, schema, event_time, kind)?, Windows::None));
+        }
+        let kind = Kind::Join {
+            left_keys,
+            right_keys,
+            outer,
+            condition: all(rest),
+        };
+        let (event_time, windows) = match self.timed_side([left.node, right.node], outer, is_keyless) {
+            None => (None, Windows::None),
+            Some(0) => (self.nodes[left.node].event_time, left.windows.clone()),
+            Some(_) => {
+                let bounds = right.bounds().map(|bounds| Bounds {
+                    start: bounds.start.map(|start| start + first),
+                    end: bounds.end + first,
+                    ..bounds
+                });
+                let event_time = self.nodes[right.node].event_time.map(|time| time + first);
+                (event_time, bounds.map_or(Windows::None, Windows::Columns))
+            }
+        };
+        Ok((self.push(&name, inputs, schema, event_time, kind)?, windows))
+    }
+
+    /// The side that keeps its event time, because the other is bounded: see [`crate::plan::Step::BoundedJoin`]. Two bounded sides
+    /// with a key are peers, of which neither is the stream.
+    fn timed_side(&self, nodes: [usize; 2], outer: JoinKind, is_keyless: bool) -> Option<usize> {
+        let is_bounded = nodes.map(|node| self.is_bounded(node));
+        (0..2).filter(|_| !accepted::is_version_1()).find(|&side| {
+            self.nodes[nodes[side]].event_time.is_some()
+                && is_bounded[1 - side]
+                && (is_keyless || !is_bounded[side])
+                && !outer.is_outer(1 - side)
+        })
+    }
+}
+
+/// The key pairs that stand for a condition over the numbered columns, if it equates something of each side.
+fn keys_of(left: &Joined, right: &Joined, condition: &Expr) -> Option<Vec<(Expr, Expr)>> {
+    let count = left.exprs.len();
+    let (one, other) = join_keys::equated(condition)?;
+    let is_split =
+        |(one, other): &(&Expr, &Expr)| !uses(one, |column| column >= count) && !uses(other, |column| column < count);
+    let (one, other) = [(one, other), (other, one)].into_iter().find(is_split)?;
+    let (one, other) = (left.over(one), right.over(&other.moved(&|column| column - count)));
+    match condition.as_call()? {
+        (Function::Compare(_), _) => Some(vec![(one, other)]),
+        _ if right.table.is_empty() && !accepted::is_version_1() => join_keys::null_safe(one, other),
+        _ => None,
+    }
+}
+
+/// Splits conditions without a key at an OR that has a key in each branch. No pair satisfies more than one of the results.
+fn keyed_branches(left: &Joined, right: &Joined, rest: &[Expr]) -> Option<Vec<Condition>> {
+    if accepted::is_version_1() || rest.iter().any(volatile::is_volatile) {
+        return None;
+    }
+    let has_key = |branch: &Vec<Expr>| branch.iter().any(|part| keys_of(left, right, part).is_some());
+    let (place, branches) = (rest.iter().map(disjunction::branches).enumerate())
+        .find(|(_, branches)| branches.len() <= KEYED_BRANCHES_MAX && branches.iter().all(has_key))?;
+    let mut others = rest.to_vec();
+    others.remove(place);
+    let mut conditions = Vec::with_capacity(branches.len());
+    for branch in branches {
+        let mut condition = Condition {
+            rest: others.clone(),
+            ..Condition::default()
+        };
+        for part in &branch {
+            match keys_of(left, right, part) {
+                Some(keys) => condition.keys.extend(keys),
+                None => condition.rest.push(part.clone()),
+            }
+        }
+        conditions.push(condition);
+        others.push(all(branch)?.is(true).and_then(Expr::opposite).ok()?);
+    }
+    Some(conditions)
+}
+
+/// Whether the rows of a stream are looked up in a table: by the whole of its primary key.
+fn looks_up(left: &Joined, right: &Joined, outer: JoinKind, on: &[Expr]) -> bool {
+    let count = left.exprs.len();
+    let (table, first, end) = match (left.table.is_empty(), right.table.is_empty()) {
+        (true, false) if matches!(outer, JoinKind::Inner | JoinKind::Left) => (right, count, usize::MAX),
+        (false, true) if outer == JoinKind::Inner => (left, 0, count),
+        _ => return false,
+    };
+    let is_own = |column: usize| (first..end).contains(&column);
+    let is = |expr: &Expr, key: usize| {
+        let column = expr.as_column().filter(|column| is_own(*column));
+        column.and_then(|column| table.exprs[column - first].as_column()) == Some(key)
+    };
+    let compares = |part: &Expr, key: usize| match part.as_call() {
+        Some((Function::Compare(Comparison::Equal), [one, other])) => {
+            (is(one, key) && !uses(other, is_own)) || (is(other, key) && !uses(one, is_own))
+        }
+        _ => false,
+    };
+    table.table.iter().all(|key| on.iter().any(|part| compares(part, *key)))
+}
+
+impl Near {
+    fn at_least(&mut self, ms: i64) {
+        self.lower_ms = Some(self.lower_ms.map_or(ms, |known| known.max(ms)));
+    }
+
+    fn at_most(&mut self, ms: i64) {
+        self.upper_ms = Some(self.upper_ms.map_or(ms, |known| known.min(ms)));
+    }
+
+    /// Learns from a condition how far the times in two columns are apart. Returns whether it says that and nothing else.
+    fn learn(&mut self, condition: &Expr, left: usize, right: usize) -> bool {
+        let Some((Function::Compare(comparison), [one, other])) = condition.as_call() else {
+            return false;
+        };
+        let (Some(one), Some(other)) = (shifted(one), shifted(other)) else {
+            return false;
+        };
+        // As `right - left`, compared with a number of milliseconds.
+        let (comparison, ms) = match (one, other) {
+            ((column, before), (other, behind)) if (column, other) == (right, left) => {
+                (*comparison, behind.checked_sub(before))
+            }
+            ((column, before), (other, behind)) if (column, other) == (left, right) => {
+                (comparison.turned(), before.checked_sub(behind))
+            }
+            _ => return false,
+        };
+        let Some(ms) = ms else { return false };
+        match comparison {
+            Comparison::Equal => {
+                self.at_least(ms);
+                self.at_most(ms);
+            }
+            Comparison::NotEqual => return false,
+            Comparison::Less => self.at_most(ms.saturating_sub(1)),
+            Comparison::LessEqual => self.at_most(ms),
+            Comparison::Greater => self.at_least(ms.saturating_add(1)),
+            Comparison::GreaterEqual => self.at_least(ms),
+        }
+        true
+    }
+}
+
+/// A moment in a column, and how much later is meant.
+fn shifted(expr: &Expr) -> Option<(usize, i64)> {
+    if *expr.data_type() != EVENT_TIME {
+        return None;
+    }
+    if let Some(column) = expr.as_column() {
+        return Some((column, 0));
+    }
+    let (function, [one, other]) = expr.as_call()? else {
+        return None;
+    };
+    match (function, one.as_literal(), other.as_literal()) {
+        (Function::Add, _, Some(Value::Interval(ms))) => {
+            shifted(one).and_then(|(column, by)| Some((column, by.checked_add(*ms)?)))
+        }
+        (Function::Add, Some(Value::Interval(ms)), _) => {
+            shifted(other).and_then(|(column, by)| Some((column, by.checked_add(*ms)?)))
+        }
+        (Function::Subtract, _, Some(Value::Interval(ms))) => {
+            shifted(one).and_then(|(column, by)| Some((column, by.checked_sub(*ms)?)))
+        }
+        _ => None,
+    }
+}

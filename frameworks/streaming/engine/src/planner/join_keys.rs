@@ -1,0 +1,95 @@
+//! Hash keys for join conditions that are not plain equalities, and the rule for joins without any key.
+
+use super::builder::Planner;
+use crate::batch::{DataType, EVENT_TIME};
+use crate::capabilities;
+use crate::expr::{Comparison, Expr, Function, Value};
+use crate::plan::{Kind, SourceSpec, Window};
+
+/// The two sides of `=` or IS NOT DISTINCT FROM.
+pub(super) fn equated(condition: &Expr) -> Option<(&Expr, &Expr)> {
+    match condition.as_call()? {
+        (Function::Compare(Comparison::Equal) | Function::Distinct { not: true }, [one, other]) => Some((one, other)),
+        _ => None,
+    }
+}
+
+/// The key pairs that are all equal exactly if `left IS NOT DISTINCT FROM right`. None if the type has no value to replace NULL with.
+pub(super) fn null_safe(left: Expr, right: Expr) -> Option<Vec<(Expr, Expr)>> {
+    let filler = filler(left.data_type())?;
+    if !left.nullable() || !right.nullable() {
+        return Some(vec![(left, right)]);
+    }
+    let filled = |expr: &Expr| Expr::call("COALESCE", vec![expr.clone(), filler.clone()]).ok();
+    let values = (filled(&left)?, filled(&right)?);
+    Some(vec![values, (left.is_null(), right.is_null())])
+}
+
+/// Any value of a type.
+fn filler(data_type: &DataType) -> Option<Expr> {
+    let value = match data_type {
+        DataType::Boolean => Value::Boolean(false),
+        DataType::Int32 | DataType::Int64 | DataType::Float64 | DataType::Decimal128(..) => Value::Int(0),
+        DataType::Utf8 => Value::Text(String::new()),
+        DataType::Date32 => Value::Date(0),
+        other if *other == EVENT_TIME => Value::Timestamp(0),
+        _ => return None,
+    };
+    Some(Expr::literal(value).cast_to(data_type))
+}
+
+/// The key pair of a join without an equality: all rows have the same key, or, if no pair can match, each side has its own.
+pub(super) fn constant(can_match: bool) -> (Expr, Expr) {
+    let key = |number: i32| Expr::literal(Value::Int(number));
+    (key(1), key(i32::from(can_match)))
+}
+
+/// Whether a condition is FALSE or NULL for all rows.
+pub(super) fn never_holds(condition: &Expr) -> bool {
+    matches!(condition.as_literal(), Some(Value::Boolean(false) | Value::Null))
+}
+
+impl Planner {
+    /// Whether all sources of a node have an end.
+    pub(super) fn is_bounded(&self, node: usize) -> bool {
+        let is_unbounded = |spec: &SourceSpec| !capabilities::has_end(&spec.options);
+        self.find_source(node, |_| true, is_unbounded).is_none()
+    }
+
+    /// The name of an unbounded source with which the rows of a node grow. Tables, groups and top rows without windows count as small.
+    pub(super) fn growing_source(&self, node: usize) -> Option<&str> {
+        let grows = |kind: &Kind| {
+            !matches!(
+                kind,
+                Kind::Aggregate {
+                    window: Window::Global | Window::All,
+                    ..
+                } | Kind::TopN { window: None, .. }
+                    | Kind::Latest { .. }
+            )
+        };
+        let is_stream = |spec: &SourceSpec| spec.primary_key.is_empty() && !capabilities::has_end(&spec.options);
+        self.find_source(node, grows, is_stream).map(|spec| &*spec.name)
+    }
+
+    /// The first wanted source of a node, through the steps that `passes` accepts.
+    fn find_source(
+        &self,
+        node: usize,
+        passes: impl Fn(&Kind) -> bool,
+        is_wanted: impl Fn(&SourceSpec) -> bool,
+    ) -> Option<&SourceSpec> {
+        let mut seen = vec![false; self.nodes.len()];
+        let mut open = vec![node];
+        while let Some(place) = open.pop() {
+            let node = &self.nodes[place];
+            match &node.kind {
+                _ if std::mem::replace(&mut seen[place], true) => {}
+                Kind::Source(spec) if is_wanted(spec) => return Some(spec),
+                kind if passes(kind) => open.extend(node.inputs.iter().rev()),
+                _ => {}
+            }
+        }
+        None
+    }
+}

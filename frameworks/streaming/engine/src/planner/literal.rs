@@ -1,0 +1,118 @@
+//! Literals: strings, numbers and intervals.
+
+use sqlparser::ast::{Expr as Ast, Interval, Value as SqlValue};
+use sqlparser::tokenizer::Span;
+
+use super::error::Refusal;
+use crate::expr::{Expr, Value, unit, unit_names, whole};
+
+pub(super) fn literal(value: &SqlValue, span: Span) -> Result<Expr, Refusal> {
+    Ok(Expr::literal(match value {
+        SqlValue::Null => Value::Null,
+        SqlValue::Boolean(truth) => Value::Boolean(*truth),
+        SqlValue::SingleQuotedString(text) => Value::Text(text.clone()),
+        SqlValue::HexStringLiteral(digits) => {
+            let message = "BYTES are written with two hexadecimal digits for each byte: X'00ff'";
+            Value::Bytes(crate::encoding::text::from_hex(digits.as_bytes()).ok_or_else(|| Refusal::new(span, message))?)
+        }
+        SqlValue::Number(digits, _) => {
+            let number = number(digits);
+            number.ok_or_else(|| Refusal::new(span, format!("{digits} has too many digits: 38 are the most")))?
+        }
+        _ => {
+            return Err(Refusal::new(
+                span,
+                "a value is a number, a text in single quotes, TRUE, FALSE or NULL",
+            ));
+        }
+    }))
+}
+
+/// A whole number, a DECIMAL with the digits that were written, or, with an exponent, a DOUBLE.
+fn number(text: &str) -> Option<Value> {
+    if let Ok(number) = text.parse() {
+        return Some(whole(number));
+    }
+    if text.contains(['e', 'E']) {
+        return text.parse().ok().map(Value::Double);
+    }
+    let (before, behind) = text.split_once('.').unwrap_or((text, ""));
+    let digits: i128 = format!("{before}{behind}").parse().ok()?;
+    let count = digits
+        .checked_ilog10()
+        .map_or(1, |tens| tens + 1)
+        .max(behind.len() as u32);
+    (count <= 38).then_some(Value::Decimal {
+        digits,
+        precision: count as u8,
+        scale: behind.len() as i8,
+    })
+}
+
+/// A span of time as it was written.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Length {
+    Ms(i64),
+    Months(i64),
+}
+
+/// `INTERVAL '10' SECOND`, `INTERVAL 10 SECOND`, `INTERVAL '10 seconds'`, `INTERVAL '1:30' MINUTE TO SECOND`.
+pub(super) fn length_of(interval: &Interval) -> Result<Length, Refusal> {
+    let span = interval.value.span();
+    let wrong = || {
+        let message = format!(
+            "this is no interval; INTERVAL '10' SECOND is one, with a unit from {}",
+            unit_names()
+        );
+        Refusal::new(span, message)
+    };
+    let Ast::Value(value) = &*interval.value else {
+        return Err(wrong());
+    };
+    let text = match &value.value {
+        SqlValue::SingleQuotedString(text) | SqlValue::Number(text, _) => text.trim(),
+        _ => return Err(wrong()),
+    };
+    // The precision in `DAY (3)` only says how many digits there may be.
+    if interval.last_field.is_some() {
+        return Err(wrong());
+    }
+    let (number, unit_name) = match &interval.leading_field {
+        Some(field) => (text, field.to_string()),
+        None => {
+            let (number, name) = text.split_once(' ').ok_or_else(wrong)?;
+            (number, name.trim().to_owned())
+        }
+    };
+    let unit = unit(&unit_name).ok_or_else(|| no_unit(&unit_name, span))?;
+    let (sign, number) = match number.strip_prefix('-') {
+        Some(rest) => (-1, rest),
+        None => (1, number),
+    };
+    let (before, behind) = number.split_once('.').unwrap_or((number, ""));
+    let digits = !before.is_empty()
+        && before.len() <= 15
+        && before.bytes().chain(behind.bytes()).all(|byte| byte.is_ascii_digit());
+    if !digits || behind.len() > 9 {
+        return Err(wrong());
+    }
+    let count: i64 = before.parse().map_err(|_| wrong())?;
+    let fraction: i64 = if behind.is_empty() {
+        0
+    } else {
+        behind.parse().map_err(|_| wrong())?
+    };
+    match unit.length() {
+        Ok(length) => {
+            let part = i128::from(fraction) * i128::from(length) / 10_i128.pow(behind.len() as u32);
+            let ms = count.checked_mul(length).and_then(|ms| ms.checked_add(part as i64));
+            Ok(Length::Ms(sign * ms.ok_or_else(wrong)?))
+        }
+        Err(months) if fraction == 0 => Ok(Length::Months(sign * count.checked_mul(months).ok_or_else(wrong)?)),
+        Err(_) => Err(wrong()),
+    }
+}
+
+pub(super) fn no_unit(name: &str, span: Span) -> Refusal {
+    Refusal::new(span, format!("there is no unit {name}; there is: {}", unit_names()))
+}

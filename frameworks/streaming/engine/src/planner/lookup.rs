@@ -1,0 +1,272 @@
+//! Subqueries whose table is joined directly, so that the outer rows are neither kept for ever nor retracted: lookups in a TABLE by its
+//! primary key, and NOT EXISTS within a span of event time.
+
+use sqlparser::ast::{GroupByExpr, Ident, Query, Select, SelectItem, SetExpr, Spanned};
+
+use super::builder::{Planner, all, conjuncts};
+use super::correlated::{Decorrelated, Rows, Usage, scoped};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::factor::{self, Factor};
+use super::relation::{Relation, Windows, uses};
+use super::select::{Near, is_cut};
+use super::single::sides;
+use super::within::{Within, not, three_valued, truth};
+use crate::expr::{Comparison, Expr, Function, accepted, common_type};
+use crate::plan::Kind;
+
+/// A lookup. Its expressions number the outer values, then the columns of the table.
+#[derive(Debug)]
+pub(super) struct Lookup {
+    pub(super) table: Relation,
+    outer: usize,
+    conditions: Vec<Expr>,
+    values: Vec<Expr>,
+    /// A column of the table that is not NULL in a row that matches.
+    key: usize,
+    /// Whether the left side of IN supplies a part of the key.
+    is_by_operand: bool,
+}
+
+impl Lookup {
+    /// The place of a column of the table's node among the columns of the table.
+    fn place_of(&self, column: usize) -> Option<usize> {
+        let mut columns = self.table.columns.iter();
+        columns.position(|known| known.expr.as_column() == Some(column))
+    }
+
+    /// Whether a condition equates a column with a constant or with outer values.
+    fn fixes(&self, column: usize) -> bool {
+        let is_outer = |expr: &Expr| !uses(expr, |column| column >= self.outer);
+        let fixes = |one: &Expr, other: &Expr| one.as_column() == Some(column) && is_outer(other);
+        self.conditions.iter().any(|condition| match condition.as_call() {
+            Some((Function::Compare(Comparison::Equal), [one, other])) => fixes(one, other) || fixes(other, one),
+            _ => false,
+        })
+    }
+
+    /// An expression as one that numbers `arguments`, then the columns of the table.
+    fn shifted(&self, expr: &Expr, arguments: &[Expr]) -> Expr {
+        expr.moved(&|column| match column < self.outer {
+            true => column,
+            false => column - self.outer + arguments.len(),
+        })
+    }
+
+    fn conditions(&self, arguments: &[Expr]) -> Vec<Expr> {
+        let conditions = self.conditions.iter();
+        conditions.map(|part| self.shifted(part, arguments)).collect()
+    }
+
+    /// The comparisons of the operands with the values.
+    fn comparisons(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+        let Usage::Any(comparison) = usage else {
+            return Ok(Vec::new());
+        };
+        let operands = sides(arguments, &self.table).0.into_iter().skip(self.outer);
+        let compare = |(operand, value)| Ok(Expr::compare(comparison, operand, self.shifted(value, arguments))?);
+        operands.zip(&self.values).map(compare).collect()
+    }
+
+    /// The join condition under which the predicate is TRUE.
+    pub(super) fn match_condition(&self, usage: Usage, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+        Ok([self.comparisons(usage, arguments)?, self.conditions(arguments)].concat())
+    }
+}
+
+impl Planner {
+    /// The lookup for a predicate between the ANDs of WHERE, if it is one.
+    pub(super) fn filter_lookup(
+        &self,
+        within: &Within<'_>,
+        operands: &[Expr],
+        outer: &Relation,
+        near: &Near,
+    ) -> Option<Decorrelated> {
+        let plan = self.lookup(within.query, within.usage, outer, near)?;
+        let lookup = plan.as_lookup()?;
+        if let (true, [operand], [key]) = (lookup.is_by_operand, operands, &plan.types[..]) {
+            let casts_key = common_type(operand.data_type(), key).as_ref() != Some(key);
+            let is_inexact = within.negated && operand.nullable() && self.is_batch(lookup, outer);
+            if casts_key || (is_inexact && !accepted::is_version_1()) {
+                return None;
+            }
+        }
+        Some(plan)
+    }
+
+    /// The lookup for a subquery in an expression, if it is one.
+    pub(super) fn expression_lookup(
+        &self,
+        query: &Query,
+        usage: Usage,
+        outer: &Relation,
+        near: &Near,
+    ) -> Option<Decorrelated> {
+        let plan = self.lookup(query, usage, outer, near)?;
+        let lookup = plan.as_lookup()?;
+        (!lookup.is_by_operand || !self.is_batch(lookup, outer)).then_some(plan)
+    }
+
+    /// A lookup cannot tell whether the subquery is empty, in which case `NULL IN` is FALSE. The general plan can, and costs nothing
+    /// more if both sides are bounded and no event time must be kept.
+    fn is_batch(&self, lookup: &Lookup, outer: &Relation) -> bool {
+        self.has_end(outer.node) && self.has_end(lookup.table.node) && self.nodes[outer.node].event_time.is_none()
+    }
+
+    /// The lookup that a subquery is, if it fixes the whole primary key of a TABLE.
+    fn lookup(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<Decorrelated> {
+        let (mut lookup, outer) = self.bound(query, usage, outer, near)?;
+        let keys = lookup.table.table.iter().map(|key| lookup.place_of(*key));
+        let keys = keys.collect::<Option<Vec<usize>>>()?;
+        lookup.key = *keys.first()?;
+        let open = keys.iter().map(|key| lookup.outer + key);
+        let open: Vec<usize> = open.filter(|key| !lookup.fixes(*key)).collect();
+        lookup.is_by_operand = match (&open[..], &lookup.values[..]) {
+            ([], _) => false,
+            ([key], [value]) if usage == Usage::Any(Comparison::Equal) && value.as_column() == Some(*key) => true,
+            _ => return None,
+        };
+        Some(Decorrelated {
+            types: lookup.values.iter().map(|value| value.data_type().clone()).collect(),
+            rows: Rows::Lookup(Box::new(lookup)),
+            outer,
+        })
+    }
+
+    /// Plans NOT EXISTS as an interval join, if it bounds the event time of a stream by that of the outer rows.
+    pub(super) fn interval_anti_join(
+        &mut self,
+        relation: &Relation,
+        query: &Query,
+        near: &Near,
+        scope: &str,
+    ) -> Option<Relation> {
+        let (mut lookup, outer) = self.bound(query, Usage::Exists, relation, near)?;
+        let time = self.nodes[lookup.table.node].event_time;
+        lookup.key = lookup.place_of(time.filter(|_| lookup.table.table.is_empty())?)?;
+        let mut relation = relation.clone();
+        let planned = self.attempt(|planner| {
+            let found = planner.lookup_truth(&mut relation, Usage::Exists, &lookup, &outer, scope)?;
+            match planner.nodes[relation.node].kind {
+                Kind::IntervalJoin { .. } => planner.filter(relation.node, vec![not(found)?], scope),
+                _ => Err(Refusal::new(query.span(), "the event times are not bounded")),
+            }
+        });
+        relation.node = planned.ok()?;
+        Some(relation)
+    }
+
+    /// Binds a subquery that only filters one table. Also returns the outer values that it uses.
+    fn bound(&self, query: &Query, usage: Usage, outer: &Relation, near: &Near) -> Option<(Lookup, Vec<Expr>)> {
+        let (select, name, alias) = plain_select(query)?;
+        let table = self.table(name, near).ok()?.named(alias);
+        if table.ranking.is_some() || matches!(table.windows, Windows::Pending(_)) {
+            return None;
+        }
+        let columns = scoped(&outer.columns, &table.columns);
+        let count = outer.columns.len();
+        let (mut conditions, mut values) = (Vec::new(), Vec::new());
+        // A hidden column of the table also takes precedence over an outer one.
+        let bind = |ast| {
+            let inner = Binder::new(&columns[count..]).bind(ast);
+            inner.or_else(|_| Binder::new(&columns).bind(ast)).ok()
+        };
+        if let Some(condition) = &select.selection {
+            let mut parts = Vec::new();
+            super::within::conjuncts(condition, &mut parts);
+            for part in parts {
+                conjuncts(Expr::and(truth(true), bind(part)?).ok()?, &mut conditions);
+            }
+        }
+        for item in &select.projection {
+            match item {
+                SelectItem::UnnamedExpr(ast) | SelectItem::ExprWithAlias { expr: ast, .. } => values.push(bind(ast)?),
+                _ if usage == Usage::Exists => {}
+                _ => return None,
+            }
+        }
+        let mut used: Vec<usize> = (0..count).collect();
+        used.retain(|outer| {
+            conditions
+                .iter()
+                .chain(&values)
+                .any(|expr| uses(expr, |column| column == *outer))
+        });
+        let renumber = |column: usize| match used.iter().position(|outer| *outer == column) {
+            Some(place) => place,
+            None => column - count + used.len(),
+        };
+        let lookup = Lookup {
+            outer: used.len(),
+            conditions: conditions.iter().map(|part| part.moved(&renumber)).collect(),
+            values: values.iter().map(|value| value.moved(&renumber)).collect(),
+            key: 0,
+            is_by_operand: false,
+            table,
+        };
+        Some((
+            lookup,
+            used.iter().map(|place| outer.columns[*place].expr.clone()).collect(),
+        ))
+    }
+
+    /// Joins a scalar lookup, and returns its value.
+    pub(super) fn lookup_value(
+        &mut self,
+        relation: &mut Relation,
+        lookup: &Lookup,
+        outer: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let joined = self.left_join(relation, outer, lookup.table.clone(), lookup.conditions(outer), scope)?;
+        let value = joined.over(&lookup.values[0]);
+        if lookup.values[0].as_column() >= Some(outer.len()) {
+            return Ok(value);
+        }
+        let found = not(joined.exprs[outer.len() + lookup.key].clone().is_null())?;
+        Ok(Expr::case(vec![(found, value)], None)?)
+    }
+
+    /// Joins the lookup of EXISTS or ANY, and returns the truth value.
+    pub(super) fn lookup_truth(
+        &mut self,
+        relation: &mut Relation,
+        usage: Usage,
+        lookup: &Lookup,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let on = match lookup.is_by_operand {
+            true => lookup.match_condition(usage, arguments)?,
+            false => lookup.conditions(arguments),
+        };
+        let joined = self.left_join(relation, arguments, lookup.table.clone(), on, scope)?;
+        let found = not(joined.exprs[arguments.len() + lookup.key].clone().is_null())?;
+        if lookup.is_by_operand {
+            return three_valued(found, joined.exprs[lookup.outer].clone().is_null());
+        }
+        let holds = all(lookup.comparisons(usage, arguments)?).unwrap_or_else(|| truth(true));
+        Ok(Expr::and(found, joined.over(&holds))?)
+    }
+}
+
+/// The SELECT of a query that only filters one table, the name of the table, and its alias.
+fn plain_select(query: &Query) -> Option<(&Select, &Ident, &str)> {
+    let SetExpr::Select(select) = &*query.body else {
+        return None;
+    };
+    let is_plain = query.with.is_none()
+        && !is_cut(query)
+        && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
+        && select.having.is_none()
+        && select.qualify.is_none();
+    let [from] = &select.from[..] else { return None };
+    let factor = Factor::of(&from.relation).ok()?;
+    let factor::Rows::Named { name, as_of: None } = factor.rows else {
+        return None;
+    };
+    let renames = factor.alias.as_ref().is_some_and(|alias| !alias.columns.is_empty());
+    let called = factor.alias.map_or(name.value.as_str(), |alias| alias.name);
+    (is_plain && !renames && from.joins.is_empty()).then_some((select, name, called))
+}

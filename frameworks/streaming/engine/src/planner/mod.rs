@@ -1,0 +1,175 @@
+//! The SQL of streaming jobs: turns a script into a [`Plan`].
+//!
+//! The same script gives the same plan everywhere. Reading any script ends soon and does no harm.
+
+mod aggregate;
+mod assign;
+mod builder;
+mod calendar;
+mod cast;
+mod collect;
+mod column_type;
+mod correlated;
+mod ddl;
+mod disjunction;
+mod domain;
+mod error;
+mod expr;
+mod factor;
+mod flink;
+mod foreign;
+mod from;
+mod group;
+mod grouping;
+mod insert;
+mod join;
+mod join_keys;
+mod join_order;
+mod json;
+mod literal;
+mod lookup;
+mod modifiers;
+mod over;
+mod parse;
+mod push;
+mod relation;
+mod select;
+mod sets;
+mod single;
+mod substitute;
+mod table;
+mod trim;
+mod types;
+mod unnest;
+mod updates;
+mod values;
+mod version;
+mod volatile;
+mod window;
+mod within;
+
+use std::thread;
+
+use self::builder::{Loose, Planner};
+use self::error::Refusal;
+pub use self::error::SqlError;
+pub use self::substitute::substitute;
+pub(crate) use self::version::replanned;
+use self::version::{Origin, SCOPE};
+pub use self::version::{VersionMismatch, for_state, pin_version};
+use crate::capabilities::Connectors;
+use crate::expr::accepted;
+use crate::expr::budget::{self, Exceeded, LIVE_BYTES_MAX, Limit, TYPE_FIELDS_MAX};
+use crate::plan::Plan;
+
+/// Reading recurses, with frames that are large in a debug build: its stack must not depend on who calls.
+const STACK_BYTES: usize = 64 << 20;
+
+/// The entry point of [`crate::sql`] that plans a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Mode {
+    New,
+    Printed,
+    Accepted,
+    AtEnd,
+}
+
+pub(crate) fn plan(script: &str, mode: Mode, connectors: &'static dyn Connectors) -> Result<Plan, SqlError> {
+    let planned = on_large_stack(|| {
+        if matches!(mode, Mode::Accepted | Mode::AtEnd) {
+            // A stored job must start again, so the budget does not apply to it.
+            accepted::begin();
+            budget::lift();
+        }
+        let script = parse::parse(script)?;
+        if let Some(at) = script.explain {
+            return Err(Refusal::new(
+                at,
+                "EXPLAIN shows a plan and runs nothing: leave it out to run the job",
+            ));
+        }
+        let loose = if mode == Mode::Printed {
+            Loose::Printed
+        } else {
+            Loose::Refused
+        };
+        let (plan, _) = Planner::new(mode != Mode::AtEnd, connectors).plan(&script.statements, loose)?;
+        Ok((plan, accepted::planner_version().number()))
+    });
+    let (mut plan, version) = planned.map_err(|refusal| refusal.shown(script))?;
+    let script = script.to_owned();
+    Origin { script, mode, version }.attach(&mut plan);
+    Ok(plan)
+}
+
+/// Plans a script that ends with a query. Returns the plan, and which node gives the rows of the query.
+pub(crate) fn query(script: &str, connectors: &'static dyn Connectors) -> Result<(Plan, usize), SqlError> {
+    on_large_stack(|| {
+        let script = parse::parse(script)?;
+        let queries = script.statements.iter().filter_map(|statement| match statement {
+            parse::Statement::Query(_, at) => Some(*at),
+            _ => None,
+        });
+        let queries: Vec<_> = queries.collect();
+        if let Some(at) = script.explain.or(queries.get(1).copied()) {
+            return Err(Refusal::new(at, "the script ends with one query, whose rows go on"));
+        }
+        // Whoever takes the rows takes none back.
+        let (plan, roots) = Planner::new(false, connectors).plan(&script.statements, Loose::Explained)?;
+        match roots.first() {
+            Some(&node) => Ok((plan, node)),
+            None => {
+                let at = sqlparser::tokenizer::Location::new(1, 1);
+                Err(Refusal::new(
+                    at,
+                    "the script ends with a query, whose rows go on: there is none",
+                ))
+            }
+        }
+    })
+    .map_err(|refusal| refusal.shown(script))
+}
+
+/// Plans a script and shows the plan as a tree. It may say EXPLAIN, and may end with a query whose rows go nowhere.
+pub(crate) fn explain(script: &str, connectors: &'static dyn Connectors) -> Result<String, SqlError> {
+    on_large_stack(|| {
+        let script = parse::parse(script)?;
+        Ok(Planner::new(true, connectors)
+            .plan(&script.statements, Loose::Explained)?
+            .0
+            .explain())
+    })
+    .map_err(|refusal| refusal.shown(script))
+}
+
+fn on_large_stack<T: Send>(work: impl FnOnce() -> Result<T, Refusal> + Send) -> Result<T, Refusal> {
+    let busy = |_| {
+        let start = sqlparser::tokenizer::Location::new(1, 1);
+        Refusal::new(start, "no thread can be started to read this: the machine has too many")
+    };
+    let versions = SCOPE.get();
+    let work = move || {
+        SCOPE.set(versions);
+        let done = budget::limited(work).unwrap_or_else(|exceeded| Err(over_budget(exceeded)));
+        (done, SCOPE.get())
+    };
+    thread::scope(|scope| {
+        let reader = thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
+        let reader = reader.spawn_scoped(scope, work).map_err(busy)?;
+        let (done, versions) = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        SCOPE.set(versions);
+        done
+    })
+}
+
+fn over_budget(Exceeded { limit, at }: Exceeded) -> Refusal {
+    let message = match limit {
+        Limit::Memory => format!(
+            "the script is too complex: planning takes at most {} MiB. CASE x WHEN, BETWEEN and NULLIF copy their operand; \
+             compute a large operand in a view",
+            LIVE_BYTES_MAX >> 20
+        ),
+        Limit::TypeFields => format!("this type is too large: it has at most {TYPE_FIELDS_MAX} fields at all levels"),
+    };
+    Refusal::new(at, message)
+}

@@ -1,0 +1,470 @@
+//! Functions with OVER: what is asked for, and the steps that compute it.
+
+mod frame;
+
+use std::sync::Arc;
+
+use sqlparser::ast::{Function as Call, NamedWindowDefinition, NullTreatment, Spanned, WindowSpec, WindowType};
+use sqlparser::tokenizer::Span;
+
+use self::frame::{frame, is_clock, spec_of};
+use super::aggregate::{self, Wanted};
+use super::builder::Planner;
+use super::collect::{Given, compose};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::relation::{self, NUMBER, OVERS, Ranking, Relation, Windows};
+use crate::batch::{DataType, Field, Schema};
+use crate::expr::{Expr, Value, accepted, common_type};
+use crate::plan::{Bound, Descending, Due, Frame, Function, Kind, OverCall, OverFunction};
+
+/// The functions that go with OVER alone.
+const NAMES: [&str; 9] = [
+    "ROW_NUMBER",
+    "RANK",
+    "DENSE_RANK",
+    "PERCENT_RANK",
+    "CUME_DIST",
+    "NTILE",
+    "LAG",
+    "LEAD",
+    "NTH_VALUE",
+];
+
+/// The functions with OVER of a SELECT.
+#[derive(Debug)]
+pub(super) struct Overs {
+    /// The windows that have names.
+    pub(super) named: Vec<NamedWindowDefinition>,
+    pub(super) wanted: Vec<WantedOver>,
+}
+
+/// A function with OVER that a query asks for.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct WantedOver {
+    pub(super) partition: Vec<Expr>,
+    pub(super) order: Vec<(Expr, Descending)>,
+    function: OverFunction,
+    /// What it is computed of, and what stands where there is nothing.
+    pub(super) arguments: Vec<Expr>,
+    data_type: DataType,
+    span: Span,
+}
+
+impl WantedOver {
+    /// The number of each row.
+    pub(super) fn number(ranking: Ranking) -> WantedOver {
+        WantedOver {
+            partition: ranking.partition,
+            order: ranking.order,
+            function: OverFunction::Number,
+            arguments: Vec::new(),
+            data_type: DataType::Int64,
+            span: ranking.span,
+        }
+    }
+
+    /// All that it is computed of.
+    pub(super) fn exprs(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let order = self.order.iter_mut().map(|(by, _)| by);
+        self.partition.iter_mut().chain(order).chain(&mut self.arguments)
+    }
+}
+
+/// Whether a function goes with OVER alone.
+pub(super) fn is_over(name: &str) -> bool {
+    NAMES.contains(&name)
+}
+
+/// What a call with OVER computes: the function, its arguments, and the type of its result.
+type Computed = (OverFunction, Vec<Expr>, DataType);
+
+impl Binder<'_> {
+    /// `function(...) OVER (PARTITION BY ... ORDER BY ...)`
+    pub(super) fn over(&mut self, name: &str, call: &Call, over: &WindowType) -> Result<Expr, Refusal> {
+        let span = call.name.span();
+        let Some(overs) = self.overs.take() else {
+            let message = format!(
+                "{name} with OVER stands in SELECT and QUALIFY alone, and not within another one; a query around it can look at the result"
+            );
+            return Err(Refusal::new(span, message));
+        };
+        let ranking = self.ranking.take();
+        let first = ranking.as_deref().and_then(Option::as_ref);
+        let made = spec_of(over, &overs.named, span).and_then(|spec| self.over_of(name, call, &spec, first, overs));
+        self.ranking = ranking;
+        self.overs = Some(overs);
+        made
+    }
+
+    /// `first` is the pending ROW_NUMBER of the SELECT, if there is one.
+    fn over_of(
+        &mut self,
+        name: &str,
+        call: &Call,
+        spec: &WindowSpec,
+        first: Option<&Ranking>,
+        overs: &mut Overs,
+    ) -> Result<Expr, Refusal> {
+        let span = call.name.span();
+        let refuse = |message: String| Refusal::new(span, message);
+        let Ranking {
+            partition, mut order, ..
+        } = self.ranking_of(spec, span)?;
+        let aggregates = name == "NTH_VALUE" || aggregate::is_aggregate(name) && !name.starts_with("GROUPING");
+        if !aggregates && !is_over(name) {
+            return Err(refuse(format!(
+                "OVER goes with aggregates and {}, not with {name}",
+                NAMES.join(", ")
+            )));
+        }
+        if !aggregates && order.is_empty() {
+            return Err(refuse(format!(
+                "{name} needs an order: OVER (PARTITION BY ... ORDER BY ...)"
+            )));
+        }
+        // The same ROW_NUMBER again, as in QUALIFY, shares the bound of the first.
+        let is_same = |first: &Ranking| first.partition == partition && first.order == order;
+        if name == "ROW_NUMBER" && first.is_some_and(is_same) && !accepted::is_version_1() {
+            return Ok(relation::number());
+        }
+        let mut given = self.given(name, call)?;
+        let frame = aggregates.then(|| frame(spec, &mut order, span)).transpose()?;
+        let mut column = |(function, arguments, data_type): Computed| {
+            let column = Expr::column_of(
+                OVERS + overs.wanted.len(),
+                &name.to_lowercase(),
+                data_type.clone(),
+                true,
+            );
+            overs.wanted.push(WantedOver {
+                partition: partition.clone(),
+                order: order.clone(),
+                function,
+                arguments,
+                data_type,
+                span,
+            });
+            column
+        };
+        let Some(frame) = frame else {
+            return positional(name, given, &mut column).map_err(refuse);
+        };
+        // The frames that version 1 knew have no distinct values in their state.
+        let has_distinct = !accepted::is_version_1() || matches!(frame, Frame::Between { .. });
+        given.distinct &= has_distinct;
+        given.nulls.get_or_insert(NullTreatment::RespectNulls);
+        let made = compose(name, given, &mut |wanted: Wanted| {
+            let function = match wanted.distinct && has_distinct {
+                true => OverFunction::Distinct(wanted.function, frame),
+                false => OverFunction::Aggregate(wanted.function, frame),
+            };
+            let argument = filtered(wanted.argument, wanted.filter);
+            column((function, argument.into_iter().collect(), wanted.data_type))
+        });
+        made.map_err(|error| refuse(error.message))
+    }
+
+    /// The first ROW_NUMBER of a SELECT. It stays pending, since a bound on it makes a top-n step.
+    pub(super) fn number(&mut self, over: &WindowType, span: Span) -> Result<Expr, Refusal> {
+        let named = self.overs.as_ref().map_or(&[][..], |overs| &overs.named[..]);
+        let spec = spec_of(over, named, span)?;
+        let slot = self.ranking.take();
+        let ranking = self.ranking_of(&spec, span)?;
+        if ranking.order.is_empty() {
+            let message = "ROW_NUMBER needs an order: OVER (PARTITION BY ... ORDER BY ...)";
+            return Err(Refusal::new(span, message));
+        }
+        self.ranking = slot;
+        if let Some(slot) = &mut self.ranking {
+            **slot = Some(ranking);
+        }
+        Ok(relation::number())
+    }
+
+    /// The partition and the order of a window.
+    fn ranking_of(&mut self, spec: &WindowSpec, span: Span) -> Result<Ranking, Refusal> {
+        let partition = spec.partition_by.iter().map(|expr| self.bind(expr));
+        let (partition, mut order) = (partition.collect::<Result<_, _>>()?, Vec::new());
+        for by in &spec.order_by {
+            self.ordered(by, &mut order)?;
+        }
+        Ok(Ranking { partition, order, span })
+    }
+}
+
+/// A function of the place of a row in its partition. As in PostgreSQL, these have no frame.
+fn positional(name: &str, given: Given, column: &mut dyn FnMut(Computed) -> Expr) -> Result<Expr, String> {
+    let (function, data_type) = match name {
+        "ROW_NUMBER" => (OverFunction::Number, DataType::Int64),
+        "RANK" => (OverFunction::Rank, DataType::Int64),
+        "DENSE_RANK" => (OverFunction::DenseRank, DataType::Int64),
+        "PERCENT_RANK" => (OverFunction::PercentRank, DataType::Float64),
+        "CUME_DIST" => (OverFunction::CumulativeShare, DataType::Float64),
+        "NTILE" => match given.values.iter().map(Expr::as_literal).collect::<Vec<_>>()[..] {
+            [Some(Value::Int(tiles @ 1..))] => (OverFunction::Tile(tiles.unsigned_abs()), DataType::Int64),
+            _ => return Err("NTILE takes a constant number of buckets, from 1".to_owned()),
+        },
+        _ => {
+            let (rows, arguments, data_type) = shift(name, given.values)?;
+            if given.nulls != Some(NullTreatment::IgnoreNulls) || rows == 0 || accepted::is_version_1() {
+                return Ok(column((OverFunction::Shift(rows), arguments, data_type)));
+            }
+            let (function, start, end) = match rows {
+                ..=0 => (
+                    Function::NthValue(rows.unsigned_abs() as u32),
+                    Bound::Rows(1),
+                    Bound::Unbounded,
+                ),
+                1 => (Function::LastValue, Bound::Unbounded, Bound::Rows(-1)),
+                _ => return Err("LAG with IGNORE NULLS looks one value back; filter the rows first".to_owned()),
+            };
+            let function = OverFunction::Aggregate(function, Frame::Between { start, end, key: 0 });
+            let found = column((function, arguments[..1].to_vec(), data_type));
+            return match arguments.get(1) {
+                Some(default) => Expr::call("COALESCE", vec![found, default.clone()]).map_err(|error| error.message),
+                None => Ok(found),
+            };
+        }
+    };
+    Ok(column((function, Vec::new(), data_type)))
+}
+
+/// `LAG(value [, rows [, default]])`: how many rows back, the value and the default, and their type.
+fn shift(name: &str, values: Vec<Expr>) -> Result<(i64, Vec<Expr>, DataType), String> {
+    let usage =
+        || format!("{name} takes a value, and perhaps how many rows away it is, and what stands where there is none");
+    let mut values = values.into_iter();
+    let value = values.next().ok_or_else(usage)?;
+    let rows = match values.next().as_ref().map(Expr::as_literal) {
+        None => 1,
+        Some(Some(Value::Int(rows))) if (0..=10_000).contains(rows) => i64::from(*rows),
+        Some(_) => return Err(format!("{name} looks at most 10000 rows away, the same for all rows")),
+    };
+    let mut data_type = value.data_type().clone();
+    let mut arguments = vec![value];
+    if let Some(default) = values.next() {
+        data_type = common_type(&data_type, default.data_type()).ok_or_else(usage)?;
+        arguments.push(default);
+    }
+    if values.next().is_some() {
+        return Err(usage());
+    }
+    let arguments = arguments.into_iter().map(|value| value.cast_to(&data_type)).collect();
+    let rows = if name == "LEAD" { -rows } else { rows };
+    Ok((rows, arguments, data_type))
+}
+
+/// An argument that is NULL where a condition is not TRUE.
+fn filtered(argument: Option<Expr>, filter: Option<Expr>) -> Option<Expr> {
+    let Some(filter) = filter else { return argument };
+    let argument = argument.unwrap_or_else(|| Expr::literal(Value::Int(1)));
+    Expr::case(vec![(filter, argument)], None).ok()
+}
+
+/// How far a function reads behind a row. Version 1 computes a frame of the whole partition with the steps that do not wait.
+fn lookahead(wanted: &WantedOver) -> Option<Bound> {
+    let is_whole = matches!(wanted.function.aggregate(), Some((_, Frame::All)));
+    wanted
+        .function
+        .lookahead()
+        .filter(|_| !(is_whole && accepted::is_version_1()))
+}
+
+/// When the rows of a step are sorted, given the columns of its order and of the end of its window.
+fn due(
+    calls: &[&WantedOver],
+    order: &[(usize, Descending)],
+    window: Option<usize>,
+    event_time: Option<usize>,
+) -> Result<Due, Refusal> {
+    let reads_to_end = calls.iter().find(|call| lookahead(call) == Some(Bound::Unbounded));
+    let by = &calls[0].order;
+    if by.iter().any(|(by, _)| is_clock(by)) {
+        let (call, message) = match (reads_to_end, &by[..]) {
+            (Some(call), _) => (
+                call,
+                "by the wall clock, no function reads to the end of the partition: order by a column",
+            ),
+            (None, [(_, Descending(false))]) => return Ok(Due::Arrival),
+            _ if accepted::is_accepted() => return Ok(Due::Arrival),
+            _ => (
+                &calls[0],
+                "ORDER BY PROCTIME() takes rows as they come: it stands alone, without DESC",
+            ),
+        };
+        return Err(Refusal::new(call.span, message));
+    }
+    Ok(match (window, order.first()) {
+        (Some(end), _) => Due::Window(end),
+        (None, Some((column, Descending(false)))) if event_time == Some(*column) && reads_to_end.is_none() => {
+            Due::Time(*column)
+        }
+        _ => Due::End,
+    })
+}
+
+impl Planner {
+    /// Computes the functions with OVER that the columns of a relation look at.
+    pub(super) fn overs_of(
+        &mut self,
+        relation: &mut Relation,
+        mut wanted: Vec<WantedOver>,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        if let Windows::Pending(_) = relation.windows {
+            let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
+            let mut moved: Vec<Expr> = exprs.map(|expr| expr.clone()).collect();
+            super::from::along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            let exprs = wanted.iter_mut().flat_map(WantedOver::exprs);
+            exprs.zip(moved).for_each(|(expr, moved)| *expr = moved);
+        }
+        let made = self.overs(relation, &wanted, scope)?;
+        relation.replace(|expr| made.get(expr.as_column()?.checked_sub(OVERS)?).cloned());
+        Ok(())
+    }
+
+    /// Numbers the rows of a relation that were to be numbered.
+    pub(super) fn numbered(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+        let Some(ranking) = relation.ranking.take() else {
+            return Ok(());
+        };
+        let span = ranking.span;
+        relation.replace(|expr| {
+            let is_number = expr.as_column() == Some(NUMBER);
+            is_number.then(|| Expr::column_of(OVERS, "row_number", DataType::Int64, false))
+        });
+        self.overs_of(relation, vec![WantedOver::number(ranking)], scope)?;
+        let waits = matches!(&self.nodes[relation.node].kind, Kind::Over { due: Due::End, .. });
+        if waits && !self.has_end(relation.node) {
+            let message =
+                "ROW_NUMBER needs a bound: the query around it says how many rows it wants, like WHERE n <= 10";
+            return Err(Refusal::new(span, message));
+        }
+        Ok(())
+    }
+
+    /// Whether the input of a node has an end.
+    pub(super) fn has_end(&self, node: usize) -> bool {
+        match &self.nodes[node].kind {
+            Kind::Source(spec) => crate::capabilities::has_end(&spec.options),
+            _ => self.nodes[node].inputs.iter().all(|input| self.has_end(*input)),
+        }
+    }
+
+    /// Computes functions with OVER. Afterwards they are columns of the relation's node: which, is told for each.
+    pub(super) fn overs(
+        &mut self,
+        relation: &mut Relation,
+        wanted: &[WantedOver],
+        scope: &str,
+    ) -> Result<Vec<Expr>, Refusal> {
+        let mut found: Vec<Option<usize>> = vec![None; wanted.len()];
+        // What waits for later rows has a step of its own, behind the others: it leaves no event time.
+        let waits = |place: &usize| lookahead(&wanted[*place]).is_some();
+        let open = |found: &[Option<usize>]| {
+            let open = || (0..wanted.len()).filter(|place| found[*place].is_none());
+            open().find(|place| !waits(place)).or_else(|| open().next())
+        };
+        while let Some(first) = open(&found) {
+            let alike = |place: &usize| {
+                let (one, other) = (&wanted[first], &wanted[*place]);
+                other.partition == one.partition && other.order == one.order && waits(place) == waits(&first)
+            };
+            let together: Vec<usize> = (0..wanted.len()).filter(alike).collect();
+            let columns = self.over_step(relation, wanted, &together, scope)?;
+            for (place, column) in together.into_iter().zip(columns) {
+                found[place] = Some(column);
+            }
+        }
+        let schema = self.schema(relation.node);
+        Ok(found
+            .into_iter()
+            .flatten()
+            .map(|column| Expr::column(&schema, column))
+            .collect())
+    }
+
+    /// Adds the step for functions with the same partition and order. Returns their columns.
+    fn over_step(
+        &mut self,
+        relation: &mut Relation,
+        wanted: &[WantedOver],
+        together: &[usize],
+        scope: &str,
+    ) -> Result<Vec<usize>, Refusal> {
+        let first = &wanted[together[0]];
+        let mut exprs = first.partition.clone();
+        exprs.extend(first.order.iter().map(|(by, _)| by.clone()).filter(|by| !is_clock(by)));
+        exprs.extend(
+            together
+                .iter()
+                .flat_map(|place| wanted[*place].arguments.iter().cloned()),
+        );
+        let (node, places) = self
+            .as_columns(relation.node, &exprs, scope)
+            .map_err(|refusal| refusal.or_at(first.span))?;
+        let (partition, rest) = places.split_at(first.partition.len());
+        let by_clock = first.order.iter().any(|(by, _)| is_clock(by));
+        let (order, rest) = rest.split_at(if by_clock { 0 } else { first.order.len() });
+        let order: Vec<_> = order
+            .iter()
+            .copied()
+            .zip(first.order.iter().map(|(_, by)| *by))
+            .collect();
+        let event_time = self.nodes[node].event_time;
+        let window = match &relation.windows {
+            Windows::Columns(bounds) if partition.contains(&bounds.end) => Some(bounds.end),
+            _ => None,
+        };
+        let together: Vec<&WantedOver> = together.iter().map(|place| &wanted[*place]).collect();
+        let due = due(&together, &order, window, event_time)?;
+        let schema = self.schema(node);
+        let mut fields: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
+        let (mut calls, mut rest) = (Vec::new(), rest.iter().copied());
+        for wanted in &together {
+            let mut function = wanted.function;
+            if let OverFunction::Aggregate(_, Frame::Span { time, .. })
+            | OverFunction::Distinct(_, Frame::Span { time, .. }) = &mut function
+            {
+                *time = order[0].0;
+            }
+            let mut arguments = (0..wanted.arguments.len()).filter_map(|_| rest.next());
+            calls.push(OverCall {
+                function,
+                argument: arguments.next(),
+                default: arguments.next(),
+                data_type: wanted.data_type.clone(),
+            });
+            let name = function.name().to_lowercase();
+            let is_count = matches!(function.aggregate(), Some((Function::Count, _)));
+            let never_null = is_count || wanted.arguments.is_empty();
+            fields.push(Arc::new(Field::new(name, wanted.data_type.clone(), !never_null)));
+        }
+        let waits = together.iter().any(|call| lookahead(call).is_some());
+        let event_time = match due {
+            Due::Time(_) if !waits => event_time,
+            Due::Window(end) => Some(end),
+            _ => None,
+        };
+        let kind = Kind::Over {
+            partition: partition.to_vec(),
+            order,
+            due,
+            calls,
+        };
+        let begin = schema.fields().len();
+        relation.node = self.push(
+            &format!("{scope}.over"),
+            vec![node],
+            Arc::new(Schema::new(fields)),
+            event_time,
+            kind,
+        )?;
+        relation.table.clear();
+        if !matches!(due, Due::Window(_)) {
+            relation.windows = Windows::None;
+        }
+        Ok((begin..begin + together.len()).collect())
+    }
+}

@@ -1,0 +1,218 @@
+//! Window specifications: named windows, and the frames ROWS, RANGE and GROUPS.
+
+use sqlparser::ast::{
+    Expr as Ast, Ident, NamedWindowDefinition, NamedWindowExpr, Spanned, WindowFrame, WindowFrameBound,
+    WindowFrameUnits, WindowSpec, WindowType,
+};
+use sqlparser::tokenizer::Span;
+
+use crate::batch::{DataType, EVENT_TIME};
+use crate::expr::{Expr, Function, Value, accepted, common_type};
+use crate::plan::{Bound, Descending, Frame};
+use crate::planner::correlated::KEY_WINDOW;
+use crate::planner::error::Refusal;
+use crate::planner::expr::Binder;
+use crate::planner::literal::{Length, length_of};
+
+/// The largest distance of ROWS and GROUPS.
+const DISTANCE_MAX: i32 = 100_000;
+const DAY_MS: i64 = 86_400_000;
+
+/// The window of OVER, merged with the named windows that it builds on. Each of these may build on an earlier one.
+pub(super) fn spec_of(over: &WindowType, named: &[NamedWindowDefinition], span: Span) -> Result<WindowSpec, Refusal> {
+    let find = |name: &str| {
+        named
+            .iter()
+            .position(|NamedWindowDefinition(known, _)| known.value.eq_ignore_ascii_case(name))
+    };
+    let definition = |place: usize| match &named[place].1 {
+        NamedWindowExpr::WindowSpec(spec) => spec.clone(),
+        NamedWindowExpr::NamedWindow(name) => reference(name),
+    };
+    let mut spec = match over {
+        WindowType::WindowSpec(spec) => spec.clone(),
+        WindowType::NamedWindow(name) => reference(name),
+    };
+    let mut visible = named.len();
+    while let Some(name) = spec.window_name.take() {
+        let Some(place) = find(&name.value).filter(|place| *place < visible) else {
+            let message = format!("there is no window {name}: WINDOW {name} AS (PARTITION BY ... ORDER BY ...)");
+            return Err(Refusal::new(name.span, message).or_at(span));
+        };
+        let WindowSpec {
+            window_name,
+            partition_by,
+            order_by,
+            window_frame,
+        } = definition(place);
+        // The state of a stored job of version 1 is partitioned without the base of a named window.
+        spec.window_name = window_name.filter(|_| !accepted::is_version_1());
+        spec.partition_by.splice(..0, partition_by);
+        spec.order_by.splice(..0, order_by);
+        spec.window_frame = spec.window_frame.or(window_frame);
+        visible = place;
+    }
+    // A correlated subquery is computed for each of its keys.
+    if let Some(keys) = find(KEY_WINDOW) {
+        spec.partition_by.extend(definition(keys).partition_by);
+    }
+    Ok(spec)
+}
+
+fn reference(name: &Ident) -> WindowSpec {
+    WindowSpec {
+        window_name: Some(name.clone()),
+        partition_by: Vec::new(),
+        order_by: Vec::new(),
+        window_frame: None,
+    }
+}
+
+pub(super) fn is_clock(expr: &Expr) -> bool {
+    matches!(expr.as_call(), Some((Function::Now, _)))
+}
+
+/// The frame of an aggregate. The key of RANGE in `order` is cast to a type that holds the distances.
+pub(super) fn frame(spec: &WindowSpec, order: &mut [(Expr, Descending)], span: Span) -> Result<Frame, Refusal> {
+    let Some(WindowFrame {
+        units,
+        start_bound,
+        end_bound,
+    }) = &spec.window_frame
+    else {
+        return Ok(match order {
+            [] => Frame::All,
+            [(by, _)] if is_clock(by) => Frame::Before { peers: false },
+            _ => Frame::Before { peers: true },
+        });
+    };
+    let refuse = |message: &str| Refusal::new(span, message);
+    let bounds = [start_bound, end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)];
+    let [start, end] = bounds.map(Edge::of);
+    if start.side > end.side || start.side == Side::Last || end.side == Side::First {
+        return Err(refuse(
+            "this frame ends before it starts: PRECEDING comes before CURRENT ROW, and that before FOLLOWING",
+        ));
+    }
+    let distances = [start.distance()?, end.distance()?];
+    let measures = *units == WindowFrameUnits::Range && distances.iter().any(Option::is_some);
+    if measures && order.iter().any(|(by, _)| is_clock(by)) {
+        return Err(refuse("by the wall clock there are ROWS, and no RANGE"));
+    }
+    if let (true, [Some(length), None], Side::Current, Some((time, Descending(false)))) =
+        (measures, &distances, end.side, order.first())
+        && let Some(Value::Interval(ms @ 0..)) = length.as_literal()
+        && *time.data_type() == EVENT_TIME
+    {
+        // The column is known when the step is planned.
+        return Ok(Frame::Span { ms: *ms, time: 0 });
+    }
+    let mut key_type = DataType::Null;
+    if measures {
+        let Some((key, _)) = order.last_mut().filter(|_| spec.order_by.len() == 1) else {
+            return Err(refuse("RANGE with a distance goes with ORDER BY one expression"));
+        };
+        let numbers = distances.iter().flatten().map(Expr::data_type);
+        key_type = numbers.fold(key.data_type().clone(), |key, other| {
+            common_type(&key, other).unwrap_or(key)
+        });
+        *key = key.clone().cast_to(&key_type);
+    }
+    let [to_start, to_end] = distances;
+    let start = start.bound(*units, to_start, &key_type).map_err(refuse)?;
+    Ok(match (start, end.bound(*units, to_end, &key_type).map_err(refuse)?) {
+        (Bound::Unbounded, Bound::Unbounded) => Frame::All,
+        (Bound::Unbounded, Bound::Rows(0)) => Frame::Before { peers: false },
+        (Bound::Unbounded, Bound::Groups(0)) => Frame::Before { peers: true },
+        (Bound::Rows(rows @ ..=0), Bound::Rows(0)) => Frame::Rows(rows.unsigned_abs() as usize),
+        (start, end) => Frame::Between {
+            start,
+            end,
+            key: order.len().saturating_sub(1),
+        },
+    })
+}
+
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Side {
+    First,
+    Preceding,
+    Current,
+    Following,
+    Last,
+}
+
+/// One end of a frame, as it was written.
+struct Edge<'a> {
+    side: Side,
+    distance: Option<&'a Ast>,
+}
+
+impl Edge<'_> {
+    fn of(bound: &WindowFrameBound) -> Edge<'_> {
+        let (side, distance) = match bound {
+            WindowFrameBound::Preceding(None) => (Side::First, None),
+            WindowFrameBound::Preceding(distance) => (Side::Preceding, distance.as_deref()),
+            WindowFrameBound::CurrentRow => (Side::Current, None),
+            WindowFrameBound::Following(None) => (Side::Last, None),
+            WindowFrameBound::Following(distance) => (Side::Following, distance.as_deref()),
+        };
+        Edge { side, distance }
+    }
+
+    fn distance(&self) -> Result<Option<Expr>, Refusal> {
+        let bind = |ast: &Ast| match ast {
+            Ast::Interval(interval) => match length_of(interval)? {
+                Length::Ms(ms) => Ok(Expr::literal(Value::Interval(ms))),
+                Length::Months(_) => Err(Refusal::new(
+                    ast.span(),
+                    "months differ in length: give the frame in days",
+                )),
+            },
+            _ => Binder::new(&[]).bind(ast),
+        };
+        self.distance.map(bind).transpose()
+    }
+
+    /// `key` is the type of the column that RANGE measures.
+    fn bound(&self, units: WindowFrameUnits, distance: Option<Expr>, key: &DataType) -> Result<Bound, &'static str> {
+        let sign: i32 = if self.side == Side::Preceding { -1 } else { 1 };
+        let counted = |count: i32| match units {
+            WindowFrameUnits::Rows => Bound::Rows((sign * count).into()),
+            WindowFrameUnits::Range | WindowFrameUnits::Groups => Bound::Groups((sign * count).into()),
+        };
+        let Some(distance) = distance else {
+            return Ok(if self.side == Side::Current {
+                counted(0)
+            } else {
+                Bound::Unbounded
+            });
+        };
+        if units != WindowFrameUnits::Range {
+            return match distance.as_literal() {
+                Some(Value::Int(count @ 0..=DISTANCE_MAX)) => Ok(counted(*count)),
+                _ => Err("ROWS and GROUPS take a constant from 0 to 100000"),
+            };
+        }
+        let wrong = "RANGE takes a constant from 0: a number for ORDER BY a number, an INTERVAL for a TIMESTAMP, whole days for a DATE";
+        let fits = common_type(key, distance.data_type()).as_ref() == Some(key);
+        let distance = if fits { distance.cast_to(key) } else { distance };
+        let smallest_units = match (distance.as_literal().ok_or(wrong)?, key) {
+            (Value::Double(value), _) if fits && (0.0..f64::INFINITY).contains(value) => {
+                return Ok(Bound::RangeOfDouble((f64::from(sign) * value).to_bits()));
+            }
+            (Value::Int(value), _) if fits => (*value).into(),
+            (Value::BigInt(value), _) if fits => *value,
+            (Value::Decimal { digits, .. }, _) if fits => {
+                i64::try_from(*digits).map_err(|_| "this distance of RANGE has more than 18 digits")?
+            }
+            (Value::Interval(ms), key) if *key == EVENT_TIME => *ms,
+            (Value::Interval(ms), DataType::Date32) if ms % DAY_MS == 0 => ms / DAY_MS,
+            _ => return Err(wrong),
+        };
+        match smallest_units {
+            0.. => Ok(Bound::Range(i64::from(sign) * smallest_units)),
+            _ => Err(wrong),
+        }
+    }
+}

@@ -1,0 +1,748 @@
+//! From text to statements. Queries and expressions are sqlparser's; what declares sources and sinks is our own grammar.
+//!
+//! Nothing that is parsed is deep: whoever walks through it may do so by recursion.
+
+mod tokens;
+
+use sqlparser::ast::{CastKind, DataType, Expr, Ident, Query, Select};
+use sqlparser::dialect::Dialect;
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+
+use self::tokens::{charged, shallow, short_lists, within_windows, without_emit};
+use super::error::{Refusal, listed};
+use super::foreign::hinted;
+use super::types::parse_type;
+use crate::expr::{accepted, budget};
+
+/// The longest script, in bytes.
+pub(super) const BYTES_MAX: usize = 1 << 20;
+const RECURSION_MAX: usize = 50;
+/// What we take of the language that sqlparser knows.
+#[derive(Debug)]
+struct Streams;
+
+impl Dialect for Streams {
+    fn is_identifier_start(&self, character: char) -> bool {
+        character.is_alphabetic() || character == '_'
+    }
+
+    fn is_identifier_part(&self, character: char) -> bool {
+        character.is_alphanumeric() || character == '_'
+    }
+
+    fn supports_filter_during_aggregation(&self) -> bool {
+        true
+    }
+
+    fn supports_group_by_expr(&self) -> bool {
+        true
+    }
+
+    fn supports_window_function_null_treatment_arg(&self) -> bool {
+        true
+    }
+
+    fn supports_table_versioning(&self) -> bool {
+        true
+    }
+
+    fn supports_window_clause_named_window_reference(&self) -> bool {
+        true
+    }
+
+    /// CAST, so that it takes the types that declarations take, and the JSON constructors.
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        let kind = match &parser.peek_token_ref().token {
+            Token::Word(word) if word.keyword == Keyword::CAST => CastKind::Cast,
+            Token::Word(word) if word.keyword == Keyword::TRY_CAST => CastKind::TryCast,
+            _ => return super::json::parse(parser, self),
+        };
+        if parser.peek_nth_token_ref(1).token != Token::LParen {
+            return None;
+        }
+        let cast = || {
+            parser.next_token();
+            parser.expect_token(&Token::LParen)?;
+            let expr = Box::new(parser.parse_expr()?);
+            parser.expect_keyword_is(Keyword::AS)?;
+            let data_type = parse_type(parser)?;
+            parser.expect_token(&Token::RParen)?;
+            Ok(Expr::Cast {
+                kind,
+                expr,
+                data_type,
+                format: None,
+            })
+        };
+        Some(cast())
+    }
+}
+
+/// A statement of a script.
+#[derive(Debug)]
+pub(super) enum Statement {
+    /// CREATE SOURCE or CREATE TABLE.
+    Source(Declaration),
+    /// CREATE SINK, with what is written to it if it says AS.
+    Sink(Declaration, Option<Box<Query>>),
+    /// CREATE VIEW.
+    View {
+        name: Ident,
+        columns: Vec<Ident>,
+        options: Vec<Setting>,
+        query: Box<Query>,
+    },
+    /// SET, for all statements.
+    Set(Setting),
+    /// INSERT INTO.
+    Insert {
+        sink: Ident,
+        columns: Vec<Ident>,
+        query: Box<Query>,
+    },
+    /// A query whose rows go nowhere: only to be explained.
+    Query(Box<Query>, Location),
+}
+
+/// A source, a table or a sink.
+#[derive(Debug, Clone)]
+pub(super) struct Declaration {
+    pub(super) name: Ident,
+    /// Whether it says CREATE TABLE.
+    pub(super) table: bool,
+    pub(super) columns: Vec<Column>,
+    pub(super) watermark: Option<WatermarkFor>,
+    pub(super) primary_key: Vec<Ident>,
+    pub(super) options: Vec<Setting>,
+}
+
+/// A column of a declaration.
+#[derive(Debug, Clone)]
+pub(super) struct Column {
+    pub(super) name: Ident,
+    pub(super) kind: ColumnKind,
+    /// Whether `*` leaves it out.
+    pub(super) hidden: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum ColumnKind {
+    /// A column of the records.
+    Plain {
+        data_type: DataType,
+        not_null: bool,
+        at: Location,
+    },
+    /// `name AS expression`.
+    Computed(Box<Expr>),
+}
+
+/// `WATERMARK FOR column AS expression`.
+#[derive(Debug, Clone)]
+pub(super) struct WatermarkFor {
+    pub(super) column: Ident,
+    pub(super) expr: Expr,
+    pub(super) at: Location,
+}
+
+/// `key = 'value'` of a WITH clause.
+#[derive(Debug, Clone)]
+pub(super) struct Setting {
+    pub(super) key: String,
+    pub(super) value: String,
+    pub(super) at: Location,
+}
+
+/// A script, in parts.
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) statements: Vec<Statement>,
+    /// Whether a statement says EXPLAIN.
+    pub(super) explain: Option<Location>,
+}
+
+/// Takes a script apart.
+pub(super) fn parse(script: &str) -> Result<Script, Refusal> {
+    if script.len() > BYTES_MAX {
+        let message = format!("the script has {} bytes: at most {BYTES_MAX} are read", script.len());
+        return Err(Refusal::new(Location::new(1, 1), message));
+    }
+    let mut tokens = Vec::new();
+    Tokenizer::new(&Streams, script)
+        .tokenize_with_location_into_buf_with_mapper(&mut tokens, charged)
+        .map_err(|error| Refusal::new(error.location, error.message))?;
+    let end = tokens.last().map_or(Location::new(1, 1), |token| token.span.end);
+    // Each blank is a token, so indentation would take more memory than the statements.
+    let is_blank = |token: &TokenWithSpan| matches!(token.token, Token::Whitespace(_));
+    tokens.dedup_by(|next, before| is_blank(next) && is_blank(before));
+    tokens.shrink_to_fit();
+    shallow(&tokens)?;
+    if !accepted::is_accepted() {
+        short_lists(&tokens)?;
+    }
+    let parser = Parser::new(&Streams).with_recursion_limit(RECURSION_MAX);
+    let mut reading = Reading {
+        parser: parser.with_tokens_with_locations(without_emit(within_windows(tokens.clone()))),
+        end,
+        explain: None,
+    };
+    let statements = reading.statements().map_err(|refusal| hinted(refusal, &tokens))?;
+    Ok(Script {
+        statements,
+        explain: reading.explain,
+    })
+}
+
+struct Reading<'a> {
+    parser: Parser<'a>,
+    /// Where the script ends.
+    end: Location,
+    explain: Option<Location>,
+}
+
+impl Reading<'_> {
+    fn statements(&mut self) -> Result<Vec<Statement>, Refusal> {
+        let mut statements = Vec::new();
+        loop {
+            while self.parser.consume_token(&Token::SemiColon) || self.without_meaning()? {}
+            if self.parser.peek_token_ref().token == Token::EOF {
+                return Ok(statements);
+            }
+            statements.push(self.statement()?);
+            if !self.parser.consume_token(&Token::SemiColon) && self.parser.peek_token_ref().token != Token::EOF {
+                return Err(self.unexpected("the end of the statement, or ;"));
+            }
+        }
+    }
+
+    /// Passes over a statement that other engines want and that changes nothing here, and says whether there was one: the
+    /// bounds of a set of statements, since all statements of a script are one job, DROP ... IF EXISTS, since a script
+    /// begins with nothing, and DROP VIEW, since no view outlives its script.
+    fn without_meaning(&mut self) -> Result<bool, Refusal> {
+        const BOUNDS: [&[&str]; 7] = [
+            &["EXECUTE", "STATEMENT", "SET", "BEGIN"],
+            &["EXECUTE", "STATEMENT", "SET"],
+            &["BEGIN", "STATEMENT", "SET"],
+            &["BEGIN"],
+            &["END"],
+            &["COMMIT"],
+            &["SET"],
+        ];
+        let words: Vec<String> = (0..7).map(|place| self.word(place)).collect();
+        let is = |known: &[&str]| known.iter().zip(&words).all(|(known, word)| known == word);
+        if words[0] == "DROP" {
+            let exists = words.iter().position(|word| word == "EXISTS");
+            let Some(last) = (words[1] == "VIEW" && words[2] != "IF").then_some(1).or(exists) else {
+                return Ok(false);
+            };
+            (0..=last).for_each(|_| drop(self.parser.next_token()));
+            self.ident("a name")?;
+            return self.ended().map(|()| true);
+        }
+        let Some(bound) = BOUNDS.iter().find(|bound| is(bound)) else {
+            return Ok(false);
+        };
+        if bound[0] == "SET" {
+            let own = match &self.parser.peek_nth_token_ref(1).token {
+                Token::Word(_) => self.parser.peek_nth_token_ref(2).token == Token::Eq,
+                Token::SingleQuotedString(key) => !key.contains('.') || key == super::flink::STATE_TTL,
+                _ => false,
+            };
+            if own {
+                return Ok(false);
+            }
+            return self.session_setting().map(|()| true);
+        }
+        bound.iter().for_each(|_| drop(self.parser.next_token()));
+        // The statements of a set may follow its first words at once.
+        match bound[0] {
+            "END" | "COMMIT" => self.ended().map(|()| true),
+            _ => Ok(true),
+        }
+    }
+
+    /// `SET 'key' = 'value'` of Flink's and ksqlDB's clients.
+    fn session_setting(&mut self) -> Result<(), Refusal> {
+        let at = self.here();
+        self.parser.next_token();
+        let (key, value) = self.setting()?;
+        super::flink::session(&key, &value).map_err(|message| Refusal::new(at, message))?;
+        self.ended()
+    }
+
+    /// A word that is not in quotes, in capitals; nothing where there is none.
+    fn word(&self, place: usize) -> String {
+        match &self.parser.peek_nth_token_ref(place).token {
+            Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_uppercase(),
+            _ => String::new(),
+        }
+    }
+
+    fn ended(&self) -> Result<(), Refusal> {
+        match self.parser.peek_token_ref().token {
+            Token::SemiColon | Token::EOF => Ok(()),
+            _ => Err(self.unexpected("the end of the statement, or ;")),
+        }
+    }
+
+    /// Passes over these words, if they come next.
+    fn skip(&mut self, words: &[&str]) -> bool {
+        let there = words.iter().enumerate().all(|(place, word)| self.word(place) == *word);
+        if there {
+            words.iter().for_each(|_| drop(self.parser.next_token()));
+        }
+        there
+    }
+
+    fn statement(&mut self) -> Result<Statement, Refusal> {
+        let at = self.here();
+        if self.parser.parse_keyword(Keyword::EXPLAIN) {
+            self.skip(&["PLAN", "FOR"]);
+            self.explain.get_or_insert(at);
+        }
+        let at = self.here();
+        let first = self.parser.peek_token_ref().clone();
+        let Token::Word(word) = &first.token else {
+            return Err(self.unexpected(STATEMENTS));
+        };
+        match word.keyword {
+            Keyword::CREATE => {
+                self.parser.next_token();
+                self.create()
+            }
+            Keyword::INSERT => {
+                self.parser.next_token();
+                self.insert()
+            }
+            Keyword::SET => {
+                self.parser.next_token();
+                let at = self.here();
+                let (key, value) = self.setting()?;
+                Ok(Statement::Set(Setting { key, value, at }))
+            }
+            Keyword::SELECT | Keyword::WITH => Ok(Statement::Query(self.query()?, at)),
+            _ => Err(self.unexpected(STATEMENTS)),
+        }
+    }
+
+    fn create(&mut self) -> Result<Statement, Refusal> {
+        self.skip(&["OR", "REPLACE"]);
+        // These differ elsewhere in how long they live. Here a job has all that its script declares.
+        let _ = self.skip(&["TEMPORARY"]) || self.skip(&["TEMP"]);
+        if self.word(1) == "VIEW" {
+            self.skip(&["MATERIALIZED"]);
+        }
+        let word = self.word(0);
+        let expected = "SOURCE, TABLE, SINK or VIEW";
+        if !["SOURCE", "TABLE", "SINK", "VIEW"].contains(&word.as_str()) {
+            return Err(self.unexpected(expected));
+        }
+        self.parser.next_token();
+        self.skip(&["IF", "NOT", "EXISTS"]);
+        let name = self.ident("a name")?;
+        match word.as_str() {
+            "VIEW" => {
+                let columns = self.names()?;
+                let options = match self.parser.parse_keyword(Keyword::WITH) {
+                    true => self.settings()?,
+                    false => Vec::new(),
+                };
+                self.keyword(Keyword::AS)?;
+                let query = self.query()?;
+                Ok(Statement::View {
+                    name,
+                    columns,
+                    options,
+                    query,
+                })
+            }
+            "SINK" => {
+                let declaration = self.declaration(name, false)?;
+                let query = self
+                    .parser
+                    .parse_keyword(Keyword::AS)
+                    .then(|| self.query())
+                    .transpose()?;
+                Ok(Statement::Sink(declaration, query))
+            }
+            word => {
+                let declaration = self.declaration(name, word == "TABLE")?;
+                // CREATE TABLE ... AS SELECT makes what it writes to.
+                match declaration.table && self.parser.parse_keyword(Keyword::AS) {
+                    true => Ok(Statement::Sink(declaration, Some(self.query()?))),
+                    false => Ok(Statement::Source(declaration)),
+                }
+            }
+        }
+    }
+
+    fn insert(&mut self) -> Result<Statement, Refusal> {
+        self.keyword(Keyword::INTO)?;
+        let sink = self.ident("the name of a sink")?;
+        let columns = self.names()?;
+        let query = self.query()?;
+        Ok(Statement::Insert { sink, columns, query })
+    }
+
+    fn declaration(&mut self, name: Ident, table: bool) -> Result<Declaration, Refusal> {
+        let mut declaration = Declaration {
+            name,
+            table,
+            columns: Vec::new(),
+            watermark: None,
+            primary_key: Vec::new(),
+            options: Vec::new(),
+        };
+        if self.parser.consume_token(&Token::LParen) {
+            loop {
+                self.element(&mut declaration)?;
+                if self.parser.consume_token(&Token::Comma) {
+                    continue;
+                }
+                self.token(&Token::RParen, ", or )")?;
+                break;
+            }
+        }
+        self.comment()?;
+        let at = self.here();
+        if self.skip(&["PARTITIONED", "BY"]) {
+            let columns = self.names()?;
+            let value = columns.iter().map(|column| column.value.as_str()).collect::<Vec<_>>();
+            declaration.options.push(Setting {
+                key: super::flink::PARTITIONED_BY.to_owned(),
+                value: value.join(","),
+                at,
+            });
+        }
+        if !self.parser.parse_keyword(Keyword::WITH) {
+            return Err(self.unexpected("WITH (connector = '...', ...)"));
+        }
+        declaration.options.extend(self.settings()?);
+        Ok(declaration)
+    }
+
+    /// Settings in parentheses.
+    fn settings(&mut self) -> Result<Vec<Setting>, Refusal> {
+        let mut settings = Vec::new();
+        self.token(&Token::LParen, "(")?;
+        loop {
+            let at = self.here();
+            let (key, value) = self.setting()?;
+            settings.push(Setting { key, value, at });
+            if self.parser.consume_token(&Token::Comma) {
+                continue;
+            }
+            self.token(&Token::RParen, ", or )")?;
+            return Ok(settings);
+        }
+    }
+
+    /// A column, or something else that stands among the columns.
+    fn element(&mut self, declaration: &mut Declaration) -> Result<(), Refusal> {
+        let at = self.here();
+        if self.skip(&["CONSTRAINT"]) {
+            self.ident("the name of a constraint")?;
+        }
+        let words = [0, 1].map(|place| self.word(place));
+        match (words[0].as_str(), words[1].as_str()) {
+            ("WATERMARK", "FOR") => {
+                self.parser.next_token();
+                self.parser.next_token();
+                let column = self.ident("a column")?;
+                self.keyword(Keyword::AS)?;
+                let expr = self.expr()?;
+                if declaration.watermark.is_some() {
+                    return Err(Refusal::new(at, "there is a watermark already: a source has one"));
+                }
+                declaration.watermark = Some(WatermarkFor { column, expr, at });
+            }
+            ("PRIMARY", "KEY") => {
+                self.parser.next_token();
+                self.parser.next_token();
+                declaration.primary_key = self.names()?;
+                self.not_enforced();
+            }
+            _ => {
+                let column = self.column(declaration)?;
+                declaration.columns.push(column);
+            }
+        }
+        Ok(())
+    }
+
+    fn column(&mut self, declaration: &mut Declaration) -> Result<Column, Refusal> {
+        let name = self.ident("a column, WATERMARK FOR, or PRIMARY KEY")?;
+        if self.parser.parse_keyword(Keyword::AS) {
+            let kind = ColumnKind::Computed(Box::new(self.expr()?));
+            self.comment()?;
+            return Ok(Column {
+                name,
+                kind,
+                hidden: false,
+            });
+        }
+        let at = self.here();
+        let data_type = self.data_type()?;
+        if self.skip(&["METADATA"]) {
+            return self.metadata(name, data_type, declaration);
+        }
+        let mut not_null = false;
+        loop {
+            self.comment()?;
+            if self.parser.parse_keywords(&[Keyword::NOT, Keyword::NULL]) {
+                not_null = true;
+            } else if self.parser.parse_keywords(&[Keyword::PRIMARY, Keyword::KEY]) {
+                declaration.primary_key = vec![name.clone()];
+                self.not_enforced();
+            } else if !self.parser.parse_keyword(Keyword::NULL) {
+                break;
+            }
+        }
+        let kind = ColumnKind::Plain {
+            data_type,
+            not_null,
+            at,
+        };
+        Ok(Column {
+            name,
+            kind,
+            hidden: false,
+        })
+    }
+
+    fn data_type(&mut self) -> Result<DataType, Refusal> {
+        let data_type = parse_type(&mut self.parser);
+        data_type.map_err(|error| self.parse_error(error))
+    }
+
+    /// `name TYPE METADATA [FROM 'key'] [VIRTUAL]`: what a connector knows of a record beside its value.
+    fn metadata(&mut self, name: Ident, data_type: DataType, declaration: &mut Declaration) -> Result<Column, Refusal> {
+        let at = self.here();
+        let key = match self.parser.parse_keyword(Keyword::FROM) {
+            false => name.value.clone(),
+            true => match self.parser.next_token().token {
+                Token::SingleQuotedString(key) => key,
+                _ => {
+                    self.parser.prev_token();
+                    return Err(self.unexpected("a text in single quotes"));
+                }
+            },
+        };
+        self.skip(&["VIRTUAL"]);
+        let (column, of) = super::flink::metadata(&key).map_err(|message| Refusal::new(at, message))?;
+        let column = Ident::with_span(name.span, column.to_owned());
+        if declaration.columns.iter().all(|known| known.name.value != column.value) {
+            let kind = ColumnKind::Plain {
+                data_type: of,
+                not_null: false,
+                at,
+            };
+            let name = column.clone();
+            declaration.columns.push(Column {
+                name,
+                kind,
+                hidden: true,
+            });
+        }
+        let kind = ColumnKind::Computed(Box::new(Expr::Cast {
+            kind: CastKind::Cast,
+            expr: Box::new(Expr::Identifier(column)),
+            data_type,
+            format: None,
+        }));
+        Ok(Column {
+            name,
+            kind,
+            hidden: false,
+        })
+    }
+
+    /// `COMMENT 'text'`
+    fn comment(&mut self) -> Result<(), Refusal> {
+        if self.skip(&["COMMENT"]) {
+            match self.parser.next_token().token {
+                Token::SingleQuotedString(_) => {}
+                _ => {
+                    self.parser.prev_token();
+                    return Err(self.unexpected("a text in single quotes"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Other engines want these words behind a key; they change nothing.
+    fn not_enforced(&mut self) {
+        let _ = self.parser.parse_keywords(&[Keyword::NOT, Keyword::ENFORCED]);
+    }
+
+    /// `key = 'value'`. The key may have dots, and may be quoted.
+    fn setting(&mut self) -> Result<(String, String), Refusal> {
+        let mut key = String::new();
+        while self.parser.peek_token_ref().token != Token::Eq {
+            match self.parser.next_token().token {
+                Token::Word(word) => key.push_str(&word.value),
+                Token::SingleQuotedString(text) => key.push_str(&text),
+                Token::Period => key.push('.'),
+                Token::Minus => key.push('-'),
+                Token::Number(number, _) => key.push_str(&number),
+                _ => {
+                    self.parser.prev_token();
+                    return Err(self.unexpected("an option: key = 'value'"));
+                }
+            }
+        }
+        self.token(&Token::Eq, "=")?;
+        let value = match self.parser.next_token().token {
+            Token::SingleQuotedString(text) => text,
+            Token::Number(number, _) => number,
+            Token::Word(word) if matches!(word.keyword, Keyword::TRUE | Keyword::FALSE) => {
+                word.value.to_ascii_lowercase()
+            }
+            _ => {
+                self.parser.prev_token();
+                return Err(self.unexpected("a text in single quotes, a number, TRUE or FALSE"));
+            }
+        };
+        Ok((key, value))
+    }
+
+    /// Names in parentheses, if there are any.
+    fn names(&mut self) -> Result<Vec<Ident>, Refusal> {
+        let mut names = Vec::new();
+        if !self.parser.consume_token(&Token::LParen) {
+            return Ok(names);
+        }
+        loop {
+            names.push(self.ident("a column")?);
+            if self.parser.consume_token(&Token::Comma) {
+                continue;
+            }
+            self.token(&Token::RParen, ", or )")?;
+            return Ok(names);
+        }
+    }
+
+    fn ident(&mut self, expected: &str) -> Result<Ident, Refusal> {
+        let token = self.parser.peek_token_ref().clone();
+        match token.token {
+            Token::Word(word) => {
+                self.parser.next_token();
+                Ok(word.into_ident(token.span))
+            }
+            _ => Err(self.unexpected(expected)),
+        }
+    }
+
+    fn token(&mut self, token: &Token, expected: &str) -> Result<(), Refusal> {
+        match self.parser.consume_token(token) {
+            true => Ok(()),
+            false => Err(self.unexpected(expected)),
+        }
+    }
+
+    fn keyword(&mut self, keyword: Keyword) -> Result<(), Refusal> {
+        match self.parser.parse_keyword(keyword) {
+            true => Ok(()),
+            false => Err(self.unexpected(&format!("{keyword:?}"))),
+        }
+    }
+
+    fn expr(&mut self) -> Result<Expr, Refusal> {
+        let expr = self.parser.parse_expr();
+        expr.map_err(|error| self.parse_error(error))
+    }
+
+    fn query(&mut self) -> Result<Box<Query>, Refusal> {
+        let query = self.parser.parse_query();
+        query.map_err(|error| self.parse_error(error))
+    }
+
+    fn here(&self) -> Location {
+        let token = self.parser.peek_token_ref();
+        match token.token {
+            Token::EOF => self.end,
+            _ => token.span.start,
+        }
+    }
+
+    fn unexpected(&self, expected: &str) -> Refusal {
+        let found = match &self.parser.peek_token_ref().token {
+            Token::EOF => "the end".to_owned(),
+            token => format!("`{token}`"),
+        };
+        Refusal::new(self.here(), format!("expected {expected}, but here is {found}"))
+    }
+
+    /// sqlparser says the place at the end of its text.
+    fn parse_error(&self, error: ParserError) -> Refusal {
+        let text = match error {
+            ParserError::ParserError(text) | ParserError::TokenizerError(text) => text,
+            ParserError::RecursionLimitExceeded => {
+                let message = format!("this is nested too deeply: at most {RECURSION_MAX} levels are read");
+                return Refusal::new(self.here(), message);
+            }
+        };
+        let (message, at) = match text.rsplit_once(" at Line: ") {
+            Some((message, place)) => {
+                let mut numbers = place.split(", Column: ").map(|number| number.trim().parse().ok());
+                match (numbers.next().flatten(), numbers.next().flatten()) {
+                    (Some(line), Some(column)) => (message.to_owned(), Location::new(line, column)),
+                    _ => (message.to_owned(), self.end),
+                }
+            }
+            None => (text, self.end),
+        };
+        let message = match message
+            .strip_prefix("Expected: ")
+            .and_then(|rest| rest.rsplit_once(", found: "))
+        {
+            Some((expected, "EOF")) => format!("expected {expected}, but here is the end"),
+            Some((expected, found)) => format!("expected {expected}, but here is `{found}`"),
+            None => message,
+        };
+        Refusal::new(at, message)
+    }
+}
+
+const STATEMENTS: &str = "CREATE SOURCE, CREATE TABLE, CREATE SINK, CREATE VIEW, INSERT INTO ... SELECT, or EXPLAIN";
+
+/// What a name of a declaration must be like: it names files, metrics and state.
+pub(super) fn plain_name(ident: &Ident) -> Result<String, Refusal> {
+    let plain = |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
+    if ident.value.len() <= 100 && !ident.value.is_empty() && ident.value.chars().all(plain) {
+        return Ok(ident.value.clone());
+    }
+    let message = format!("{ident} cannot be a name: up to 100 of a-z, A-Z, 0-9, _ and - can");
+    Err(Refusal::new(ident.span, message))
+}
+
+/// Finds what an identifier names: exactly, or else without regard to case, unless it is quoted.
+pub(super) fn find<'a, T>(
+    ident: &Ident,
+    what: &str,
+    among: impl IntoIterator<Item = (&'a str, T)> + Clone,
+) -> Result<T, Refusal> {
+    let exact = among.clone().into_iter().find(|(name, _)| *name == ident.value);
+    if let Some((_, found)) = exact {
+        return Ok(found);
+    }
+    let lower = ident.value.to_lowercase();
+    let like = among.clone().into_iter().find(|(name, _)| name.to_lowercase() == lower);
+    match like {
+        Some((_, found)) if ident.quote_style.is_none() => Ok(found),
+        _ => {
+            let names = listed(among.into_iter().map(|(name, _)| name));
+            let message = match (names.is_empty(), what) {
+                (true, "sink") => {
+                    format!("there is no sink {ident}: CREATE SINK {ident} WITH (connector = 'print') makes one")
+                }
+                (true, _) => format!("there is no {what} {ident}, nor any other"),
+                (false, _) => format!("there is no {what} {ident}; there is: {names}"),
+            };
+            Err(Refusal::new(ident.span, message))
+        }
+    }
+}

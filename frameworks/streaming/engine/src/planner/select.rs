@@ -1,0 +1,527 @@
+//! Queries: SELECT and what goes around it.
+
+mod items;
+
+use sqlparser::ast::{
+    Cte, Distinct, Expr as Ast, Fetch, Ident, LimitClause, ObjectName, Offset, OrderBy, OrderByExpr, OrderByKind,
+    Query, Select, SelectFlavor, SetExpr, Spanned, TableAlias, TableAliasColumnDef, Value as SqlValue, With,
+};
+
+use self::items::Asked;
+use super::builder::{Planner, conjuncts, countable};
+use super::domain::check_aggregates;
+use super::error::Refusal;
+use super::expr::{Binder, add_order};
+use super::grouping::{self, GroupingSet};
+use super::over::WantedOver;
+use super::relation::{Column, NUMBER, OVERS, Relation, SINGLES, WINDOW_END, WINDOW_START, Windows, number, uses};
+use crate::expr::{Comparison, Expr, Value, accepted};
+
+/// The name of the hidden column that holds the condition of QUALIFY.
+const QUALIFY: &str = "QUALIFY ";
+
+/// What WITH has named, from the outside in.
+pub(super) type Near = [(String, Relation)];
+
+impl Planner {
+    /// Plans a query. The names of its steps begin with `scope`.
+    pub(super) fn query(&mut self, query: &Query, near: &Near, scope: &str) -> Result<Relation, Refusal> {
+        // No `..` in this file: a field that the parser gains must be obeyed or refused.
+        let Query {
+            with,
+            body,
+            order_by: _,
+            limit_clause: _,
+            fetch: _,
+            locks,
+            for_clause,
+            settings,
+            format_clause,
+            pipe_operators,
+        } = query;
+        let is_foreign = !locks.is_empty()
+            || for_clause.is_some()
+            || settings.is_some()
+            || format_clause.is_some()
+            || !pipe_operators.is_empty();
+        if is_foreign {
+            return Err(Refusal::new(
+                query.span(),
+                "a query is made of WITH, SELECT, UNION ALL, ORDER BY and LIMIT",
+            ));
+        }
+        let known = self.with(with.as_ref(), near, scope)?;
+        let order = order_of(query)?;
+        let relation = match &**body {
+            SetExpr::Select(select) => self.select(select, order, &known, scope)?,
+            body => self.set(body, &known, scope)?,
+        };
+        self.first_rows(relation, query, order, 0, scope)
+    }
+
+    /// Plans the queries of WITH. Returns them behind those that were named before.
+    pub(super) fn with(
+        &mut self,
+        with: Option<&With>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Vec<(String, Relation)>, Refusal> {
+        let mut known = near.to_vec();
+        let Some(with) = with else { return Ok(known) };
+        let With {
+            with_token: _,
+            recursive,
+            cte_tables,
+        } = with;
+        if *recursive {
+            let message = "WITH RECURSIVE is not supported: a query names those before it";
+            return Err(Refusal::new(with.span(), message));
+        }
+        for table in cte_tables {
+            // MATERIALIZED is a hint that changes no row.
+            let Cte {
+                alias,
+                query,
+                from,
+                materialized: _,
+                closing_paren_token: _,
+            } = table;
+            let TableAlias {
+                explicit: _,
+                name,
+                columns,
+                at,
+            } = alias;
+            let (mut names, mut is_foreign) = (Vec::<Ident>::new(), from.is_some() || at.is_some());
+            for TableAliasColumnDef { name, data_type } in columns {
+                names.push(name.clone());
+                is_foreign |= data_type.is_some();
+            }
+            if is_foreign && !accepted::is_accepted() {
+                let message =
+                    "WITH takes a name, column names without types, and a query: WITH t (a, b) AS (SELECT ...)";
+                return Err(Refusal::new(name.span, message));
+            }
+            let inner = format!("{scope}.{}", name.value);
+            let mut relation = self.query(query, &known, &inner)?;
+            self.rename(&mut relation, &names)?;
+            let relation = self.small(relation, &inner)?;
+            known.push((name.value.clone(), relation.named(&name.value)));
+        }
+        Ok(known)
+    }
+
+    /// `ORDER BY ... LIMIT n OFFSET m`, for each value of the last `keys` columns.
+    pub(super) fn first_rows(
+        &mut self,
+        relation: Relation,
+        query: &Query,
+        order: &[OrderByExpr],
+        keys: usize,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let is_cut = is_cut(query);
+        let is_first_of_each =
+            matches!(&*query.body, SetExpr::Select(select) if matches!(select.distinct, Some(Distinct::On(_))));
+        if !is_cut && (order.is_empty() || is_first_of_each) {
+            return Ok(without_added(relation));
+        }
+        // All rows are wanted, in their order, where nothing says how many.
+        let rows = if is_cut { limit(query) } else { Some(usize::MAX) };
+        let (Some(rows), Some(before), false) = (rows, offset(query), order.is_empty()) else {
+            return Err(Refusal::new(query.span(), LIMIT));
+        };
+        let relation = self.settled(relation, scope)?;
+        let mut by = Vec::with_capacity(order.len());
+        for ast in order {
+            add_order(chosen(&relation, &ast.expr)?, ast, &mut by)?;
+        }
+        let mut relation = without_added(relation);
+        let partition = relation.shown().skip(relation.shown().count() - keys);
+        let partition = partition.map(|key| key.expr.clone()).collect();
+        if before == 0 {
+            self.rank(&mut relation, partition, by, rows, scope)?;
+            return Ok(relation);
+        }
+        relation.columns.push(Column::new("number", number()));
+        self.rank(&mut relation, partition, by, rows.saturating_add(before), scope)?;
+        let number = relation.columns.pop().map(|column| column.expr);
+        let before = Expr::literal(Value::BigInt(i64::try_from(before).unwrap_or(i64::MAX)));
+        let behind = number.map(|number| Expr::compare(Comparison::Greater, number, before));
+        let behind = behind.and_then(Result::ok).into_iter().collect();
+        relation.node = self.filter(relation.node, behind, scope)?;
+        Ok(relation)
+    }
+
+    /// Plans a SELECT. Hidden columns are added for what rows are ordered by, if that is not selected.
+    pub(super) fn select(
+        &mut self,
+        select: &Select,
+        order: &[OrderByExpr],
+        near: &Near,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        supported(select)?;
+        let sets = grouping::sets_of(select)?;
+        if let [only] = &sets[..]
+            && !only.is_explicit
+        {
+            let selected = self.selected(select, order, only, near, scope)?;
+            return self.finish(selected, select, order, scope);
+        }
+        let mut parts = Vec::with_capacity(sets.len());
+        if accepted::is_version_1() {
+            // Version 1 has the steps of OVER and DISTINCT once for each grouping set.
+            if let Some(qualify) = &select.qualify {
+                let message = "QUALIFY over grouping sets needs planner version 2: run the job again without state";
+                return Err(Refusal::new(qualify.span(), message));
+            }
+            for set in &sets {
+                let selected = self.selected(select, &[], set, near, scope)?;
+                let relation = self.finish(selected, select, &[], scope)?;
+                parts.push(self.settled(relation, scope)?);
+            }
+            return self.union(parts, select.span(), scope);
+        }
+        let mut outer = None;
+        for set in &sets {
+            let selected = self.selected(select, order, set, near, scope)?;
+            parts.push(self.settled(selected.relation, scope)?);
+            outer = selected.outer;
+        }
+        let relation = self.union(parts, select.span(), scope)?;
+        let (relation, overs) = outer.map_or((relation.clone(), Vec::new()), |outer| outer.over(relation));
+        let outer = None;
+        self.finish(Selected { relation, overs, outer }, select, order, scope)
+    }
+
+    /// Plans FROM, WHERE, GROUP BY and HAVING for one grouping set.
+    fn selected(
+        &mut self,
+        select: &Select,
+        order: &[OrderByExpr],
+        set: &GroupingSet,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Selected, Refusal> {
+        self.count_select(select.span())?;
+        let mut relation = self.from(select, near, scope)?;
+        let keys = self.group_by(select, set, &mut relation, scope)?;
+        // Subqueries are planned first, since the types of the expressions depend on theirs.
+        let find = |relation: &Relation| {
+            let mut queries = Vec::new();
+            let _ = Asked::of(select, order, relation, Some(&mut queries));
+            queries
+        };
+        let singles = self.singles(&mut relation, find, near, scope)?;
+        let mut asked = Asked::of(select, order, &relation, None)?;
+        countable(asked.items.len(), select.span())?;
+        let outer = (set.is_explicit && !accepted::is_version_1()).then(|| asked.split_off_outer());
+        let Asked {
+            items,
+            mut having,
+            mut wanted,
+            mut ranking,
+            mut overs,
+        } = asked;
+        check_aggregates(&relation, &wanted, near, select.span())?;
+        self.join_aggregated_singles(&mut relation, &singles, &mut wanted, scope)?;
+        let spans: Vec<_> = items.iter().map(|item| item.span).collect();
+        let mut columns: Vec<Column> = items.into_iter().map(items::Item::column).collect();
+        if keys.is_grouped || !wanted.is_empty() || having.is_some() {
+            let span = spans.first().copied().unwrap_or(select.span());
+            if keys.by.is_none() && matches!(relation.windows, Windows::Pending(_)) {
+                let message = "the rows of a window are put together by GROUP BY window_start, window_end";
+                return Err(Refusal::new(select.span(), message));
+            }
+            let grouped = self
+                .grouped(&relation, keys, &columns, wanted, scope)
+                .map_err(|refusal| refusal.or_at(span))?;
+            // From here on, expressions read the groups and no longer their rows.
+            let mut others: Vec<&mut Expr> = having.iter_mut().collect();
+            if let Some(ranking) = &mut ranking {
+                others.extend(&mut ranking.partition);
+                others.extend(ranking.order.iter_mut().map(|(by, _)| by));
+            }
+            others.extend(overs.iter_mut().flat_map(WantedOver::exprs));
+            let own = columns.iter_mut().map(|column| &mut column.expr).zip(spans);
+            for (expr, span) in own.chain(others.into_iter().map(|expr| (expr, span))) {
+                *expr = grouped.rewritten(expr).map_err(|message| Refusal::new(span, message))?;
+            }
+            (relation.node, relation.windows) = (grouped.node, grouped.windows);
+        }
+        relation.columns = columns;
+        relation.ranking = ranking;
+        relation.table.clear();
+        self.add_empty_groups(&mut relation, select, near, scope)?;
+        let others = having.iter_mut().chain(overs.iter_mut().flat_map(WantedOver::exprs));
+        self.join_singles(&mut relation, &singles, others.collect(), scope)?;
+        let mut parts = Vec::new();
+        having.into_iter().for_each(|having| conjuncts(having, &mut parts));
+        relation.node = self.filter(relation.node, parts, scope)?;
+        Ok(Selected { relation, overs, outer })
+    }
+
+    /// Plans what follows HAVING: OVER, QUALIFY and DISTINCT.
+    fn finish(
+        &mut self,
+        selected: Selected,
+        select: &Select,
+        order: &[OrderByExpr],
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let (mut relation, span) = (selected.relation, select.span());
+        if !selected.overs.is_empty() {
+            self.overs_of(&mut relation, selected.overs, scope)
+                .map_err(|refusal| refusal.or_at(span))?;
+        }
+        let stray = |column: &Column| uses(&column.expr, |column| column == WINDOW_START || column == WINDOW_END);
+        if !matches!(relation.windows, Windows::Pending(_)) && relation.columns.iter().any(stray) {
+            let message =
+                "the bounds of a window are there where there is one: FROM TUMBLE(...), or GROUP BY TUMBLE(...)";
+            return Err(Refusal::new(span, message));
+        }
+        if let Some(qualify) = &select.qualify {
+            let mut conditions = Vec::new();
+            let is_qualify = |column: &mut Column| column.hidden && column.name == QUALIFY;
+            for column in relation.columns.extract_if(.., is_qualify) {
+                conjuncts(column.expr, &mut conditions);
+            }
+            relation = self
+                .restricted(relation, conditions, qualify.span(), scope)
+                .map_err(|refusal| refusal.or_at(span))?;
+        }
+        match &select.distinct {
+            None | Some(Distinct::All) => {}
+            Some(Distinct::Distinct) if is_unique_by_number(&relation) => {}
+            Some(Distinct::Distinct) => {
+                self.numbered(&mut relation, scope).map_err(|refusal| {
+                    let message = "DISTINCT needs the ROW_NUMBER of every row, and the input has no end: bound the number in \
+                                   this SELECT, like QUALIFY n <= 10";
+                    Refusal::new(refusal.at, message)
+                })?;
+                self.distinct(&mut relation, scope)
+                    .map_err(|refusal| refusal.or_at(span))?;
+            }
+            Some(Distinct::On(exprs)) => {
+                relation = self.settled(relation, scope)?;
+                let by = exprs.iter().map(|ast| chosen(&relation, ast));
+                let (by, mut first) = (by.collect::<Result<Vec<Expr>, Refusal>>()?, Vec::new());
+                for ast in order.iter().filter(|ast| !exprs.contains(&ast.expr)) {
+                    add_order(chosen(&relation, &ast.expr)?, ast, &mut first)?;
+                }
+                self.rank(&mut relation, by, first, 1, scope)?;
+            }
+        }
+        self.small(relation, scope)
+    }
+}
+
+/// The rows of a SELECT after HAVING.
+struct Selected {
+    relation: Relation,
+    /// The functions with OVER that its columns still need.
+    overs: Vec<WantedOver>,
+    /// For one of several grouping sets: what is computed of their union.
+    outer: Option<items::Outer>,
+}
+
+/// Whether an expression reads a function with OVER.
+fn has_over(expr: &Expr) -> bool {
+    uses(expr, |column| column == NUMBER || (OVERS..SINGLES).contains(&column))
+}
+
+/// Whether the columns include a ROW_NUMBER and its whole partition, so that no two rows are equal.
+fn is_unique_by_number(relation: &Relation) -> bool {
+    let is_shown = |expr: &Expr| relation.shown().any(|column| column.expr == *expr);
+    let ranking = relation.ranking.as_ref();
+    ranking.is_some_and(|ranking| is_shown(&number()) && ranking.partition.iter().all(is_shown))
+}
+
+/// Refuses the clauses of other SQL dialects.
+fn supported(select: &Select) -> Result<(), Refusal> {
+    // Hints change no row. The flags only record the order in which clauses were written.
+    let Select {
+        select_token: _,
+        optimizer_hints: _,
+        top_before_distinct: _,
+        window_before_qualify: _,
+        distinct: _,
+        projection: _,
+        from: _,
+        selection: _,
+        group_by: _,
+        having: _,
+        named_window: _,
+        qualify: _,
+        select_modifiers,
+        top,
+        exclude,
+        into,
+        lateral_views,
+        prewhere,
+        connect_by,
+        cluster_by,
+        distribute_by,
+        sort_by,
+        value_table_mode,
+        flavor,
+    } = select;
+    let foreign = [
+        (top.is_some(), "TOP; there is ORDER BY ... LIMIT"),
+        (into.is_some(), "SELECT INTO; there is INSERT INTO"),
+        (!lateral_views.is_empty(), "LATERAL VIEW"),
+        (prewhere.is_some(), "PREWHERE; there is WHERE"),
+        (!connect_by.is_empty(), "CONNECT BY"),
+        (!cluster_by.is_empty() || !distribute_by.is_empty(), "CLUSTER BY"),
+        (!sort_by.is_empty(), "SORT BY; there is ORDER BY ... LIMIT"),
+        (select_modifiers.is_some(), "modifier of SELECT but DISTINCT"),
+        (exclude.is_some(), "EXCLUDE; list the columns"),
+        (value_table_mode.is_some(), "SELECT AS STRUCT; there is ROW(...)"),
+        (*flavor != SelectFlavor::Standard, "FROM before SELECT"),
+    ];
+    match foreign.iter().find(|(there, _)| *there) {
+        Some((_, what)) => Err(Refusal::new(select.span(), format!("there is no {what}"))),
+        None => Ok(()),
+    }
+}
+
+/// What is said of a LIMIT that says not enough.
+const LIMIT: &str = "LIMIT takes a whole number from 1, and ORDER BY says which rows are the first";
+
+/// Whether a query says how many rows are wanted.
+pub(super) fn is_cut(query: &Query) -> bool {
+    query.limit_clause.is_some() || query.fetch.is_some()
+}
+
+/// What rows are ordered by.
+pub(super) fn order_of(query: &Query) -> Result<&[OrderByExpr], Refusal> {
+    let Some(order) = &query.order_by else { return Ok(&[]) };
+    let OrderBy { kind, interpolate } = order;
+    match (kind, interpolate) {
+        (OrderByKind::Expressions(exprs), None) if !exprs.is_empty() => Ok(exprs),
+        _ => Err(Refusal::new(order.span(), "ORDER BY names what rows are ordered by")),
+    }
+}
+
+/// The values of LIMIT and OFFSET; None for a form that is not supported.
+fn limit_and_offset(query: &Query) -> Option<(Option<&Ast>, Option<&Ast>)> {
+    match &query.limit_clause {
+        None => Some((None, None)),
+        Some(LimitClause::LimitOffset {
+            limit,
+            offset,
+            limit_by,
+        }) => {
+            let offset = offset.as_ref().map(|Offset { value, rows: _ }| value);
+            limit_by.is_empty().then_some((limit.as_ref(), offset))
+        }
+        Some(LimitClause::OffsetCommaLimit { offset, limit }) => Some((Some(limit), Some(offset))),
+    }
+}
+
+/// The number of rows that LIMIT or FETCH FIRST asks for.
+pub(super) fn limit(query: &Query) -> Option<usize> {
+    let rows = match (limit_and_offset(query)?.0, &query.fetch) {
+        (Some(limit), None) => whole_number(limit)?,
+        (
+            None,
+            Some(Fetch {
+                with_ties: false,
+                percent: false,
+                quantity,
+            }),
+        ) => quantity.as_ref().map_or(Some(1), whole_number)?,
+        (None, None) if is_cut(query) => usize::MAX,
+        _ => return None,
+    };
+    (rows > 0).then_some(rows)
+}
+
+/// The number of rows that OFFSET passes over.
+pub(super) fn offset(query: &Query) -> Option<usize> {
+    limit_and_offset(query)?.1.map_or(Some(0), whole_number)
+}
+
+pub(super) fn whole_number(ast: &Ast) -> Option<usize> {
+    match ast {
+        Ast::Value(value) => match &value.value {
+            SqlValue::Number(number, _) => number.parse().ok(),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// What the column is called that is added for something that rows are ordered by.
+fn added(ast: &Ast) -> String {
+    format!("ORDER BY {ast}")
+}
+
+/// What is ordered by: a column by its number, or what it says of the result, or of the rows that this is made of.
+fn chosen(relation: &Relation, ast: &Ast) -> Result<Expr, Refusal> {
+    // Stored jobs of version 1 order by the number as a constant.
+    if let Some(place) = whole_number(ast).filter(|_| !accepted::is_accepted()) {
+        let column = place.checked_sub(1).and_then(|place| relation.shown().nth(place));
+        let message = || format!("there is no column {place}: there are {}", relation.shown().count());
+        return column
+            .map(|column| column.expr.clone())
+            .ok_or_else(|| Refusal::new(ast.span(), message()));
+    }
+    let name = added(ast);
+    match relation
+        .columns
+        .iter()
+        .find(|column| column.hidden && column.name == name)
+    {
+        Some(column) => Ok(column.expr.clone()),
+        None => Binder::new(&relation.columns).bind(ast),
+    }
+}
+
+/// The same without the columns that were added for the order.
+fn without_added(mut relation: Relation) -> Relation {
+    relation.columns.retain(|column| !is_added(column));
+    relation
+}
+
+/// Whether a column was added for the order.
+pub(super) fn is_added(column: &Column) -> bool {
+    column.hidden && column.name.starts_with("ORDER BY ")
+}
+
+/// A name without quotes.
+pub(super) fn plain_text(name: &ObjectName) -> String {
+    let part = |part: &sqlparser::ast::ObjectNamePart| match part.as_ident() {
+        Some(ident) => ident.value.clone(),
+        None => part.to_string(),
+    };
+    name.0.iter().map(part).collect::<Vec<_>>().join(".")
+}
+
+/// The number of rows that a comparison with a row's number lets through; None if it is another one.
+pub(super) fn rows_wanted(condition: &Expr) -> Option<i64> {
+    use crate::expr::{Comparison, Function};
+    let (Function::Compare(comparison), [left, right]) = condition.as_call()? else {
+        return None;
+    };
+    let number = |expr: &Expr| expr.as_column() == Some(super::relation::NUMBER);
+    // The literal may have been made as wide as the number.
+    let literal = |expr: &Expr| match expr.as_literal()? {
+        Value::Int(value) => Some(i64::from(*value)),
+        Value::BigInt(value) => Some(*value),
+        _ => None,
+    };
+    let (comparison, bound) = match (number(left), number(right)) {
+        (true, false) => (*comparison, literal(right)?),
+        (false, true) => (comparison.turned(), literal(left)?),
+        _ => return None,
+    };
+    match comparison {
+        Comparison::LessEqual => Some(bound),
+        Comparison::Less => bound.checked_sub(1),
+        Comparison::Equal if bound == 1 => Some(1),
+        Comparison::GreaterEqual if bound <= 1 => Some(i64::MAX),
+        _ => None,
+    }
+}

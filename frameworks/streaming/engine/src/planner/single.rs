@@ -1,0 +1,440 @@
+//! Subqueries in expressions.
+//!
+//! A subquery is planned before the expression around it is bound, and stands in that expression as a placeholder. The placeholder
+//! carries the outer values that the subquery needs, so grouping and windows rewrite them like any other argument. A left join then
+//! replaces it with its value.
+
+use sqlparser::ast::{Expr as Ast, Query, Spanned};
+use sqlparser::tokenizer::Span;
+
+use super::aggregate::Wanted;
+use super::builder::Planner;
+use super::correlated::{Decorrelated, Keyed, Usage};
+use super::domain::{packed, unpacked};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::from::along;
+use super::join::Joined;
+use super::relation::{AGGREGATES, Column, Relation, SINGLES, Windows};
+use super::select::Near;
+use super::within::{not, numbered, predicate};
+use crate::batch::DataType;
+use crate::expr::{Comparison, Expr, Function, Nested, Value};
+use crate::plan::{JoinKind, Kind, Window};
+
+/// The start of the names of the hidden columns that declare placeholders.
+const DECLARATION: &str = "subquery: ";
+
+/// A subquery that a binder found, and that is not planned yet.
+#[derive(Debug)]
+pub(super) struct Subquery {
+    usage: Usage,
+    query: Query,
+}
+
+/// A subquery that is planned, and not joined yet.
+#[derive(Debug)]
+pub(super) struct Single {
+    usage: Usage,
+    plan: Decorrelated,
+    span: Span,
+}
+
+fn declaration(usage: Usage, query: &Query) -> String {
+    format!("{DECLARATION}{usage:?} {query}")
+}
+
+fn is_declaration(column: &Column) -> bool {
+    column.hidden && column.name.starts_with(DECLARATION)
+}
+
+/// `ROW(subquery, arguments...).subquery`
+fn placeholder(subquery: Expr, arguments: impl IntoIterator<Item = Expr>) -> Expr {
+    let data_type = subquery.data_type().clone();
+    let arguments = arguments.into_iter().map(|argument| (String::new(), argument));
+    let row = Expr::row(
+        [("subquery".to_owned(), subquery)]
+            .into_iter()
+            .chain(arguments)
+            .collect(),
+    );
+    let field = row.field("subquery", true).filter(|_| data_type != DataType::Null);
+    field.unwrap_or_else(|| Expr::null(data_type))
+}
+
+/// The column that numbers a placeholder, and its arguments: the outer values, then the left side of IN or ANY.
+fn as_placeholder(expr: &Expr) -> Option<(&Expr, &[Expr])> {
+    let (Function::Nested(Nested::Field(0)), [row]) = expr.as_call()? else {
+        return None;
+    };
+    match row.as_call()? {
+        (Function::Nested(Nested::Row), [first, arguments @ ..]) if first.as_column() >= Some(SINGLES) => {
+            Some((first, arguments))
+        }
+        _ => None,
+    }
+}
+
+/// Collects the placeholders that have none among their arguments. Returns whether the expression has any placeholder.
+fn innermost(expr: &Expr, found: &mut Vec<Expr>) -> bool {
+    let mut inside = false;
+    for argument in expr.as_call().into_iter().flat_map(|(_, arguments)| arguments) {
+        inside |= innermost(argument, found);
+    }
+    let is_one = as_placeholder(expr).is_some();
+    if is_one && !inside {
+        found.push(expr.clone());
+    }
+    inside || is_one
+}
+
+impl Binder<'_> {
+    /// A scalar subquery.
+    pub(super) fn single(&mut self, query: &Query) -> Result<Expr, Refusal> {
+        self.subquery(Usage::Scalar, query, Vec::new())
+    }
+
+    /// EXISTS, or IN, ANY or ALL with a subquery.
+    pub(super) fn subquery_predicate(&mut self, ast: &Ast) -> Result<Expr, Refusal> {
+        let Some(predicate) = predicate(ast) else {
+            let message = "ANY and ALL compare with a subquery by = <> < <= > >=, and ANY also with an ARRAY by =";
+            return Err(Refusal::new(ast.span(), message));
+        };
+        let operands = predicate.operands.iter().map(|operand| self.bind(operand));
+        let operands = operands.collect::<Result<_, _>>()?;
+        let truth = self.subquery(predicate.usage, predicate.query, operands)?;
+        if predicate.negated { not(truth) } else { Ok(truth) }
+    }
+
+    fn subquery(&mut self, usage: Usage, query: &Query, operands: Vec<Expr>) -> Result<Expr, Refusal> {
+        let name = declaration(usage, query);
+        if let Some(known) = self.columns.iter().find(|column| column.hidden && column.name == name) {
+            return Ok(match as_placeholder(&known.expr) {
+                Some((subquery, outer)) => placeholder(subquery.clone(), outer.iter().cloned().chain(operands)),
+                None => known.expr.clone(),
+            });
+        }
+        let Some(queries) = &mut self.queries else {
+            let message = "a subquery can stand in SELECT, WHERE, HAVING, ORDER BY and the ON of an inner join: select it in a \
+                           query in FROM, and use that column here";
+            return Err(Refusal::new(query.span(), message));
+        };
+        let query = query.clone();
+        queries.push(Subquery { usage, query });
+        Ok(Expr::null(match usage {
+            Usage::Scalar => DataType::Null,
+            _ => DataType::Boolean,
+        }))
+    }
+}
+
+/// The subqueries in some expressions over columns that are not planned yet.
+pub(super) fn queries_in<T>(
+    columns: &[Column],
+    bind: impl FnOnce(&mut Binder<'_>) -> Result<T, Refusal>,
+) -> Vec<Subquery> {
+    let mut queries = Vec::new();
+    let mut binder = Binder::new(columns);
+    binder.queries = Some(&mut queries);
+    // Errors are reported once the types of all subqueries are known.
+    let _ = bind(&mut binder);
+    queries
+}
+
+impl Planner {
+    /// Filters by a condition that has subqueries.
+    pub(super) fn filter_by_queries(
+        &mut self,
+        relation: Relation,
+        condition: &Ast,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let mut relation = self
+            .settled(relation, scope)
+            .map_err(|refusal| refusal.or_at(condition.span()))?;
+        let find = |relation: &Relation| queries_in(&relation.columns, |binder| binder.condition(condition));
+        let singles = self.singles(&mut relation, find, near, scope)?;
+        let mut condition = Binder::new(&relation.columns).condition(condition)?;
+        self.join_singles(&mut relation, &singles, vec![&mut condition], scope)?;
+        relation.node = self.filter(relation.node, vec![condition], scope)?;
+        Ok(relation)
+    }
+
+    /// Plans the subqueries that `find` returns, and declares their placeholders as hidden columns of the relation.
+    pub(super) fn singles(
+        &mut self,
+        relation: &mut Relation,
+        find: impl Fn(&Relation) -> Vec<Subquery>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Vec<Single>, Refusal> {
+        let (mut singles, outer) = (Vec::new(), relation.clone());
+        // Binding may stop at a subquery whose type is unknown, before it reaches the next one.
+        loop {
+            let before = singles.len();
+            for Subquery { usage, query } in find(relation) {
+                let name = declaration(usage, &query);
+                if relation.columns.iter().any(|column| column.name == name) {
+                    continue;
+                }
+                let span = query.span();
+                let plan = self.decorrelate(&query, usage, &outer, near, &format!("{scope}.value"))?;
+                let data_type = match (usage, &plan.types[..]) {
+                    (Usage::Scalar, [data_type]) => data_type.clone(),
+                    (Usage::Scalar, types) => {
+                        let message = format!("a scalar subquery has one column; this one has {}", types.len());
+                        return Err(Refusal::new(span, message));
+                    }
+                    _ => DataType::Boolean,
+                };
+                let subquery = Expr::column_of(SINGLES + singles.len(), "subquery", data_type, true);
+                relation.columns.push(Column {
+                    hidden: true,
+                    ..Column::new(name, placeholder(subquery, plan.outer.clone()))
+                });
+                singles.push(Single { usage, plan, span });
+            }
+            if singles.len() == before {
+                return Ok(singles);
+            }
+        }
+    }
+
+    /// Whether a node emits one row at most.
+    pub(super) fn has_one_row(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        match &node.kind {
+            Kind::Aggregate {
+                window: Window::All, ..
+            } => true,
+            Kind::TopN {
+                partition,
+                n: 1,
+                window: None,
+                ..
+            } => partition.is_empty(),
+            Kind::Project(_) | Kind::Filter(_) => self.has_one_row(node.inputs[0]),
+            _ => false,
+        }
+    }
+
+    /// Joins the subqueries in the arguments of aggregates, before the rows are grouped.
+    pub(super) fn join_aggregated_singles(
+        &mut self,
+        relation: &mut Relation,
+        singles: &[Single],
+        wanted: &mut [Wanted],
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        let inside = wanted
+            .iter_mut()
+            .flat_map(|wanted| wanted.argument.iter_mut().chain(&mut wanted.filter));
+        let inside: Vec<&mut Expr> = inside.collect();
+        if !inside.iter().any(|expr| innermost(expr, &mut Vec::new())) {
+            return Ok(());
+        }
+        if let (Windows::Pending(_), [first, ..]) = (&relation.windows, singles) {
+            let message =
+                "an aggregate of a window cannot contain a subquery: select it in the query that the window reads";
+            return Err(Refusal::new(first.span, message));
+        }
+        self.join_singles(relation, singles, inside, scope)
+    }
+
+    /// Joins a relation with the subqueries that its columns and `others` use, and replaces their placeholders there.
+    pub(super) fn join_singles(
+        &mut self,
+        relation: &mut Relation,
+        singles: &[Single],
+        mut others: Vec<&mut Expr>,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        if singles.is_empty() {
+            return Ok(());
+        }
+        relation.columns.retain(|column| !is_declaration(column));
+        if let Windows::Pending(_) = relation.windows {
+            let mut moved = others.iter().map(|expr| (**expr).clone()).collect();
+            along(relation, &mut moved, |relation| self.put_in_windows(relation, scope))?;
+            others.iter_mut().zip(moved).for_each(|(expr, moved)| **expr = moved);
+        }
+        relation.table.clear();
+        let scope = format!("{scope}.value");
+        loop {
+            let mut found = Vec::new();
+            relation.replace(|expr| {
+                innermost(expr, &mut found);
+                Some(expr.clone())
+            });
+            for other in &others {
+                innermost(other, &mut found);
+            }
+            let each = found.iter().filter_map(|expr| {
+                let (subquery, arguments) = as_placeholder(expr)?;
+                Some((subquery.as_column()? - SINGLES, arguments, expr))
+            });
+            let Some((number, arguments, next)) = each.min_by_key(|(number, ..)| *number) else {
+                return Ok(());
+            };
+            let Single { usage, plan, span } = &singles[number];
+            let value = match usage {
+                Usage::Scalar => self.join_scalar(relation, plan, arguments, *span, &scope),
+                _ => self.mark_join(relation, *usage, plan, arguments, &scope),
+            };
+            let value = value.map_err(|refusal| refusal.or_at(*span))?;
+            let mut known = |expr: &Expr| (expr == next).then(|| value.clone());
+            relation.replace(&mut known);
+            for other in &mut others {
+                **other = other.replaced(&mut known);
+            }
+        }
+    }
+
+    /// Joins a scalar subquery, and returns its value.
+    fn join_scalar(
+        &mut self,
+        relation: &mut Relation,
+        plan: &Decorrelated,
+        outer: &[Expr],
+        span: Span,
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        if let Some(lookup) = plan.as_lookup() {
+            return self.lookup_value(relation, lookup, outer, scope);
+        }
+        let rows = self.keyed_rows(plan, relation, outer, scope)?;
+        let value = rows.relation.columns[0].expr.clone();
+        if !rows.is_unique {
+            return self.join_only_row(relation, &rows, outer, span, scope);
+        }
+        let joined = self.join_keyed(relation, &rows, outer, scope)?;
+        let Some(empty) = rows.empty else {
+            return Ok(joined[0].clone());
+        };
+        if !value.nullable() {
+            return Ok(Expr::call("COALESCE", vec![joined[0].clone(), empty])?);
+        }
+        // The value replaces its column, so later steps need not keep the key as well.
+        let value = Expr::case(vec![(joined[1].clone().is_null(), empty)], Some(joined[0].clone()))?;
+        let place = joined[0].as_column().unwrap_or_default();
+        let schema = self.schema(relation.node);
+        let columns = schema.fields().iter().enumerate();
+        let columns = columns.map(|(column, field)| (field.name().clone(), Expr::column(&schema, column)));
+        let mut columns: Vec<(String, Expr)> = columns.collect();
+        columns[place].1 = value;
+        relation.node = self.project(relation.node, columns, &format!("{scope}.empty"))?;
+        Ok(Expr::column(&self.schema(relation.node), place))
+    }
+
+    /// Joins a scalar subquery that may have several rows for a key. The job fails if an outer row finds more than one.
+    fn join_only_row(
+        &mut self,
+        relation: &mut Relation,
+        rows: &Keyed,
+        outer: &[Expr],
+        span: Span,
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let value = &rows.relation.columns[0].expr;
+        let aggregates = vec![
+            ("value", "MIN", Some(packed(value)), None),
+            ("rows", "COUNT", None, None),
+        ];
+        let summary = self.summarize(rows, aggregates, scope)?;
+        let joined = self.join_keyed(relation, &summary, outer, scope)?;
+        let several = Expr::compare(Comparison::Greater, joined[1].clone(), Expr::literal(Value::Int(1)))?;
+        let message = format!(
+            "the scalar subquery in line {} returned more than one row: use an aggregate, or ORDER BY ... LIMIT 1",
+            span.start.line
+        );
+        let check = not(several.is(true)?)?.asserted(message);
+        relation.node = self.filter(relation.node, vec![check], scope)?;
+        Ok(unpacked(joined[0].clone(), value.data_type()))
+    }
+
+    /// Aggregates the rows of each key. An aggregate is the name of its column, its function, its argument and its filter.
+    pub(super) fn summarize(
+        &mut self,
+        rows: &Keyed,
+        aggregates: Vec<(&str, &str, Option<Expr>, Option<Expr>)>,
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        let refuse = |message| Refusal::new(Span::empty(), message);
+        let (mut wanted, mut columns) = (Vec::new(), Vec::new());
+        for (name, function, argument, filter) in aggregates {
+            let aggregate = Wanted::new(function, argument.into_iter().collect(), false, filter).map_err(refuse)?;
+            let expr = Expr::column_of(AGGREGATES + wanted.len(), name, aggregate.data_type.clone(), true);
+            columns.push(Column::new(name, expr));
+            wanted.push((name.to_owned(), aggregate));
+        }
+        columns.extend(rows.key_columns().iter().cloned());
+        let by = (rows.keys > 0).then(|| rows.key_columns().iter().map(|key| key.expr.clone()).collect());
+        let grouped = self.group(&rows.relation, by, &wanted, scope)?;
+        for column in &mut columns {
+            column.expr = grouped.rewritten(&column.expr).map_err(refuse)?;
+        }
+        let relation = Relation {
+            node: grouped.node,
+            columns,
+            windows: grouped.windows,
+            ..rows.relation.clone()
+        };
+        Ok(Keyed {
+            relation,
+            is_unique: true,
+            ..rows.clone()
+        })
+    }
+
+    /// Left-joins rows by their keys, and returns their columns.
+    pub(super) fn join_keyed(
+        &mut self,
+        relation: &mut Relation,
+        rows: &Keyed,
+        outer: &[Expr],
+        scope: &str,
+    ) -> Result<Vec<Expr>, Refusal> {
+        let (left, right) = sides(outer, &rows.relation);
+        let on = rows.condition(&left, &right)?;
+        let mut joined = self.left_join(relation, outer, rows.relation.clone(), on, scope)?;
+        Ok(joined.exprs.split_off(outer.len()))
+    }
+
+    /// Left-joins another relation. `on` numbers `arguments` and then its columns. The columns of the left node keep their places.
+    pub(super) fn left_join(
+        &mut self,
+        relation: &mut Relation,
+        arguments: &[Expr],
+        right: Relation,
+        on: Vec<Expr>,
+        scope: &str,
+    ) -> Result<Joined, Refusal> {
+        let left = Joined::new(with_columns(relation, arguments));
+        let joined = self.join(left, right, JoinKind::Left, on, Span::empty(), scope)?;
+        relation.node = joined.node;
+        relation.windows = joined.windows.clone();
+        relation.table.clear();
+        Ok(joined)
+    }
+}
+
+/// The rows of a relation with other columns.
+pub(super) fn with_columns(relation: &Relation, exprs: &[Expr]) -> Relation {
+    Relation {
+        columns: exprs.iter().map(|expr| Column::new("", expr.clone())).collect(),
+        ranking: None,
+        ..relation.clone()
+    }
+}
+
+/// Both sides of a join, numbered as its condition needs them.
+pub(super) fn sides(left: &[Expr], right: &Relation) -> (Vec<Expr>, Vec<Expr>) {
+    let number =
+        |(place, expr): (usize, &Expr)| Expr::column_of(place, "outer", expr.data_type().clone(), expr.nullable());
+    let right = numbered(&right.columns, left.len()).into_iter();
+    (
+        left.iter().enumerate().map(number).collect(),
+        right.map(|column| column.expr).collect(),
+    )
+}

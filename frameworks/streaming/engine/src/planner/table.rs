@@ -1,0 +1,236 @@
+//! Upsert normalization. The records of a TABLE and the rows of a window with lateness replace earlier rows. A step that would count
+//! replaced rows gets a copy of its input that reads a [`Kind::Latest`] instead.
+//!
+//! The copy starts directly behind the table or window, because a later projection may drop the key, and a filter that a newer row
+//! fails must still remove the older one.
+
+mod view;
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::builder::Planner;
+use super::error::Refusal;
+use crate::capabilities::{self, Accepts};
+use crate::expr::accepted;
+use crate::plan::{DEBEZIUM, JoinKind, Kind, Node, Properties, SinkSpec, UpdateMode, Upserts, Window};
+
+/// The producers of upserts whose current rows a step needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origins {
+    /// Tables and windows with lateness.
+    All,
+    Tables,
+    BoundedTables,
+    /// The records of Debezium describe changes, and are never rows of a result.
+    Debezium,
+}
+
+impl Origins {
+    /// The key by which the rows of a node replace each other, if the node is one of these origins.
+    fn key_of(self, node: &Node) -> Option<Vec<usize>> {
+        match &node.kind {
+            Kind::Source(spec) if !spec.primary_key.is_empty() => {
+                let is_origin = match self {
+                    Origins::All | Origins::Tables => true,
+                    Origins::BoundedTables => capabilities::has_end(&spec.options),
+                    Origins::Debezium => spec.options.get("format").is_some_and(|format| format == DEBEZIUM),
+                };
+                is_origin.then(|| spec.primary_key.clone())
+            }
+            Kind::Aggregate {
+                keys, lateness_ms: 1.., ..
+            } if self == Origins::All => Some((0..keys.len() + 2).collect()),
+            _ => None,
+        }
+    }
+
+    /// What a step needs at an input.
+    fn needed(kind: &Kind, port: usize, input: &Properties) -> Option<Origins> {
+        match (kind.upserts(port), kind) {
+            (Upserts::Miscounts, _) => Some(Origins::All),
+            (Upserts::Writes, Kind::Sink(spec)) => Some(Origins::of_sink(spec, input)),
+            // A join sees one row for each key of a table, on either side.
+            (Upserts::Forwards, Kind::TableJoin { .. } | Kind::VersionJoin { .. }) => Some(Origins::Tables),
+            (Upserts::Forwards | Upserts::Applies | Upserts::Ignores | Upserts::Writes, _) => None,
+        }
+    }
+
+    /// A plain sink gets every upsert as a row. A sink that keeps a result gets changes wherever upserts would leave stale rows in it.
+    fn of_sink(spec: &SinkSpec, input: &Properties) -> Origins {
+        let needs_changes = match (capabilities::accepts(&spec.schema, &spec.options), input.mode) {
+            (Accepts::Rows, _) => false,
+            (_, UpdateMode::AtEnd | UpdateMode::Retract) => true,
+            (Accepts::Keys(key), UpdateMode::Upsert { deletes }) => deletes && input.is_unique_by(&key),
+            (Accepts::Keys(_) | Accepts::Changes, _) => capabilities::asks_for_changes(&spec.options),
+        };
+        match needs_changes {
+            true => Origins::All,
+            false => Origins::Debezium,
+        }
+    }
+
+    /// As [`Origins::needed`], for planner version 1, whose jobs have no state for more.
+    fn needed_by_version_1(kind: &Kind, port: usize) -> Option<Origins> {
+        match kind {
+            kind if kind.waits_for_the_end() => Some(Origins::Tables),
+            Kind::Join { outer, .. } if *outer != JoinKind::Inner => Some(Origins::Tables),
+            Kind::Sink(spec) if capabilities::asks_for_changes(&spec.options) => Some(Origins::Tables),
+            Kind::Sink(_) => Some(Origins::Debezium),
+            kind => (port < kind.windowed_inputs()).then_some(Origins::BoundedTables),
+        }
+    }
+}
+
+/// Whether replacing a row at an input replaces the rows that a step made of it.
+fn passes_updates(kind: &Kind, port: usize) -> bool {
+    match kind {
+        Kind::Join { .. } => true,
+        Kind::Aggregate {
+            window: Window::Global, ..
+        } => !kind.waits_for_the_end(),
+        kind => kind.upserts(port) == Upserts::Forwards,
+    }
+}
+
+/// For each node, the node that gives its current rows.
+type Copies = BTreeMap<Origins, BTreeMap<usize, usize>>;
+
+impl Planner {
+    /// Gives every step that needs them the current rows of its inputs instead of upserts.
+    pub(super) fn normalize_upserts(&mut self, updates: bool) -> Result<(), Refusal> {
+        let is_version_1 = accepted::is_version_1();
+        if !is_version_1 {
+            self.avoid_self_lookups();
+        }
+        let properties = Properties::of_all(&self.nodes);
+        let (mut copies, mut bypassed) = (Copies::new(), HashMap::new());
+        for place in 0..properties.len() {
+            for port in 0..self.nodes[place].inputs.len() {
+                let (kind, input) = (&self.nodes[place].kind, self.nodes[place].inputs[port]);
+                let origins = match is_version_1 {
+                    true => Origins::needed_by_version_1(kind, port),
+                    false => Origins::needed(kind, port, &properties[input]),
+                };
+                let input = bypassed.get(&input).copied().unwrap_or(input);
+                self.nodes[place].inputs[port] = match origins {
+                    Some(origins) => self.current_rows(input, origins, &mut copies)?,
+                    None => input,
+                };
+            }
+            // A join asks for the last rows of a view of a table. They are made of the last rows of the table.
+            if let (Kind::Latest { .. }, &[input]) = (&self.nodes[place].kind, &self.nodes[place].inputs[..])
+                && !matches!(self.nodes[input].kind, Kind::Source(_))
+            {
+                bypassed.insert(place, self.current_rows(input, Origins::All, &mut copies)?);
+            }
+        }
+        for number in 0..self.roots.len() {
+            let root = self.roots[number];
+            // Without updates, the current rows of an unbounded table would never come.
+            if !is_version_1 && (updates || properties[root].unbounded.is_none()) {
+                self.roots[number] = self.current_rows(root, Origins::Debezium, &mut copies)?;
+            }
+        }
+        self.inherit_names(copies);
+        self.hoist_views()
+    }
+
+    /// A node that gives the rows of another one, except those that were made of replaced rows.
+    fn current_rows(&mut self, place: usize, origins: Origins, copies: &mut Copies) -> Result<usize, Refusal> {
+        if let Some(known) = copies.entry(origins).or_default().get(&place) {
+            return Ok(*known);
+        }
+        let node = self.nodes[place].clone();
+        let made = match origins.key_of(&node) {
+            Some(keys) => {
+                let name = format!("{}.latest", node.name);
+                self.push(&name, vec![place], node.schema, None, Kind::Latest { keys })?
+            }
+            None => {
+                let mut inputs = node.inputs.clone();
+                for (port, input) in inputs.iter_mut().enumerate() {
+                    if passes_updates(&node.kind, port) {
+                        *input = self.current_rows(*input, origins, copies)?;
+                    }
+                }
+                match inputs == node.inputs {
+                    true => place,
+                    false => self.push(&node.name, inputs, node.schema, node.event_time, node.kind)?,
+                }
+            }
+        };
+        copies.entry(origins).or_default().insert(place, made);
+        Ok(made)
+    }
+
+    /// State is found by names, so a copy takes the name of its original if nothing reads that any more.
+    fn inherit_names(&mut self, copies: Copies) {
+        let sinks = (0..self.nodes.len()).filter(|place| matches!(self.nodes[*place].kind, Kind::Sink(_)));
+        let needed = self.reached(sinks.chain(self.roots.iter().copied()).collect(), |_, _| true);
+        for (original, copy) in copies.into_values().flatten() {
+            let is_copy = original != copy && !matches!(self.nodes[copy].kind, Kind::Latest { .. });
+            if is_copy && !needed[original] {
+                let name = std::mem::take(&mut self.nodes[original].name);
+                self.nodes[original].name = std::mem::replace(&mut self.nodes[copy].name, name);
+            }
+        }
+    }
+
+    /// The nodes that `open` read, directly or not, through the inputs that `follows` accepts.
+    fn reached(&self, mut open: Vec<usize>, follows: impl Fn(&Kind, usize) -> bool) -> Vec<bool> {
+        let mut reached = vec![false; self.nodes.len()];
+        while let Some(place) = open.pop() {
+            if !std::mem::replace(&mut reached[place], true) {
+                let node = &self.nodes[place];
+                let inputs = node.inputs.iter().enumerate();
+                open.extend(
+                    inputs
+                        .filter(|(port, _)| follows(&node.kind, *port))
+                        .map(|(_, input)| input),
+                );
+            }
+        }
+        reached
+    }
+
+    /// A table cannot wait until it has been read itself. So a lookup of rows that are made of the same table becomes a plain join.
+    fn avoid_self_lookups(&mut self) {
+        for place in 0..self.nodes.len() {
+            let node = &self.nodes[place];
+            let Kind::TableJoin {
+                left_keys,
+                right_keys,
+                outer,
+                condition,
+            } = &node.kind
+            else {
+                continue;
+            };
+            let is_streamed = |kind: &Kind, port: usize| port == 0 || kind.upserts(port) != Upserts::Applies;
+            let streamed = self.reached(vec![node.inputs[0]], is_streamed);
+            if self.table_below(node.inputs[1]).is_some_and(|table| streamed[table]) {
+                self.nodes[place].kind = Kind::Join {
+                    left_keys: left_keys.clone(),
+                    right_keys: right_keys.clone(),
+                    outer: *outer,
+                    condition: condition.clone(),
+                };
+            }
+        }
+    }
+
+    /// The name of a table that can replace rows of a node after their window has closed: an unbounded table, or any table for a
+    /// window by the wall clock.
+    pub(super) fn changing_table(&self, place: usize, by_clock: bool) -> Option<&str> {
+        let reached = self.reached(vec![place], passes_updates);
+        let mut nodes = self.nodes.iter().zip(reached).filter(|(_, reached)| *reached);
+        nodes.find_map(|(node, _)| match &node.kind {
+            Kind::Source(spec)
+                if !spec.primary_key.is_empty() && (by_clock || !capabilities::has_end(&spec.options)) =>
+            {
+                Some(spec.name.as_str())
+            }
+            _ => None,
+        })
+    }
+}

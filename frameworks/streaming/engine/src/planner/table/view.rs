@@ -1,0 +1,153 @@
+//! Views of a TABLE: filters and projections over it, which still have one row for each primary key.
+//!
+//! A lookup in such a view reads the table itself. The filters become conditions of the join, and the projections follow it. So they
+//! see only the row that counts, after deletions and unchanged values were applied.
+
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Span;
+
+use crate::batch::{Field, Schema};
+use crate::expr::{CallError, Expr, accepted};
+use crate::plan::{JoinKind, Kind, projected};
+use crate::planner::builder::{Planner, all};
+use crate::planner::error::Refusal;
+use crate::planner::relation::{Relation, Windows};
+use crate::planner::volatile::is_random;
+
+/// Inlining can double an expression at each step. A view with a larger expression is joined like any other query.
+const INLINED_NODES_MAX: usize = 1_000;
+
+/// A node in terms of the columns of its table.
+struct View {
+    table: usize,
+    columns: Vec<Expr>,
+    conditions: Vec<Expr>,
+}
+
+fn inlined(expr: &Expr, columns: &[Expr]) -> Expr {
+    expr.replaced(&mut |part| columns.get(part.as_column()?).cloned())
+}
+
+impl Planner {
+    /// The columns of a relation's node that are the primary key of a TABLE, if the relation is a view of it.
+    pub(in crate::planner) fn table_key(&self, relation: &Relation) -> Option<Vec<usize>> {
+        if accepted::is_version_1() || relation.ranking.is_some() || !matches!(relation.windows, Windows::None) {
+            return None;
+        }
+        let view = self.view(relation.node, |expr| {
+            expr.size() <= INLINED_NODES_MAX && !is_random(expr)
+        })?;
+        match &self.nodes[view.table].kind {
+            Kind::Source(spec) => projected(&spec.primary_key, &view.columns),
+            _ => None,
+        }
+    }
+
+    /// The TABLE of which a node is a view.
+    pub(super) fn table_below(&self, mut place: usize) -> Option<usize> {
+        loop {
+            match &self.nodes[place].kind {
+                Kind::Filter(_) | Kind::Project(_) => place = self.nodes[place].inputs[0],
+                Kind::Source(spec) if !spec.primary_key.is_empty() => return Some(place),
+                _ => return None,
+            }
+        }
+    }
+
+    /// A node as a view of its table, if it is one and `accepts` takes each of its expressions.
+    fn view(&self, place: usize, accepts: impl Fn(&Expr) -> bool) -> Option<View> {
+        let table = self.table_below(place)?;
+        let steps = std::iter::successors(Some(place), |step| self.nodes[*step].inputs.first().copied());
+        let schema = &self.nodes[table].schema;
+        let mut view = View {
+            table,
+            columns: (0..schema.fields().len())
+                .map(|column| Expr::column(schema, column))
+                .collect(),
+            conditions: Vec::new(),
+        };
+        for step in steps.collect::<Vec<_>>().into_iter().rev() {
+            let over_table = |expr: &Expr| Some(inlined(expr, &view.columns)).filter(&accepts);
+            match &self.nodes[step].kind {
+                Kind::Filter(condition) => view.conditions.push(over_table(condition)?),
+                Kind::Project(exprs) => view.columns = exprs.iter().map(over_table).collect::<Option<_>>()?,
+                _ => {}
+            }
+        }
+        Some(view)
+    }
+
+    /// Makes every lookup in a view read the table itself.
+    pub(super) fn hoist_views(&mut self) -> Result<(), Refusal> {
+        for place in 0..self.nodes.len() {
+            let node = &self.nodes[place];
+            if matches!(node.kind, Kind::TableJoin { .. } | Kind::VersionJoin { .. })
+                && let Some(view) = self.view(node.inputs[1], |_| true)
+                && view.table != node.inputs[1]
+            {
+                self.hoist(place, &view)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn hoist(&mut self, place: usize, view: &View) -> Result<(), Refusal> {
+        let mut join = self.nodes[place].clone();
+        let width = self.nodes[join.inputs[0]].schema.fields().len();
+        let in_table = |column: &mut usize| *column = view.columns[*column].as_column().unwrap_or_default();
+        if let Kind::VersionJoin { right_time, .. } = &mut join.kind {
+            in_table(right_time);
+        }
+        let (Kind::TableJoin {
+            right_keys,
+            outer,
+            condition,
+            ..
+        }
+        | Kind::VersionJoin {
+            right_keys,
+            outer,
+            condition,
+            ..
+        }) = &mut join.kind
+        else {
+            return Ok(());
+        };
+        right_keys.iter_mut().for_each(in_table);
+        let is_outer = *outer == JoinKind::Left;
+        let left = join.schema.fields()[..width].iter().map(|field| Field::clone(field));
+        let right = self.nodes[view.table].schema.fields().iter();
+        let right = right.map(|field| Field::clone(field).with_nullable(is_outer || field.is_nullable()));
+        let schema = Arc::new(Schema::new(left.chain(right).collect::<Vec<_>>()));
+        let joined = |expr: &Expr| expr.replaced(&mut |part| Some(Expr::column(&schema, width + part.as_column()?)));
+        let mut columns: Vec<Expr> = (0..width).map(|column| Expr::column(&schema, column)).collect();
+        columns.extend(view.columns.iter().map(joined));
+        let own = condition.iter().map(|condition| inlined(condition, &columns));
+        *condition = all(view.conditions.iter().map(joined).chain(own).collect());
+        if is_outer {
+            let key = Expr::column(&schema, width + right_keys[0]);
+            for column in &mut columns[width..] {
+                *column = null_without(&key, column).map_err(|error| Refusal::new(Span::empty(), error.message))?;
+            }
+        }
+        join.inputs[1] = view.table;
+        let output = std::mem::replace(&mut join.schema, schema);
+        let (name, event_time) = (format!("{}.view", join.name), join.event_time);
+        self.nodes[place] = join;
+        let projection = self.push(&name, vec![place], output, event_time, Kind::Project(columns))?;
+        let users = self.nodes[..projection].iter_mut().flat_map(|node| &mut node.inputs);
+        for user in users.chain(&mut self.roots).filter(|user| **user == place) {
+            *user = projection;
+        }
+        Ok(())
+    }
+}
+
+/// A column of the view that is NULL where the lookup found no row, and so no key.
+fn null_without(key: &Expr, column: &Expr) -> Result<Expr, CallError> {
+    match column.as_column() {
+        Some(_) => Ok(column.clone()),
+        None => Expr::case(vec![(key.clone().is_null().opposite()?, column.clone())], None),
+    }
+}

@@ -1,0 +1,93 @@
+//! UNNEST: each element of an array as a row, beside the columns of the row that has it.
+
+use std::sync::Arc;
+
+use sqlparser::ast::{Expr as Ast, Spanned};
+
+use super::builder::Planner;
+use super::error::Refusal;
+use super::expr::Binder;
+use super::factor::Alias;
+use super::relation::{Column, Relation};
+use crate::batch::{DataType, Field, Schema};
+use crate::expr::{Expr, type_name};
+use crate::plan::Kind;
+
+/// An UNNEST in FROM.
+#[derive(Debug)]
+pub(super) struct Unnested<'a> {
+    pub(super) array: &'a Ast,
+    pub(super) alias: Option<&'a Alias<'a>>,
+    /// WITH ORDINALITY
+    pub(super) number: bool,
+}
+
+impl Planner {
+    /// Gives the rows of a relation once for each element of an array.
+    pub(super) fn unnest(
+        &mut self,
+        mut relation: Relation,
+        unnested: &Unnested<'_>,
+        outer: bool,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let span = unnested.array.span();
+        let array = Binder::new(&relation.columns).bind(unnested.array)?;
+        let DataType::List(item) = array.data_type().clone() else {
+            let message = format!(
+                "UNNEST takes an ARRAY; this is {}. A text that is JSON becomes one by CAST(... AS ARRAY<VARCHAR>)",
+                type_name(array.data_type())
+            );
+            return Err(Refusal::new(span, message));
+        };
+        let (node, places) = self.as_columns(relation.node, &[array], scope)?;
+        let schema = self.schema(node);
+        let mut fields: Vec<Field> = match item.data_type() {
+            DataType::Struct(fields) => fields.iter().map(|field| field.as_ref().clone()).collect(),
+            other => {
+                let name = unnested.alias.map_or("element", |alias| alias.name);
+                vec![Field::new(name, other.clone(), true)]
+            }
+        };
+        if unnested.number {
+            fields.push(Field::new("ordinality", DataType::Int64, true));
+        }
+        let names = unnested.alias.map_or(&[][..], |alias| &alias.columns);
+        if let (Some(first), true) = (names.first(), names.len() != fields.len()) {
+            let message = format!("there are {} names for {} columns", names.len(), fields.len());
+            return Err(Refusal::new(first.span, message));
+        }
+        let mut all: Vec<Arc<Field>> = schema.fields().iter().cloned().collect();
+        let begin = all.len();
+        for (place, field) in fields.into_iter().enumerate() {
+            let name = names
+                .get(place)
+                .map_or_else(|| field.name().clone(), |name| name.value.clone());
+            all.push(Arc::new(field.with_name(name).with_nullable(true)));
+        }
+        let schema = Arc::new(Schema::new(all));
+        let event_time = self.nodes[node].event_time;
+        let kind = Kind::Unnest {
+            column: places[0],
+            kept: (0..begin).collect(),
+            outer,
+            number: unnested.number,
+        };
+        relation.node = self.push(
+            &format!("{scope}.unnest"),
+            vec![node],
+            Arc::clone(&schema),
+            event_time,
+            kind,
+        )?;
+        relation.table.clear();
+        let table = unnested.alias.map(|alias| alias.name.to_owned());
+        relation
+            .columns
+            .extend((begin..schema.fields().len()).map(|place| Column {
+                table: table.clone(),
+                ..Column::new(schema.field(place).name(), Expr::column(&schema, place))
+            }));
+        Ok(relation)
+    }
+}

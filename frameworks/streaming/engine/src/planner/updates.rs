@@ -1,0 +1,689 @@
+//! Retraction planning. Decides which steps give changes while their input goes on, checks that every step and sink behind them
+//! takes retractions, and refuses the script otherwise.
+//!
+//! A step over bounded sources gives its rows once, at the end, unless a sink asks for every change.
+
+mod upserts;
+mod windows;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Location;
+
+use super::error::{Refusal, listed};
+use super::volatile::is_volatile;
+use crate::batch::Schema;
+use crate::capabilities::{self, Accepts};
+use crate::changes;
+use crate::expr::{Expr, Function, accepted};
+use crate::plan::{Changing, Descending, JoinKind, Kind, Node, Plan, Properties, Step, UpdateMode, Window};
+
+/// What the script says of its changes.
+#[derive(Debug, Default)]
+pub(super) struct Wishes {
+    /// Whether steps answer while their input goes on. Else they do so at its end, as for jobs of former versions.
+    pub(super) updates: bool,
+    /// Where it is said what is written to each sink, in the order of its inputs.
+    pub(super) places: BTreeMap<String, Vec<Location>>,
+    /// After how long state is forgotten, in milliseconds: for all statements, and for some sinks and views.
+    pub(super) ttl_ms: Option<i64>,
+    pub(super) ttls_ms: BTreeMap<String, i64>,
+}
+
+impl Wishes {
+    fn ttl_ms(&self, step: &str) -> Option<i64> {
+        let statement = step.split('.').next().unwrap_or_default();
+        self.ttls_ms.get(statement).copied().or(self.ttl_ms)
+    }
+}
+
+/// Reads a time like `1 day` or `90 min`, in milliseconds: at least a second.
+pub(super) fn time_to_live(text: &str) -> Option<i64> {
+    let text = text.trim();
+    let digits = text.len() - text.trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
+    let (number, unit) = text.split_at(digits);
+    let unit = match unit.trim().to_lowercase().as_str() {
+        "s" | "second" | "seconds" => 1_000,
+        "min" | "minute" | "minutes" => 60_000,
+        "h" | "hour" | "hours" => 3_600_000,
+        "d" | "day" | "days" => 86_400_000,
+        _ => return None,
+    };
+    number.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms > 0)
+}
+
+/// Makes steps give changes. Nodes have other places afterwards; those of `roots`, whose rows somebody wants, are told.
+pub(super) fn apply(plan: &Plan, roots: &[usize], wishes: &Wishes) -> Result<(Plan, Vec<usize>), Refusal> {
+    let mut planning = Planning {
+        old: Properties::of_all(&plan.nodes),
+        wanted: wanted(plan),
+        plan,
+        wishes,
+        nodes: Vec::new(),
+        properties: Vec::new(),
+        places: Vec::new(),
+        settled: HashMap::new(),
+        changelogs: HashMap::new(),
+    };
+    for place in 0..plan.nodes.len() {
+        let made = planning.node(place)?;
+        planning.places.push(made);
+    }
+    let root = |root: &usize| match wishes.updates {
+        true => Ok(planning.places[*root]),
+        false => planning.lasting(*root, "the query"),
+    };
+    let roots = roots.iter().map(root).collect::<Result<_, _>>()?;
+    Ok(pruned(planning.nodes, roots))
+}
+
+/// The plan without the steps that no sink and no root reads.
+fn pruned(nodes: Vec<Node>, roots: Vec<usize>) -> (Plan, Vec<usize>) {
+    let mut is_read = vec![false; nodes.len()];
+    for (place, node) in nodes.iter().enumerate().rev() {
+        is_read[place] |= matches!(node.kind, Kind::Sink(_)) || roots.contains(&place);
+        if is_read[place] {
+            node.inputs.iter().for_each(|input| is_read[*input] = true);
+        }
+    }
+    let (mut places, mut kept) = (Vec::with_capacity(nodes.len()), Vec::new());
+    for (mut node, is_read) in nodes.into_iter().zip(is_read) {
+        places.push(kept.len());
+        if is_read {
+            node.inputs.iter_mut().for_each(|input| *input = places[*input]);
+            kept.push(node);
+        }
+    }
+    (Plan { nodes: kept }, roots.iter().map(|root| places[*root]).collect())
+}
+
+/// Which nodes give rows to a sink that was told to write every change, without a step between them that takes none.
+fn wanted(plan: &Plan) -> Vec<bool> {
+    let mut wanted = vec![false; plan.nodes.len()];
+    for (place, node) in plan.nodes.iter().enumerate().rev() {
+        let passes = match &node.kind {
+            Kind::Sink(spec) => capabilities::asks_for_changes(&spec.options),
+            Kind::Aggregate {
+                window: Window::Global | Window::All,
+                ..
+            }
+            | Kind::TopN { window: None, .. }
+            | Kind::Filter(_)
+            | Kind::Project(_)
+            | Kind::Assign(_)
+            | Kind::Unnest { .. }
+            | Kind::Union
+            | Kind::Latest { .. }
+            | Kind::Join { .. }
+            | Kind::TableJoin { .. } => wanted[place],
+            _ => false,
+        };
+        node.inputs.iter().for_each(|input| wanted[*input] |= passes);
+    }
+    wanted
+}
+
+struct Planning<'a> {
+    plan: &'a Plan,
+    wishes: &'a Wishes,
+    /// The properties of the nodes of the old plan.
+    old: Vec<Properties>,
+    wanted: Vec<bool>,
+    /// The new plan.
+    nodes: Vec<Node>,
+    properties: Vec<Properties>,
+    /// Where the nodes of the old plan are in it.
+    places: Vec<usize>,
+    /// What gives the rows of a node that are left at the end.
+    settled: HashMap<usize, usize>,
+    /// What gives the rows of a node with its deletions or retractions.
+    changelogs: HashMap<usize, usize>,
+}
+
+impl<'a> Planning<'a> {
+    /// Adds what a node of the old plan becomes, and returns its place.
+    fn node(&mut self, place: usize) -> Result<usize, Refusal> {
+        let node = self.plan.nodes[place].clone();
+        let never_settles = |input: &usize| self.is_changing(*input) && self.unbounded(*input).is_some();
+        let unwindowed = match self.wishes.updates && node.inputs.iter().any(never_settles) {
+            true => self.unwindowed(&node),
+            false => None,
+        };
+        let (node, inputs) = unwindowed.unwrap_or_else(|| (node.clone(), self.inputs(&node)));
+        let changes = node.inputs.iter().any(|input| self.is_changing(*input));
+        let is_unbounded = self.unbounded(place).is_some();
+        let answers = self.wishes.updates && (is_unbounded || self.wanted[place]);
+        let ttl_ms = self.wishes.ttl_ms(&node.name).filter(|_| answers && is_unbounded);
+        match &node.kind {
+            Kind::Sink(_) => self.sink(place),
+            Kind::Filter(condition) if changes => {
+                self.repeatable(place, std::slice::from_ref(condition))?;
+                Ok(self.passing(node, inputs))
+            }
+            Kind::Project(exprs) if changes => {
+                self.repeatable(place, exprs)?;
+                Ok(self.passing(node, inputs))
+            }
+            Kind::Union if changes => Ok(self.passing(node, inputs)),
+            Kind::Assign(_) | Kind::Unnest { .. } if changes => Ok(self.widened(&node)),
+            Kind::Aggregate {
+                window: Window::Global | Window::All,
+                aggregates,
+                ..
+            } if answers && (changes || ttl_ms.is_some() || !aggregates.is_empty()) => {
+                self.group(place, &node, inputs, ttl_ms)
+            }
+            Kind::TopN { window: None, .. } if answers => Ok(self.top(&node, inputs, ttl_ms)),
+            Kind::Latest { keys } => Ok(self.latest(node.clone(), keys.clone(), answers)),
+            Kind::Join { .. } if let Some(step) = self.bounded_join(&node, answers) => {
+                let kind = Kind::Changing(Changing { step, ttl_ms: None });
+                let node = self.append_only(Node { kind, ..node })?;
+                Ok(self.add(node))
+            }
+            Kind::Join { outer, .. } if *outer != JoinKind::Inner || (answers && (changes || ttl_ms.is_some())) => {
+                self.join(place, &node, inputs, ttl_ms)
+            }
+            Kind::TableJoin { .. } if answers && self.is_changing(node.inputs[0]) => self.updating_lookup(place),
+            Kind::TableJoin { .. } | Kind::VersionJoin { .. } => {
+                let stream = self.lasting(node.inputs[0], &node.name)?;
+                let inputs = vec![stream, self.changelog(node.inputs[1])];
+                Ok(self.add(Node { inputs, ..node }))
+            }
+            Kind::Aggregate { lateness_ms: 1.., .. } if self.is_normalized(place) => {
+                let window = self.append_only(node)?;
+                Ok(self.retracting_window(place, window))
+            }
+            // A side output belongs to the operator itself.
+            Kind::Late => {
+                let inputs = vec![self.changelog(node.inputs[0])];
+                Ok(self.add(Node { inputs, ..node }))
+            }
+            Kind::Source(_)
+            | Kind::Rejected
+            | Kind::Filter(_)
+            | Kind::Project(_)
+            | Kind::Union
+            | Kind::Assign(_)
+            | Kind::Unnest { .. }
+            | Kind::Aggregate { .. }
+            | Kind::TopN { .. }
+            | Kind::Over { .. }
+            | Kind::Join { .. }
+            | Kind::IntervalJoin { .. }
+            | Kind::WindowJoin { .. }
+            | Kind::Changing(_) => {
+                let node = self.append_only(node)?;
+                Ok(self.add(node))
+            }
+        }
+    }
+
+    /// A step that takes no retractions, over inputs that give none.
+    fn append_only(&mut self, node: Node) -> Result<Node, Refusal> {
+        let inputs = node.inputs.iter().map(|input| self.lasting(*input, &node.name));
+        let inputs = inputs.collect::<Result<_, _>>()?;
+        Ok(Node { inputs, ..node })
+    }
+
+    /// The name of an unbounded source below a node of the old plan.
+    fn unbounded(&self, old: usize) -> Option<&'a str> {
+        Some(&self.plan.nodes[self.old[old].unbounded?].name)
+    }
+
+    fn retracts(&self, place: usize) -> bool {
+        self.properties[place].mode == UpdateMode::Retract
+    }
+
+    fn is_changing(&self, old: usize) -> bool {
+        self.retracts(self.places[old])
+    }
+
+    fn inputs(&self, old: &Node) -> Vec<usize> {
+        old.inputs.iter().map(|input| self.places[*input]).collect()
+    }
+
+    fn add(&mut self, mut node: Node) -> usize {
+        while self.nodes.iter().any(|other| other.name == node.name) {
+            node.name.push('+');
+        }
+        self.nodes.push(node);
+        self.properties.push(Properties::of_next(&self.nodes, &self.properties));
+        self.nodes.len() - 1
+    }
+
+    /// Adds a step that gives changes or takes them. Where its state is not what the step had before, a suffix of its name says so.
+    fn changing(&mut self, old: &Node, inputs: Vec<usize>, suffix: &str, step: Step, ttl_ms: Option<i64>) -> usize {
+        let stays = matches!(step, Step::First { .. });
+        self.add(Node {
+            name: format!("{}{suffix}", old.name),
+            inputs,
+            schema: match stays {
+                true => Arc::clone(&old.schema),
+                false => changes::with(&old.schema),
+            },
+            event_time: None,
+            kind: Kind::Changing(Changing { step, ttl_ms }),
+        })
+    }
+
+    /// A node that passes rows on one by one, with what happened to them.
+    fn passing(&mut self, old: Node, inputs: Vec<usize>) -> usize {
+        let kind = match old.kind {
+            Kind::Project(mut exprs) => {
+                let input = &self.nodes[inputs[0]].schema;
+                exprs.push(Expr::column(input, input.fields().len() - 1));
+                Kind::Project(exprs)
+            }
+            kind => kind,
+        };
+        self.add(Node {
+            inputs,
+            schema: changes::with(&old.schema),
+            event_time: None,
+            kind,
+            ..old
+        })
+    }
+
+    /// A node that puts columns behind those of its input, and so behind what happened to the rows, which is moved to the end again.
+    fn widened(&mut self, old: &Node) -> usize {
+        let inputs = self.inputs(old);
+        let operation = self.nodes[inputs[0]].schema.fields().len() - 1;
+        let mut kind = old.kind.clone();
+        let place = match &mut kind {
+            Kind::Unnest { kept, .. } => {
+                kept.push(operation);
+                kept.len() - 1
+            }
+            _ => operation,
+        };
+        let mut fields: Vec<_> = old.schema.fields().iter().cloned().collect();
+        fields.insert(place, Arc::clone(&self.nodes[inputs[0]].schema.fields()[operation]));
+        let schema = Arc::new(Schema::new(fields));
+        let count = schema.fields().len();
+        let columns = (0..place).chain(place + 1..count).chain([place]);
+        let exprs = columns.map(|column| Expr::column(&schema, column)).collect();
+        let made = self.add(Node {
+            name: format!("{}.rows", old.name),
+            inputs,
+            schema,
+            event_time: None,
+            kind,
+        });
+        self.add(Node {
+            name: old.name.clone(),
+            inputs: vec![made],
+            schema: changes::with(&old.schema),
+            event_time: None,
+            kind: Kind::Project(exprs),
+        })
+    }
+
+    /// Refuses what is computed anew when a row is taken back, and would be something else then.
+    fn repeatable(&self, place: usize, exprs: &[Expr]) -> Result<(), Refusal> {
+        match exprs.iter().find(|expr| is_volatile(expr)) {
+            None => Ok(()),
+            Some(expr) => {
+                let message = format!(
+                    "{expr} is something else when a row is taken back, and these rows change: compute it of the rows of a \
+                     source, before they are grouped or joined"
+                );
+                Err(Refusal::new(self.written_at(place), message))
+            }
+        }
+    }
+
+    fn group(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
+        let changes = self.retracts(inputs[0]);
+        let Kind::Aggregate {
+            window,
+            keys,
+            aggregates,
+            ..
+        } = &node.kind
+        else {
+            unreachable!("only aggregates are given here")
+        };
+        if changes && let Some(wrong) = aggregates.iter().find(|aggregate| !aggregate.function.takes_back()) {
+            let message = format!(
+                "{} without an event time goes by arrival, and these rows are retracted: use MIN_BY(x, by) or MAX_BY(x, by)",
+                wrong.function.name()
+            );
+            return Err(Refusal::new(self.written_at(place), message));
+        }
+        if aggregates.is_empty() && !changes {
+            let step = Step::First {
+                keys: keys.clone(),
+                columns: keys.clone(),
+                number: false,
+            };
+            return Ok(self.changing(node, inputs, "-first", step, ttl_ms));
+        }
+        let all = *window == Window::All;
+        let step = Step::Group {
+            keys: keys.clone(),
+            aggregates: aggregates.clone(),
+            all,
+        };
+        let (suffix, ttl_ms) = match changes {
+            true => ("-changes", None),
+            false => ("", ttl_ms.filter(|_| !all)),
+        };
+        Ok(self.changing(node, inputs, suffix, step, ttl_ms))
+    }
+
+    fn top(&mut self, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> usize {
+        let changes = self.retracts(inputs[0]);
+        let Kind::TopN {
+            partition,
+            order,
+            n,
+            number,
+            ..
+        } = &node.kind
+        else {
+            unreachable!("only first rows are given here")
+        };
+        if let ([(time, Descending(false))], 1, false) = (&order[..], *n, changes)
+            && self.is_arrival(node.inputs[0], *time)
+        {
+            let columns = (0..self.plan.nodes[node.inputs[0]].schema.fields().len()).collect();
+            let step = Step::First {
+                keys: partition.clone(),
+                columns,
+                number: *number,
+            };
+            return self.changing(node, inputs, "-first", step, ttl_ms);
+        }
+        let step = Step::Top {
+            partition: partition.clone(),
+            order: order.clone(),
+            n: *n,
+            number: *number,
+        };
+        match changes {
+            true => self.changing(node, inputs, "-changes", step, None),
+            false => self.changing(node, inputs, "", step, ttl_ms),
+        }
+    }
+
+    /// Whether a column is the time at which a row was processed.
+    fn is_arrival(&self, old: usize, column: usize) -> bool {
+        let node = &self.plan.nodes[old];
+        match &node.kind {
+            Kind::Project(exprs) => match (exprs[column].as_call(), exprs[column].as_column()) {
+                (Some((Function::Now, _)), _) => true,
+                (_, Some(column)) => self.is_arrival(node.inputs[0], column),
+                _ => false,
+            },
+            Kind::Filter(_) => self.is_arrival(node.inputs[0], column),
+            _ => false,
+        }
+    }
+
+    /// The step for a join that needs no retractions, because the end of an input decides which rows have a partner.
+    fn bounded_join(&self, node: &Node, answers: bool) -> Option<Step> {
+        let Kind::Join {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        } = &node.kind
+        else {
+            return None;
+        };
+        let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
+        let bounded = match [0, 1].map(|side| self.unbounded(node.inputs[side]).is_some()) {
+            [true, false] if !self.is_changing(node.inputs[0]) => [false, true],
+            [false, true] if !self.is_changing(node.inputs[1]) => [true, false],
+            // The side that keeps its event time must not hold back the watermark.
+            [false, false] if let Some(time) = node.event_time => [time >= width, time < width],
+            [false, false] if !answers => [true, true],
+            _ => return None,
+        };
+        let is_decided = (0..2).all(|side| !outer.is_outer(side) || bounded[1 - side]);
+        (is_decided && !accepted::is_version_1()).then(|| Step::BoundedJoin {
+            keys: [left_keys.clone(), right_keys.clone()],
+            bounded,
+            outer: *outer,
+            condition: condition.clone(),
+        })
+    }
+
+    fn join(&mut self, place: usize, node: &Node, inputs: Vec<usize>, ttl_ms: Option<i64>) -> Result<usize, Refusal> {
+        let Kind::Join {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        } = &node.kind
+        else {
+            unreachable!("only joins are given here")
+        };
+        self.repeatable(place, condition.as_slice())?;
+        let stays = *outer == JoinKind::Inner && !inputs.iter().any(|input| self.retracts(*input));
+        let step = Step::Join {
+            left_keys: left_keys.clone(),
+            right_keys: right_keys.clone(),
+            outer: *outer,
+            condition: condition.clone(),
+        };
+        let made = self.changing(node, inputs, "-changes", step, ttl_ms);
+        if stays {
+            self.nodes[made].schema = Arc::clone(&node.schema);
+            self.properties[made] = Properties::of_next(&self.nodes, &self.properties[..made]);
+        }
+        Ok(made)
+    }
+
+    /// The rows of a node of the old plan, for somebody who takes none back: those that are left at the end, if there is one.
+    fn lasting(&mut self, old: usize, taker: &str) -> Result<usize, Refusal> {
+        let place = self.places[old];
+        if !self.retracts(place) {
+            return Ok(place);
+        }
+        if let Some(source) = self.unbounded(old) {
+            let message = self.refusal(place, source, taker);
+            return Err(Refusal::new(self.written_at(old), message));
+        }
+        if let Some(known) = self.settled.get(&place) {
+            return Ok(*known);
+        }
+        let node = &self.nodes[place];
+        let settled = Node {
+            name: format!("{}.settled", node.name),
+            inputs: vec![place],
+            schema: changes::without(&node.schema),
+            event_time: self.plan.nodes[old].event_time,
+            kind: Kind::Changing(Changing {
+                step: Step::Settle,
+                ttl_ms: None,
+            }),
+        };
+        let made = self.add(settled);
+        self.settled.insert(place, made);
+        Ok(made)
+    }
+
+    fn sink(&mut self, place: usize) -> Result<usize, Refusal> {
+        let node = self.plan.nodes[place].clone();
+        let Kind::Sink(spec) = &node.kind else {
+            unreachable!("only sinks are given here")
+        };
+        let accepts = capabilities::accepts(&spec.schema, &spec.options);
+        let asks = capabilities::asks_for_changes(&spec.options);
+        let mut inputs = Vec::with_capacity(node.inputs.len());
+        for (port, &old) in node.inputs.iter().enumerate() {
+            let input = self.places[old];
+            let at = self.wishes.places.get(&spec.name).and_then(|places| places.get(port));
+            let at = at.copied().unwrap_or(Location::new(0, 0));
+            let source = self.unbounded(old);
+            inputs.push(match (&accepts, source) {
+                _ if !self.retracts(input) => input,
+                (_, None) if !asks => self.lasting(old, &spec.name)?,
+                (Accepts::Rows, source) => {
+                    let message = self.refusal(input, source.unwrap_or("its input"), &spec.name);
+                    return Err(Refusal::new(at, message));
+                }
+                (Accepts::Keys(keys), _) => {
+                    self.one_row_each(input, keys, &spec.name)
+                        .map_err(|message| Refusal::new(at, message))?;
+                    let adjacent = self.properties[input].adjacent.as_ref();
+                    let in_order = adjacent.is_some_and(|own| own.iter().all(|key| keys.contains(key)));
+                    self.deliver(&spec.name, input, Some(keys.clone()), in_order)
+                }
+                (Accepts::Changes, _) => match self.properties[input].adjacent.clone() {
+                    Some(keys) => self.deliver(&spec.name, input, Some(keys), true),
+                    None => {
+                        let keys = self.properties[input].keys.first().cloned();
+                        self.deliver(&spec.name, input, keys, false)
+                    }
+                },
+            });
+        }
+        Ok(self.add(Node { inputs, ..node }))
+    }
+
+    fn deliver(&mut self, sink: &str, input: usize, keys: Option<Vec<usize>>, in_order: bool) -> usize {
+        let step = Step::Deliver { keys, in_order };
+        let old = Node {
+            name: format!("{sink}.changes"),
+            ..self.nodes[input].clone()
+        };
+        self.changing(&old, vec![input], "", step, None)
+    }
+
+    /// Makes sure that a sink with one row for each key is given no more.
+    fn one_row_each(&self, input: usize, keys: &[usize], sink: &str) -> Result<(), String> {
+        if self.properties[input].is_unique_by(keys) {
+            return Ok(());
+        }
+        let schema = &self.nodes[input].schema;
+        let names = |columns: &[usize]| listed(columns.iter().map(|column| schema.field(*column).name()));
+        let way = match self.properties[input].keys.first() {
+            Some(own) => {
+                let own = names(own);
+                format!("they are told apart by {own}: key = '{own}'")
+            }
+            None => "nothing that it selects tells them apart: select the columns of GROUP BY, or the keys of both sides of a \
+                     join"
+                .to_owned(),
+        };
+        Err(format!(
+            "{sink} has one row for each {}, and the query may have several: {way}",
+            names(keys)
+        ))
+    }
+
+    /// What is said of rows that change to somebody who takes none back.
+    fn refusal(&self, place: usize, source: &str, taker: &str) -> String {
+        let mut node = &self.nodes[place];
+        while matches!(
+            node.kind,
+            Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union
+        ) {
+            let mut inputs = node.inputs.iter().map(|input| &self.nodes[*input]);
+            match inputs.find(|input| input.gives_changes()) {
+                Some(input) => node = input,
+                None => break,
+            }
+        }
+        let step = match &node.kind {
+            Kind::Changing(changing) => Some(&changing.step),
+            _ => None,
+        };
+        let names = |columns: &[usize], node: &Node| {
+            let input = &self.nodes[node.inputs[0]].schema;
+            listed(columns.iter().map(|column| input.field(*column).name()))
+        };
+        let (what, way) = match step {
+            None => (
+                "a window with lateness".to_owned(),
+                "Without lateness, the row of a window is final",
+            ),
+            Some(Step::Join { .. }) => (
+                "a join".to_owned(),
+                "Compare the event times of both sides, like b.ts BETWEEN a.ts AND a.ts + INTERVAL '1' HOUR, or their windows. A \
+                 table that does not change can be read with bounded = TRUE",
+            ),
+            Some(Step::Top { .. }) => (
+                "the choice of the first rows".to_owned(),
+                "The first rows of each window stay: ROW_NUMBER() OVER (PARTITION BY window_start, window_end ...)",
+            ),
+            Some(Step::Latest { .. }) => ("a TABLE".to_owned(), "A SOURCE has every row that comes"),
+            Some(Step::Group { keys, .. }) if !keys.is_empty() => {
+                let by = names(keys, node);
+                let way = match by.contains("window_") {
+                    true => {
+                        "Its windows are of rows that change; a SOURCE has rows that stay, and so have windows of it"
+                    }
+                    false => "GROUP BY a window as well, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
+                };
+                (format!("GROUP BY {by}"), way)
+            }
+            _ => (
+                "an aggregate of all rows".to_owned(),
+                "GROUP BY a window, such as TUMBLE(ts, INTERVAL '1' MINUTE)",
+            ),
+        };
+        let schema = &self.nodes[place].schema;
+        let key = self.properties[place].keys.iter().find(|own| !own.is_empty());
+        let key = key.map_or_else(
+            || "id".to_owned(),
+            |own| listed(own.iter().map(|column| schema.field(*column).name())),
+        );
+        format!(
+            "{taker} takes rows that stay as they are, and {what} changes its rows as long as {source} goes on. {way}; or write to a \
+             sink that takes changes: one with operation = 'op', which adds a column that says what happened, or kafka with \
+             key = '{key}'"
+        )
+    }
+
+    /// Where it is said what becomes of a node's rows.
+    fn written_at(&self, old: usize) -> Location {
+        let mut reached = vec![false; self.plan.nodes.len()];
+        reached[old] = true;
+        for (place, node) in self.plan.nodes.iter().enumerate().skip(old + 1) {
+            let Some(port) = node.inputs.iter().position(|input| reached[*input]) else {
+                continue;
+            };
+            reached[place] = true;
+            if let Kind::Sink(spec) = &node.kind
+                && let Some(at) = self.wishes.places.get(&spec.name).and_then(|places| places.get(port))
+            {
+                return *at;
+            }
+        }
+        Location::new(1, 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_to_live_is_a_number_with_a_unit() {
+        for (text, ms) in [
+            ("1 day", 86_400_000),
+            ("90min", 5_400_000),
+            (" 2 Hours", 7_200_000),
+            ("30 s", 30_000),
+        ] {
+            assert_eq!(time_to_live(text), Some(ms), "{text}");
+        }
+        for text in [
+            "",
+            "day",
+            "0 s",
+            "-1 day",
+            "1.5 h",
+            "5 ms",
+            "99999999999999999 d",
+            "1 day ago",
+        ] {
+            assert_eq!(time_to_live(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The steps that turn upserts into current rows: the deletions of a table, and the retractions of a window with lateness.
+
+use std::sync::Arc;
+
+use super::Planning;
+use crate::batch::DataType;
+use crate::changes;
+use crate::expr::{Comparison, Expr, Value};
+use crate::plan::{Kind, Node, Plan, Step};
+use crate::planner::error::Refusal;
+
+/// The first node at or below `place` that is neither a filter nor a projection.
+fn origin(plan: &Plan, mut place: usize) -> usize {
+    while let Kind::Filter(_) | Kind::Project(_) = plan.nodes[place].kind {
+        place = plan.nodes[place].inputs[0];
+    }
+    place
+}
+
+impl Planning<'_> {
+    /// Whether some step needs the current rows of a node.
+    pub(super) fn is_normalized(&self, old: usize) -> bool {
+        let reads = |node: &Node| matches!(node.kind, Kind::Latest { .. }) && origin(self.plan, node.inputs[0]) == old;
+        self.plan.nodes.iter().any(reads)
+    }
+
+    /// Adds a window with lateness that retracts its old row before it gives a corrected one. Returns a node without the
+    /// retractions, for sinks that get every row.
+    pub(super) fn retracting_window(&mut self, old: usize, window: Node) -> usize {
+        let (name, plain, event_time) = (window.name.clone(), Arc::clone(&window.schema), window.event_time);
+        let schema = changes::with(&plain);
+        let window = self.add(Node {
+            schema: Arc::clone(&schema),
+            ..window
+        });
+        self.changelogs.insert(old, window);
+        let width = plain.fields().len();
+        let operation = Expr::column(&schema, width).cast_to(&DataType::Int32);
+        let is_insert = Expr::compare(Comparison::Greater, operation, Expr::literal(Value::Int(0)));
+        let inserts = self.add(Node {
+            name: format!("{name}.inserts"),
+            inputs: vec![window],
+            schema,
+            event_time,
+            kind: Kind::Filter(is_insert.expect("both are INT")),
+        });
+        self.add(Node {
+            name: format!("{name}.rows"),
+            inputs: vec![inserts],
+            kind: Kind::Project((0..width).map(|column| Expr::column(&plain, column)).collect()),
+            schema: plain,
+            event_time,
+        })
+    }
+
+    /// The last row of each key: as changes if the step `answers` while its input goes on, otherwise at the end.
+    pub(super) fn latest(&mut self, node: Node, keys: Vec<usize>, answers: bool) -> usize {
+        let input = self.changelog(node.inputs[0]);
+        match self.plan.nodes[origin(self.plan, node.inputs[0])].kind {
+            // A window knows its old rows, so no second copy of them is kept.
+            Kind::Aggregate { .. } => input,
+            _ if answers => self.changing(&node, vec![input], "", Step::Latest { keys }, None),
+            _ => self.add(Node {
+                inputs: vec![input],
+                ..node
+            }),
+        }
+    }
+
+    /// The rows of a node together with the deletions or retractions of its origin, if that has any.
+    pub(super) fn changelog(&mut self, old: usize) -> usize {
+        if let Some(known) = self.changelogs.get(&old) {
+            return *known;
+        }
+        let place = self.places[old];
+        if self.nodes[place].gives_changes() {
+            return place;
+        }
+        let mut node = self.plan.nodes[old].clone();
+        node.name.push_str(".changes");
+        let made = match &node.kind {
+            Kind::Source(spec) if spec.may_delete(&node.schema) => {
+                self.changing(&node, vec![place], "", Step::Deletions, None)
+            }
+            Kind::Filter(_) | Kind::Project(_) => {
+                let input = self.changelog(node.inputs[0]);
+                match self.nodes[input].gives_changes() {
+                    true => self.passing(node, vec![input]),
+                    false => place,
+                }
+            }
+            _ => place,
+        };
+        self.changelogs.insert(old, made);
+        made
+    }
+
+    /// Joins rows that change with a table. Both sides are kept, since a retraction must find the partner that its row had.
+    pub(super) fn updating_lookup(&mut self, place: usize) -> Result<usize, Refusal> {
+        let node = self.plan.nodes[place].clone();
+        let Kind::TableJoin {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        } = node.kind.clone()
+        else {
+            unreachable!("only lookups are given here")
+        };
+        self.repeatable(place, condition.as_slice())?;
+        let table = Node {
+            name: format!("{}.latest", node.name),
+            inputs: vec![node.inputs[1]],
+            schema: Arc::clone(&self.plan.nodes[node.inputs[1]].schema),
+            ..node.clone()
+        };
+        let inputs = vec![
+            self.places[node.inputs[0]],
+            self.latest(table, right_keys.clone(), true),
+        ];
+        let step = Step::Join {
+            left_keys,
+            right_keys,
+            outer,
+            condition,
+        };
+        Ok(self.changing(&node, inputs, "-changes", step, None))
+    }
+}

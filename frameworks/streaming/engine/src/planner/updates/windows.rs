@@ -1,0 +1,107 @@
+//! Windowed steps over rows that are retracted without end. No watermark closes such a window, so its bounds become plain keys of a
+//! step that takes retractions.
+
+use std::sync::Arc;
+
+use super::Planning;
+use crate::batch::{EVENT_TIME, Field, Schema};
+use crate::expr::{Comparison, Expr, Function, Value};
+use crate::plan::{Kind, Node, Window};
+use crate::planner::builder::all;
+
+impl Planning<'_> {
+    /// The step without its window, and its inputs in the new plan. None if the step has no such form.
+    pub(super) fn unwindowed(&mut self, node: &Node) -> Option<(Node, Vec<usize>)> {
+        let width = self.plan.nodes[node.inputs[0]].schema.fields().len();
+        let with = |keys: &[usize], (start, end): (usize, usize)| [keys, &[start, end]].concat();
+        let mut inputs = self.inputs(node);
+        let kind = match node.kind.clone() {
+            Kind::Aggregate {
+                window: window @ (Window::Tumble { .. } | Window::Hop { .. }),
+                keys,
+                aggregates,
+                lateness_ms: _,
+                late: false,
+            } => {
+                inputs = vec![self.assigned(node, window)];
+                Kind::Aggregate {
+                    window: Window::Global,
+                    keys: with(&keys, (width, width + 1)),
+                    aggregates,
+                    lateness_ms: 0,
+                    late: false,
+                }
+            }
+            Kind::TopN {
+                partition,
+                order,
+                n,
+                window: Some(bounds),
+                number,
+            } => Kind::TopN {
+                partition: with(&partition, bounds),
+                order,
+                n,
+                window: None,
+                number,
+            },
+            Kind::WindowJoin {
+                left_keys,
+                right_keys,
+                left_window,
+                right_window,
+                outer,
+                condition,
+            } => Kind::Join {
+                left_keys: with(&left_keys, left_window),
+                right_keys: with(&right_keys, right_window),
+                outer,
+                condition,
+            },
+            Kind::IntervalJoin {
+                left_keys,
+                right_keys,
+                left_time,
+                right_time,
+                lower_ms,
+                upper_ms,
+                outer,
+                condition,
+            } if !left_keys.is_empty() => {
+                let bound = |comparison: Comparison, ms: i64| {
+                    let (left, later) = (
+                        Expr::column(&node.schema, left_time),
+                        Expr::literal(Value::Interval(ms)),
+                    );
+                    let bound = Expr::arithmetic(Function::Add, left, later).ok()?;
+                    Expr::compare(comparison, Expr::column(&node.schema, width + right_time), bound).ok()
+                };
+                let bounds = [
+                    bound(Comparison::GreaterEqual, lower_ms)?,
+                    bound(Comparison::LessEqual, upper_ms)?,
+                ];
+                Kind::Join {
+                    left_keys,
+                    right_keys,
+                    outer,
+                    condition: all(bounds.into_iter().chain(condition).collect()),
+                }
+            }
+            _ => return None,
+        };
+        Some((Node { kind, ..node.clone() }, inputs))
+    }
+
+    /// Adds a step that gives each input row of an aggregate once for each of its windows.
+    fn assigned(&mut self, aggregate: &Node, window: Window) -> usize {
+        let mut fields = self.plan.nodes[aggregate.inputs[0]].schema.fields().to_vec();
+        fields.extend(["window_start", "window_end"].map(|name| Arc::new(Field::new(name, EVENT_TIME, false))));
+        self.widened(&Node {
+            name: format!("{}.windows", aggregate.name),
+            inputs: aggregate.inputs.clone(),
+            schema: Arc::new(Schema::new(fields)),
+            event_time: None,
+            kind: Kind::Assign(window),
+        })
+    }
+}

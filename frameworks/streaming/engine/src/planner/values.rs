@@ -1,0 +1,116 @@
+//! Rows that stand in the script: VALUES, and the one of a SELECT without FROM.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sqlparser::ast::{Expr as Ast, Parens, Spanned};
+use sqlparser::tokenizer::Span;
+
+use super::builder::{Planner, countable};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::relation::{Column, Relation, Windows};
+use crate::batch::{DataType, Field, Schema};
+use crate::expr::{Comparison, Expr, Value, common_type, type_name};
+use crate::plan::{Kind, SourceSpec};
+
+/// How many rows stand in a script at most: more are a file.
+const ROWS_MAX: usize = 1_000;
+
+impl Planner {
+    /// `VALUES (1, 'a'), (2, 'b')`
+    pub(super) fn values(&mut self, rows: &[Parens<Vec<Ast>>], span: Span, scope: &str) -> Result<Relation, Refusal> {
+        if rows.len() > ROWS_MAX {
+            let message = format!("VALUES has {ROWS_MAX} rows at most: more are read from a file");
+            return Err(Refusal::new(span, message));
+        }
+        let width = rows.first().map_or(0, |row| row.len());
+        countable(width, span)?;
+        let mut columns: Vec<Vec<Expr>> = vec![Vec::new(); width];
+        for row in rows {
+            if row.len() != width {
+                let message = format!("the first row has {width} columns, and this one {}", row.len());
+                let at = row.first().map_or(span, Ast::span);
+                return Err(Refusal::new(at, message));
+            }
+            for (column, value) in columns.iter_mut().zip(row.iter()) {
+                column.push(Binder::new(&[]).bind(value)?);
+            }
+        }
+        let (node, number) = self.numbers(rows.len(), scope)?;
+        let mut found = Vec::with_capacity(width);
+        for (place, values) in (1..).zip(columns) {
+            let value = chosen(&number, values).map_err(|message| Refusal::new(span, message))?;
+            found.push(Column::new(format!("column_{place}"), value));
+        }
+        Ok(Relation {
+            columns: found,
+            ..nothing_of(node)
+        })
+    }
+
+    /// One row without columns.
+    pub(super) fn one_row(&mut self, scope: &str) -> Result<Relation, Refusal> {
+        Ok(nothing_of(self.numbers(1, scope)?.0))
+    }
+
+    /// So many rows, and the number that each has, from 0.
+    fn numbers(&mut self, rows: usize, scope: &str) -> Result<(usize, Expr), Refusal> {
+        let schema = Arc::new(Schema::new(vec![Field::new("number", DataType::Int64, false)]));
+        let count = rows.to_string();
+        let options = [("connector", "generator"), ("kind", "sequence"), ("rows", &*count)];
+        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let name = format!("{scope}.values");
+        let spec = SourceSpec {
+            name: name.clone(),
+            options: BTreeMap::from(options),
+            schema: Arc::clone(&schema),
+            used: vec![0],
+            computed: Vec::new(),
+            watermark: None,
+            primary_key: Vec::new(),
+        };
+        let number = Expr::column(&schema, 0);
+        let node = self.push(&name, Vec::new(), schema, None, Kind::Source(spec))?;
+        let name = self.nodes[node].name.clone();
+        if let Kind::Source(spec) = &mut self.nodes[node].kind {
+            spec.name = name;
+        }
+        Ok((node, number))
+    }
+}
+
+fn nothing_of(node: usize) -> Relation {
+    Relation {
+        node,
+        columns: Vec::new(),
+        windows: Windows::None,
+        ranking: None,
+        table: Vec::new(),
+    }
+}
+
+/// The value of the row with a number.
+fn chosen(number: &Expr, values: Vec<Expr>) -> Result<Expr, String> {
+    let mut common = DataType::Null;
+    for value in &values {
+        common = common_type(&common, value.data_type()).ok_or_else(|| {
+            let (one, other) = (type_name(&common), type_name(value.data_type()));
+            format!("a column of VALUES is {one} in one row and {other} in another: CAST it")
+        })?;
+    }
+    if common == DataType::Null {
+        return Ok(Expr::null(common));
+    }
+    let mut values = values.into_iter().map(|value| value.cast_to(&common));
+    let last = values.next_back().ok_or("VALUES has at least one row")?;
+    let mut branches = Vec::new();
+    for (place, value) in (0..).zip(values) {
+        let is_it = Expr::compare(Comparison::Equal, number.clone(), Expr::literal(Value::BigInt(place)));
+        branches.push((is_it.map_err(|error| error.message)?, value));
+    }
+    match branches.is_empty() {
+        true => Ok(last),
+        false => Expr::case(branches, Some(last)).map_err(|error| error.message),
+    }
+}

@@ -1,0 +1,224 @@
+//! The choice of a planner version: by `SET planner_version`, or by the state that a job continues with.
+//!
+//! Programs plan a script before a snapshot is read. So a plan carries its script, and [`for_state`] makes `Plan::graph` plan it
+//! again where the state has another version.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::error::Refusal;
+use super::parse::Statement;
+use crate::capabilities::Connectors;
+use crate::expr::accepted::{self, PlannerVersion};
+use crate::plan::{Kind, Plan};
+
+/// The name of the setting.
+pub(super) const SETTING: &str = "planner_version";
+/// The key of an [`Origin`] in the metadata of a sink's output schema. No rows have that schema, and `Plan` has no private fields.
+const ORIGIN: &str = "proffer.origin";
+
+/// A script was planned with another version than that of the job's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the job's state has planner version {state}, and its script has version {script}; \
+     write `SET planner_version = {state};` in the script, or run the job again without state",
+    state = state.number(),
+    script = script.number()
+)]
+pub struct VersionMismatch {
+    /// The version of the state. In a job without state, that of its first script.
+    pub state: PlannerVersion,
+    /// The version of the script.
+    pub script: PlannerVersion,
+}
+
+/// The versions within a call of [`for_state`]. Planning threads get a copy, and return it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Scope {
+    version: Option<PlannerVersion>,
+    mismatch: Option<VersionMismatch>,
+}
+
+thread_local! {
+    pub(super) static SCOPE: Cell<Option<Scope>> = const { Cell::new(None) };
+}
+
+/// The script of a plan, and the arguments that it was planned with.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) script: String,
+    pub(super) mode: super::Mode,
+    pub(super) version: u32,
+}
+
+/// Returns a script that every later release plans with this version, unless the script names another one itself.
+pub fn pin_version(script: &str, version: PlannerVersion) -> String {
+    // Appended, so that errors keep their line and column.
+    format!("{script}\n;SET {SETTING} = {};", version.number())
+}
+
+/// Builds the graph of a job whose state has this planner version; `None` for a job without state. All scripts that `build` plans
+/// or lowers get that version. Also returns the version that the job's next snapshots have.
+///
+/// ```
+/// use proffer_stream_engine::sql::{self, PlannerVersion};
+///
+/// let script = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
+///               CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s;";
+/// let plan = sql::plan(script)?;
+/// assert_eq!(sql::for_state(None, || plan.graph())?.1, PlannerVersion::CURRENT);
+/// assert_eq!(sql::for_state(Some(PlannerVersion::V1), || plan.graph())?.1, PlannerVersion::V1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// A script names another version, or a plan of another version was modified, so that it cannot be planned again.
+pub fn for_state<T>(
+    state: Option<PlannerVersion>,
+    build: impl FnOnce() -> T,
+) -> Result<(T, PlannerVersion), VersionMismatch> {
+    let outer = SCOPE.replace(Some(Scope {
+        version: state,
+        mismatch: None,
+    }));
+    let built = build();
+    let scope = SCOPE.replace(outer).expect("planning threads return the scope");
+    let version = scope.version.unwrap_or(PlannerVersion::CURRENT);
+    scope.mismatch.map_or(Ok((built, version)), Err)
+}
+
+/// Selects the version for all statements: that of the first such setting, or else that of the job's state.
+pub(super) fn select(statements: &[Statement]) -> Result<(), Refusal> {
+    let setting = statements.iter().find_map(|statement| match statement {
+        Statement::Set(setting) if setting.key == SETTING => Some(setting),
+        _ => None,
+    });
+    let named = setting.map(|setting| {
+        let version = setting.value.parse().ok().and_then(PlannerVersion::from_number);
+        let newest = PlannerVersion::CURRENT.number();
+        version.ok_or_else(|| Refusal::new(setting.at, format!("{SETTING}: expected a number from 1 to {newest}")))
+    });
+    if let Some(version) = named.transpose()?.or_else(state_version) {
+        accepted::set_planner_version(version);
+    }
+    record(accepted::planner_version());
+    Ok(())
+}
+
+fn state_version() -> Option<PlannerVersion> {
+    SCOPE.get()?.version
+}
+
+/// Records that the job uses a plan of this version.
+fn record(script: PlannerVersion) {
+    let Some(mut scope) = SCOPE.get() else { return };
+    let state = *scope.version.get_or_insert(script);
+    if state != script {
+        scope.mismatch = Some(VersionMismatch { state, script });
+    }
+    SCOPE.set(Some(scope));
+}
+
+impl Origin {
+    /// Stores this in a plan. A plan without a sink does not run.
+    pub(super) fn attach(&self, plan: &mut Plan) {
+        let Some(sink) = plan.nodes.iter_mut().find(|node| matches!(node.kind, Kind::Sink(_))) else {
+            return;
+        };
+        let text = serde_json::to_string(self).expect("it has only text and numbers");
+        Arc::make_mut(&mut sink.schema).metadata.insert(ORIGIN.to_owned(), text);
+    }
+
+    fn of(plan: &Plan) -> Option<Origin> {
+        let text = plan.nodes.iter().find_map(|node| node.schema.metadata.get(ORIGIN))?;
+        serde_json::from_str(text).ok()
+    }
+
+    fn plan(&self, version: PlannerVersion, connectors: &'static dyn Connectors) -> Option<Plan> {
+        let planned = for_state(Some(version), || super::plan(&self.script, self.mode, connectors));
+        planned.ok()?.0.ok()
+    }
+}
+
+/// Returns the plan to lower instead of this one, where the job's state has another version.
+pub(crate) fn replanned(plan: &Plan, connectors: &'static dyn Connectors) -> Option<Plan> {
+    SCOPE.get()?;
+    let origin = Origin::of(plan)?;
+    let version = PlannerVersion::from_number(origin.version)?;
+    let other =
+        state_version().filter(|state| *state != version && origin.plan(version, connectors).as_ref() == Some(plan));
+    let replanned = other.and_then(|state| origin.plan(state, connectors));
+    if replanned.is_none() {
+        record(version);
+    }
+    replanned
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql;
+
+    const SCRIPT: &str = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence');
+                          CREATE SINK o WITH (connector = 'blackhole') AS SELECT n FROM s -- no semicolon";
+
+    fn lowered(plan: &Plan, state: Option<PlannerVersion>) -> Result<PlannerVersion, VersionMismatch> {
+        for_state(state, || plan.graph().unwrap()).map(|(_, version)| version)
+    }
+
+    #[test]
+    fn a_plan_takes_the_version_of_the_state_unless_it_names_one_or_was_modified() {
+        use PlannerVersion::{V1, V2};
+        let mismatch = Err(VersionMismatch { state: V1, script: V2 });
+        let mut plan = sql::plan(SCRIPT).unwrap();
+        assert_eq!([lowered(&plan, None), lowered(&plan, Some(V1))], [Ok(V2), Ok(V1)]);
+        let replanned = for_state(Some(V1), || replanned(&plan, &crate::connect::BuiltinConnectors))
+            .unwrap()
+            .0
+            .unwrap();
+        assert_eq!(Origin::of(&replanned).unwrap().version, 1);
+        plan.nodes[0].name.push('2');
+        assert_eq!([lowered(&plan, Some(V2)), lowered(&plan, Some(V1))], [Ok(V2), mismatch]);
+
+        let stored = sql::plan_accepted(SCRIPT).unwrap();
+        assert_eq!([lowered(&stored, None), lowered(&stored, Some(V2))], [Ok(V1), Ok(V2)]);
+        let pinned = sql::plan_accepted(&pin_version(SCRIPT, V2)).unwrap();
+        assert_eq!([lowered(&pinned, None), lowered(&pinned, Some(V1))], [Ok(V2), mismatch]);
+        let named = sql::plan(&pin_version(&format!("SET planner_version = 1; {SCRIPT}"), V2)).unwrap();
+        assert_eq!(lowered(&named, None), Ok(V1));
+    }
+
+    #[test]
+    fn workers_plan_a_pinned_script_as_a_new_one() {
+        let source = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence', rows = 9);";
+        for query in [
+            "SELECT n FROM s ORDER BY 1 DESC LIMIT 3",
+            "SELECT COUNT(DISTINCT n) OVER () AS c, 1 / 0 AS z FROM s",
+        ] {
+            let script = format!("{source} CREATE SINK o WITH (connector = 'blackhole') AS {query}");
+            let explain = |plan: Plan| plan.explain();
+            let pinned = sql::plan_accepted(&pin_version(&script, PlannerVersion::CURRENT));
+            assert_eq!(pinned.map(explain).ok(), sql::plan(&script).map(explain).ok());
+        }
+    }
+
+    #[test]
+    fn the_queries_of_a_program_share_one_version() {
+        use PlannerVersion::{V1, V2};
+        let query = "CREATE SOURCE s (n BIGINT) WITH (connector = 'generator', kind = 'sequence'); SELECT n FROM s";
+        let old = pin_version(query, V1);
+        let version = |state, scripts: [&str; 2]| {
+            let planned = for_state(state, || scripts.map(|script| sql::query(script).unwrap()));
+            planned.map(|(_, version)| version)
+        };
+        assert_eq!(version(None, [query, query]), Ok(V2));
+        assert_eq!(version(Some(V1), [query, &old]), Ok(V1));
+        assert_eq!(version(None, [&old, query]), Ok(V1));
+        assert_eq!(
+            version(None, [query, &old]),
+            Err(VersionMismatch { state: V2, script: V1 })
+        );
+    }
+}

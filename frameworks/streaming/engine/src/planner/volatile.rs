@@ -1,0 +1,168 @@
+//! Volatile functions: RAND(), UUID() and NOW() give another result whenever they are evaluated.
+//!
+//! The planner copies expressions: a column of a view is inlined wherever it is named, and BETWEEN compares its operand twice. To give
+//! each call one value for each row, the call is computed into a column before it is copied. Two forms of a call support this:
+//! - `RAND(n)` and `UUID(n)` carry the call's position in the script, so that only copies of one call are equal.
+//! - `NOW(column)` returns the column. It is still the processing time for windows, OVER and FOR SYSTEM_TIME AS OF.
+
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Span;
+
+use super::builder::Planner;
+use super::error::Refusal;
+use super::relation::{Column, Relation, Windows};
+use crate::batch::{Field, Schema, SchemaRef};
+use crate::expr::{Expr, Function, Value, accepted};
+use crate::plan::{SourceSpec, Window};
+
+/// Gives a call of RAND() or UUID() its identity. Other expressions stay as they are.
+pub(super) fn identified(expr: Expr, at: Span) -> Expr {
+    match expr.as_call() {
+        Some((Function::Random | Function::Uuid, [])) if !accepted::is_version_1() => {
+            let position = (at.start.line << 32 | at.start.column).cast_signed();
+            expr.with_arguments(vec![Expr::literal(Value::BigInt(position))])
+        }
+        _ => expr,
+    }
+}
+
+/// Whether two expressions are equal but for the identity of their calls. This is how SELECT names an expression of GROUP BY.
+pub(super) fn is_written_alike(one: &Expr, other: &Expr) -> bool {
+    let written =
+        |expr: &Expr| expr.replaced(&mut |part| is_random_call(part).then(|| part.with_arguments(Vec::new())));
+    one == other || (is_random(one) && written(one) == written(other))
+}
+
+fn is_random_call(expr: &Expr) -> bool {
+    matches!(expr.as_call(), Some((Function::Random | Function::Uuid, _)))
+}
+
+fn is_volatile_call(expr: &Expr) -> bool {
+    is_random_call(expr) || matches!(expr.as_call(), Some((Function::Now, [])))
+}
+
+/// The volatile calls in some expressions, each as often as it stands there.
+fn calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<&'a Expr> {
+    let (mut found, mut open): (Vec<&Expr>, Vec<&Expr>) = (Vec::new(), exprs.into_iter().collect());
+    while let Some(expr) = open.pop() {
+        match expr.as_call() {
+            _ if is_volatile_call(expr) => found.push(expr),
+            Some((_, arguments)) => open.extend(arguments),
+            None => {}
+        }
+    }
+    found.reverse();
+    found
+}
+
+/// Whether an expression calls RAND() or UUID().
+pub(super) fn is_random(expr: &Expr) -> bool {
+    calls([expr]).into_iter().any(is_random_call)
+}
+
+/// Whether an expression may have another result if it is evaluated again for the same row.
+pub(super) fn is_volatile(expr: &Expr) -> bool {
+    !calls([expr]).is_empty()
+}
+
+/// The calls of RAND() and UUID() that were copied within some expressions.
+pub(super) fn copied<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
+    if accepted::is_version_1() {
+        return Vec::new();
+    }
+    let calls = calls(exprs);
+    let again = |(place, call): &(usize, &&Expr)| is_random_call(call) && calls[..*place].contains(call);
+    calls
+        .iter()
+        .enumerate()
+        .filter(again)
+        .map(|(_, call)| (*call).clone())
+        .collect()
+}
+
+/// The different volatile calls in some expressions.
+fn distinct_calls<'a>(exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Expr> {
+    let mut found: Vec<Expr> = Vec::new();
+    for call in calls(exprs).into_iter().filter(|_| !accepted::is_version_1()) {
+        if !found.contains(call) {
+            found.push(call.clone());
+        }
+    }
+    found
+}
+
+/// What stands for a volatile call whose value is in a column.
+fn stored(call: &Expr, column: Expr) -> Expr {
+    match is_random_call(call) {
+        true => column,
+        false => call.with_arguments(vec![column]),
+    }
+}
+
+/// Makes a source compute the volatile calls in its computed columns, behind the columns of its `output`.
+pub(super) fn store_at_source(spec: &mut SourceSpec, output: &mut SchemaRef, columns: &mut [Column]) {
+    for call in distinct_calls(columns.iter().map(|column| &column.expr)) {
+        let name = call.to_string();
+        let mut fields = output.fields().to_vec();
+        fields.push(Arc::new(Field::new(&name, call.data_type().clone(), call.nullable())));
+        *output = Arc::new(Schema::new(fields));
+        let value = stored(&call, Expr::column(output, output.fields().len() - 1));
+        for column in &mut *columns {
+            column.expr = column.expr.replaced(&mut |expr| (*expr == call).then(|| value.clone()));
+        }
+        spec.computed.push((name, call));
+    }
+}
+
+impl Planner {
+    /// Computes the volatile calls in the columns of a relation, so that every later use reads the same value.
+    pub(super) fn store_volatile(&mut self, relation: &mut Relation, scope: &str) -> Result<(), Refusal> {
+        let calls = distinct_calls(relation.columns.iter().map(|column| &column.expr));
+        let has_random = calls.iter().any(is_random_call);
+        // The processing time of a TABLE's row is that of the lookup.
+        if calls.is_empty() || (!has_random && !relation.table.is_empty()) {
+            return Ok(());
+        }
+        // A row is in several windows, and has its own values in each.
+        if has_random
+            && matches!(&relation.windows, Windows::Pending(pending) if matches!(pending.window, Window::Hop { .. }))
+        {
+            self.put_in_windows(relation, scope)?;
+        }
+        let (node, replace) = self.store_calls(relation.node, calls, scope)?;
+        relation.node = node;
+        relation.table.clear();
+        relation.replace(replace);
+        Ok(())
+    }
+
+    /// Computes the calls that were copied within some conditions. Returns the node that the conditions are then about.
+    pub(super) fn store_copied(&mut self, node: usize, conditions: &mut [Expr], scope: &str) -> Result<usize, Refusal> {
+        let calls = copied(&*conditions);
+        if calls.is_empty() {
+            return Ok(node);
+        }
+        let (node, mut replace) = self.store_calls(node, calls, scope)?;
+        for condition in conditions {
+            *condition = condition.replaced(&mut replace);
+        }
+        Ok(node)
+    }
+
+    /// Adds a column for each call. Returns the new node, and what replaces the calls.
+    fn store_calls(
+        &mut self,
+        node: usize,
+        calls: Vec<Expr>,
+        scope: &str,
+    ) -> Result<(usize, impl FnMut(&Expr) -> Option<Expr> + use<>), Refusal> {
+        let (node, places) = self.as_columns(node, &calls, scope)?;
+        let schema = self.schema(node);
+        let replace = move |expr: &Expr| {
+            let known = calls.iter().position(|call| call == expr)?;
+            Some(stored(expr, Expr::column(&schema, places[known])))
+        };
+        Ok((node, replace))
+    }
+}

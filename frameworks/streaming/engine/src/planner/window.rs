@@ -1,0 +1,397 @@
+//! TUMBLE, HOP and SESSION: in FROM with a table first, in GROUP BY without.
+
+use sqlparser::ast::{Expr as Ast, FunctionArg, FunctionArgExpr, Ident, Spanned};
+use sqlparser::tokenizer::Span;
+
+use super::builder::Planner;
+use super::error::{Refusal, listed};
+use super::expr::Binder;
+use super::literal::{Length, length_of};
+use super::relation::{Column, Pending, Relation, Windows, is_last_moment, last_moment, window_end, window_start};
+use crate::batch::EVENT_TIME;
+use crate::expr::{Expr, Function, accepted};
+use crate::plan::{Kind, Node, Window};
+
+/// In how many windows a row may lie, and of how many parts one may be made.
+pub(super) const STEPS_MAX: i64 = 10_000;
+
+/// Whether a function makes windows.
+pub(super) fn is_window(name: &str) -> bool {
+    ["TUMBLE", "HOP", "SESSION"].contains(&name)
+}
+
+/// The start or end of the window that a function like TUMBLE_START names.
+pub(super) fn bound(name: &str) -> Option<Expr> {
+    let (window, bound) = name.split_once('_')?;
+    match bound {
+        _ if !is_window(window) => None,
+        "START" => Some(window_start()),
+        "END" => Some(window_end()),
+        "ROWTIME" => Some(last_moment(window_end())),
+        _ => None,
+    }
+}
+
+/// What was written between the parentheses.
+pub(super) struct Given<'a> {
+    pub(super) name: &'a str,
+    unnamed: std::collections::VecDeque<&'a Ast>,
+    named: Vec<(&'a Ident, &'a Ast)>,
+    pub(super) span: Span,
+}
+
+impl<'a> Given<'a> {
+    pub(super) fn new(name: &'a str, arguments: &'a [FunctionArg], span: Span) -> Result<Given<'a>, Refusal> {
+        let mut given = Given {
+            name,
+            unnamed: std::collections::VecDeque::new(),
+            named: Vec::new(),
+            span,
+        };
+        for argument in arguments {
+            match argument {
+                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => given.unnamed.push_back(expr),
+                FunctionArg::Named {
+                    name,
+                    arg: FunctionArgExpr::Expr(expr),
+                    ..
+                } => given.named.push((name, expr)),
+                _ => return Err(Refusal::new(span, usage(name))),
+            }
+        }
+        Ok(given)
+    }
+
+    /// An argument by its name, or else the next one without a name.
+    pub(super) fn next(&mut self, name: &str) -> Option<&'a Ast> {
+        self.by_name(name).or_else(|| self.unnamed.pop_front())
+    }
+
+    /// Whether there is an argument of that name.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.named
+            .iter()
+            .any(|(known, _)| known.value.eq_ignore_ascii_case(name))
+    }
+
+    /// An argument by its name, or else the second one without a name.
+    pub(super) fn second(&self, name: &str) -> Option<&'a Ast> {
+        let named = self
+            .named
+            .iter()
+            .find(|(known, _)| known.value.eq_ignore_ascii_case(name));
+        named.map(|(_, ast)| *ast).or_else(|| self.unnamed.get(1).copied())
+    }
+
+    /// Checks that nothing is left.
+    pub(super) fn finish(&self, usage: &str) -> Result<(), Refusal> {
+        let left = self.named.first().map(|(name, _)| name.span);
+        match left.or_else(|| self.unnamed.front().map(|ast| ast.span())) {
+            Some(at) => Err(Refusal::new(at, format!("this is too much: {usage}")).or_at(self.span)),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn by_name(&mut self, name: &str) -> Option<&'a Ast> {
+        let place = self
+            .named
+            .iter()
+            .position(|(known, _)| known.value.eq_ignore_ascii_case(name))?;
+        Some(self.named.remove(place).1)
+    }
+
+    pub(super) fn span_ms(&self, ast: &Ast) -> Result<i64, Refusal> {
+        match ast {
+            Ast::Interval(interval) => match length_of(interval)? {
+                Length::Ms(ms) if ms >= 0 => Ok(ms),
+                Length::Ms(_) => Err(Refusal::new(ast.span(), "this must not be negative")),
+                Length::Months(_) => Err(Refusal::new(
+                    ast.span(),
+                    "months have no fixed length: such windows are made by TUMBLE(table, ts, INTERVAL '1' MONTH) in FROM",
+                )),
+            },
+            _ => Err(Refusal::new(
+                ast.span(),
+                format!("an interval stands here: {}", usage(self.name)),
+            )),
+        }
+    }
+
+    fn length(&mut self, name: &str) -> Result<i64, Refusal> {
+        let ast = self
+            .next(name)
+            .ok_or_else(|| Refusal::new(self.span, usage(self.name)))?;
+        match self.span_ms(ast)? {
+            0 => Err(Refusal::new(
+                ast.span(),
+                format!("the {name} of a window must be more than 0"),
+            )),
+            ms => Ok(ms),
+        }
+    }
+}
+
+fn usage(name: &str) -> String {
+    let lengths = match name {
+        "TUMBLE" => "INTERVAL '10' SECOND",
+        "HOP" => "INTERVAL '2' SECOND, INTERVAL '10' SECOND), with the step first and then the size",
+        _ => "INTERVAL '30' SECOND), with the gap that ends a session",
+    };
+    let close = if name == "TUMBLE" { ")" } else { "" };
+    format!("{name} is written {name}(table, ts, {lengths}{close} in FROM, and without the table in GROUP BY")
+}
+
+impl Planner {
+    /// Puts rows into windows that may be taken back when these are over: each says by its columns in which it is, and so the groups
+    /// of a window change with its rows. Says whether that was done; all others are counted when their window is over.
+    pub(super) fn changing_windows(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        relation: &mut Relation,
+        span: Span,
+        scope: &str,
+    ) -> Result<bool, Refusal> {
+        let is_table = self.changing_table(relation.node, false).is_some() && !accepted::is_accepted();
+        let time = Given::new(name, arguments, span)?.next("time");
+        let time = time.and_then(|time| Binder::new(&relation.columns).bind(named_time(time).ok()?).ok());
+        // A join may have the event time of one side, and windows of another time.
+        let is_event_time = |column: usize| {
+            let is_time = |time: &Expr| time.as_column() == Some(column) || is_last_moment(time, column);
+            accepted::is_version_1() || time.as_ref().is_some_and(is_time)
+        };
+        let is_late =
+            !self.nodes[relation.node].event_time.is_some_and(is_event_time) && self.may_change(relation.node);
+        let Some(time) = time.filter(|time| *time.data_type() == EVENT_TIME && (is_late || is_table)) else {
+            return Ok(false);
+        };
+        if matches!(time.as_call(), Some((Function::Now, _))) {
+            return Ok(false);
+        }
+        let (node, places) = self.as_columns(relation.node, std::slice::from_ref(&time), scope)?;
+        let column = Expr::column(&self.schema(node), places[0]);
+        relation.node = node;
+        relation.replace(|expr| (*expr == time).then(|| column.clone()));
+        let first = self.nodes.len();
+        let before = self.nodes[node].event_time.replace(places[0]);
+        let made = self.windows_of_columns(name, arguments, relation, span, scope);
+        self.nodes[node].event_time = before;
+        for node in &mut self.nodes[first..] {
+            node.event_time = None;
+        }
+        made.map(|()| true)
+    }
+
+    fn windows_of_columns(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        relation: &mut Relation,
+        span: Span,
+        scope: &str,
+    ) -> Result<(), Refusal> {
+        if self.unusual_windows(name, arguments, relation, span, scope)? {
+            return Ok(());
+        }
+        let node = &self.nodes[relation.node];
+        let pending = read(name, arguments, &relation.columns, node, false, span)?;
+        if !matches!(pending.window, Window::Tumble { .. } | Window::Hop { .. }) {
+            let message =
+                format!("{name} has no windows of rows that change, as these do: TUMBLE, HOP and CUMULATE have");
+            return Err(Refusal::new(span, message));
+        }
+        if pending.lateness_ms > 0 || pending.late.is_some() {
+            let message =
+                "these rows change, and so do their windows: no row is late, and lateness and late say nothing";
+            return Err(Refusal::new(span, message));
+        }
+        relation.windows = Windows::Pending(Box::new(pending));
+        self.put_in_windows(relation, scope)
+    }
+
+    /// Whether rows of a node may be taken back, or come at any time.
+    fn may_change(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        match &node.kind {
+            Kind::Source(spec) => !spec.primary_key.is_empty(),
+            Kind::Join { .. } | Kind::Latest { .. } => true,
+            Kind::Filter(_) | Kind::Project(_) | Kind::Assign(_) | Kind::Unnest { .. } | Kind::Union => {
+                node.inputs.iter().any(|input| self.may_change(*input))
+            }
+            kind => kind.waits_for_the_end(),
+        }
+    }
+
+    /// Reads the arguments behind the table, of windows into which the rows of a relation are to be put.
+    pub(super) fn window(
+        &mut self,
+        name: &str,
+        arguments: &[FunctionArg],
+        relation: &mut Relation,
+        span: Span,
+        scope: &str,
+    ) -> Result<Pending, Refusal> {
+        let event_time = self.nodes[relation.node].event_time;
+        let ends = event_time.filter(|_| self.window_ends.contains(&relation.node));
+        let mut pending = read(
+            name,
+            arguments,
+            &relation.columns,
+            &self.nodes[relation.node],
+            ends.is_some(),
+            span,
+        )?;
+        let by_clock = matches!(pending.window, Window::Processing { .. });
+        if let Some(table) = self
+            .changing_table(relation.node, by_clock)
+            .filter(|_| !accepted::is_accepted())
+        {
+            let message = format!(
+                "a window counts rows, and those of the TABLE {table} may be replaced when it was given out: declared as a SOURCE, \
+                 {table} has all rows that come; a TABLE that is read to its end can have windows by event time"
+            );
+            return Err(Refusal::new(span, message));
+        }
+        if let (Some(end), Some(time)) = (ends, pending.window.time_mut()) {
+            // What came of a window belongs to its last moment: its end is in the next one.
+            let end = Expr::column(&self.schema(relation.node), end);
+            let (node, places) = self.as_columns(relation.node, &[last_moment(end)], scope)?;
+            (relation.node, *time) = (node, places[0]);
+        }
+        Ok(pending)
+    }
+}
+
+/// Reads the arguments behind the table: of rows that have these columns, and come out of the node. Where `ends`, their event
+/// time is the end of a window.
+fn read(
+    name: &str,
+    arguments: &[FunctionArg],
+    columns: &[Column],
+    node: &Node,
+    ends: bool,
+    span: Span,
+) -> Result<Pending, Refusal> {
+    let mut given = Given::new(name, arguments, span)?;
+    let time_ast = given.next("time").ok_or_else(|| Refusal::new(span, usage(name)))?;
+    let time = time_column(time_ast, columns, node, ends)?;
+    let window = match (name, time) {
+        ("TUMBLE", None) => Window::Processing {
+            size_ms: given.length("size")?,
+        },
+        (_, None) => {
+            return Err(Refusal::new(
+                time_ast.span(),
+                "by the wall clock there are TUMBLE windows alone",
+            ));
+        }
+        ("TUMBLE", Some(time)) => {
+            let size_ms = given.length("size")?;
+            let offset = given.next("offset").map(|ast| given.span_ms(ast)).transpose()?;
+            Window::Tumble {
+                time,
+                size_ms,
+                offset_ms: offset.unwrap_or(0) % size_ms,
+            }
+        }
+        ("HOP", Some(time)) => hop(&mut given, time)?,
+        (_, Some(time)) => Window::Session {
+            time,
+            gap_ms: given.length("gap")?,
+        },
+    };
+    let lateness = given.by_name("lateness");
+    let lateness_ms = lateness.map(|ast| given.span_ms(ast)).transpose()?.unwrap_or(0);
+    if let (Some(ast), Window::Session { .. } | Window::Processing { .. }) = (lateness, window) {
+        return Err(Refusal::new(
+            ast.span(),
+            "TUMBLE and HOP have a lateness; these windows have none",
+        ));
+    }
+    let late = match given.by_name("late") {
+        None => None,
+        Some(Ast::Identifier(sink)) => Some(sink.clone()),
+        Some(Ast::Value(value)) => {
+            let text = value.value.clone().into_string();
+            text.map(|text| Ident::with_span(value.span, text))
+        }
+        Some(other) => return Err(Refusal::new(other.span(), "the name of a sink stands here")),
+    };
+    if let Some((name, _)) = given.named.first() {
+        let known = listed(["size", "slide", "gap", "offset", "lateness", "late"]);
+        return Err(Refusal::new(
+            name.span,
+            format!("a window has no {name}; it has: {known}"),
+        ));
+    }
+    if let Some(extra) = given.unnamed.front() {
+        return Err(Refusal::new(extra.span(), format!("this is too much: {}", usage(name))));
+    }
+    Ok(Pending {
+        window,
+        lateness_ms,
+        late,
+    })
+}
+
+fn hop(given: &mut Given<'_>, time: usize) -> Result<Window, Refusal> {
+    let (slide_ms, size_ms) = (given.length("slide")?, given.length("size")?);
+    if slide_ms > size_ms {
+        return Err(Refusal::new(
+            given.span,
+            "the step is longer than the window; the step comes first, then the size",
+        ));
+    }
+    let (mut part, mut rest) = (size_ms, slide_ms);
+    while rest > 0 {
+        (part, rest) = (rest, part % rest);
+    }
+    if size_ms / part > STEPS_MAX {
+        let message = format!("the size of a window is at most {STEPS_MAX} times what it has in common with its step");
+        return Err(Refusal::new(given.span, message));
+    }
+    Ok(Window::Hop {
+        time,
+        size_ms,
+        slide_ms,
+    })
+}
+
+/// What DESCRIPTOR names, where it stands.
+fn named_time(ast: &Ast) -> Result<&Ast, Refusal> {
+    match ast {
+        Ast::Function(call) if call.name.to_string().eq_ignore_ascii_case("DESCRIPTOR") => {
+            match super::expr::arguments(call)?[..] {
+                [column] => Ok(column),
+                _ => Err(Refusal::new(call.name.span(), "DESCRIPTOR names one column")),
+            }
+        }
+        other => Ok(other),
+    }
+}
+
+/// The column of the node that holds the event time; none for the wall clock.
+pub(super) fn time_column(ast: &Ast, columns: &[Column], node: &Node, ends: bool) -> Result<Option<usize>, Refusal> {
+    let time = Binder::new(columns).bind(named_time(ast)?)?;
+    if matches!(time.as_call(), Some((Function::Now, _))) {
+        return Ok(None);
+    }
+    let Some(event_time) = node.event_time else {
+        let message = "these rows have no event time; a source has one by WATERMARK FOR ts AS ts - INTERVAL '4' SECOND, and \
+                       windows by the wall clock are of PROCTIME()";
+        return Err(Refusal::new(ast.span(), message));
+    };
+    let is_time = |expr: &Expr| expr.as_column() == Some(event_time) || (ends && is_last_moment(expr, event_time));
+    if is_time(&time) {
+        return Ok(Some(event_time));
+    }
+    let known = columns.iter().find(|column| is_time(&column.expr));
+    let known = known.map_or_else(
+        || node.schema.field(event_time).name().clone(),
+        |column| column.name.clone(),
+    );
+    Err(Refusal::new(
+        ast.span(),
+        format!("windows are of the event time, which is {known} here"),
+    ))
+}

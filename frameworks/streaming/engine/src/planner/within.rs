@@ -1,0 +1,490 @@
+//! EXISTS, and IN, ANY and ALL with a subquery.
+//!
+//! All are `EXISTS` or `x op ANY`, perhaps negated. Between the ANDs of WHERE they become semi joins and anti joins. Elsewhere they
+//! become mark joins, which add their truth value to each row. `x op ANY` is TRUE if a row matches, else NULL if a comparison is NULL,
+//! else FALSE.
+
+use sqlparser::ast::{BinaryOperator, Expr as Ast, InTarget, Query, Spanned, UnaryOperator};
+use sqlparser::tokenizer::Span;
+
+use super::builder::Planner;
+use super::correlated::{Decorrelated, Keyed, Usage};
+use super::error::Refusal;
+use super::expr::Binder;
+use super::join::Joined;
+use super::relation::{Column, Relation};
+use super::select::Near;
+use super::single::{queries_in, sides, with_columns};
+use crate::batch::DataType;
+use crate::expr::{Comparison, Expr, Function, Value, accepted};
+use crate::plan::JoinKind;
+
+/// A predicate with a subquery.
+pub(super) struct Within<'a> {
+    ast: &'a Ast,
+    pub(super) usage: Usage,
+    /// The values on the left side of ANY.
+    pub(super) operands: &'a [Ast],
+    pub(super) query: &'a Query,
+    pub(super) negated: bool,
+}
+
+/// Takes the predicates with subqueries out of the conjuncts of a condition. Returns them, and the rest.
+pub(super) fn taken_apart(condition: &Ast) -> (Vec<Within<'_>>, Option<Ast>) {
+    let mut parts = Vec::new();
+    conjuncts(condition, &mut parts);
+    let (mut within, mut rest) = (Vec::new(), Vec::new());
+    for part in parts {
+        match predicate(part) {
+            Some(found) => within.push(found),
+            None => rest.push(part),
+        }
+    }
+    match within.is_empty() {
+        true => (within, Some(condition.clone())),
+        false => (within, all_of(rest.into_iter().cloned())),
+    }
+}
+
+/// The predicate that an expression is, if it has a subquery.
+pub(super) fn predicate(ast: &Ast) -> Option<Within<'_>> {
+    let (usage, left, query, negated) = match ast {
+        Ast::Nested(inner) => return predicate(inner),
+        Ast::UnaryOp {
+            op: UnaryOperator::Not,
+            expr,
+        } => {
+            let inner = predicate(expr)?;
+            let negated = !inner.negated;
+            return Some(Within { ast, negated, ..inner });
+        }
+        Ast::Exists { subquery, negated } => (Usage::Exists, None, &**subquery, *negated),
+        Ast::In {
+            expr,
+            target: InTarget::Subquery(query),
+            negated,
+            ..
+        } => (Usage::Any(Comparison::Equal), Some(&**expr), &**query, *negated),
+        Ast::AnyOp {
+            left,
+            compare_op,
+            right,
+            ..
+        }
+        | Ast::AllOp {
+            left,
+            compare_op,
+            right,
+        } => {
+            let Ast::Subquery(query) = &**right else { return None };
+            // `x < ALL` is `NOT x >= ANY`.
+            let is_all = matches!(ast, Ast::AllOp { .. });
+            let (any, opposite) = comparisons(compare_op)?;
+            let usage = Usage::Any(if is_all { opposite } else { any });
+            (usage, Some(&**left), &**query, is_all)
+        }
+        _ => return None,
+    };
+    let operands = match left {
+        None => &[][..],
+        Some(Ast::Tuple(values)) => values,
+        Some(value) => std::slice::from_ref(value),
+    };
+    Some(Within {
+        ast,
+        usage,
+        operands,
+        query,
+        negated,
+    })
+}
+
+/// The comparison of an operator, and its negation.
+fn comparisons(operator: &BinaryOperator) -> Option<(Comparison, Comparison)> {
+    Some(match operator {
+        BinaryOperator::Eq => (Comparison::Equal, Comparison::NotEqual),
+        BinaryOperator::NotEq => (Comparison::NotEqual, Comparison::Equal),
+        BinaryOperator::Lt => (Comparison::Less, Comparison::GreaterEqual),
+        BinaryOperator::LtEq => (Comparison::LessEqual, Comparison::Greater),
+        BinaryOperator::Gt => (Comparison::Greater, Comparison::LessEqual),
+        BinaryOperator::GtEq => (Comparison::GreaterEqual, Comparison::Less),
+        _ => return None,
+    })
+}
+
+impl Planner {
+    /// Filters a relation by a predicate with a subquery.
+    pub(super) fn within(
+        &mut self,
+        relation: Relation,
+        within: &Within<'_>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let is_nested = |ast: &Ast| !queries_in(&relation.columns, |binder| binder.bind(ast)).is_empty();
+        let is_join = matches!(within.usage, Usage::Exists | Usage::Any(Comparison::Equal));
+        if !is_join || within.operands.iter().any(is_nested) {
+            return self.filter_by_queries(relation, within.ast, near, scope);
+        }
+        let filtered = self.filter_by_join(relation, within, near, scope);
+        filtered.map_err(|refusal| refusal.or_at(within.ast.span()))
+    }
+
+    fn filter_by_join(
+        &mut self,
+        relation: Relation,
+        within: &Within<'_>,
+        near: &Near,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        let mut relation = self.settled(relation, scope)?;
+        let scope = &format!("{scope}.in");
+        if (within.usage, within.negated) == (Usage::Exists, true)
+            && !accepted::is_version_1()
+            && let Some(unmatched) = self.interval_anti_join(&relation, within.query, near, scope)
+        {
+            return Ok(unmatched);
+        }
+        let operands = within.operands.iter();
+        let operands = operands.map(|operand| Binder::new(&relation.columns).bind(operand));
+        let operands = operands.collect::<Result<Vec<Expr>, Refusal>>()?;
+        let plan = match self.filter_lookup(within, &operands, &relation, near) {
+            Some(plan) => plan,
+            None => self.decorrelate_rows(within.query, within.usage, &relation.columns, near, scope)?,
+        };
+        let arguments = checked(within.usage, &plan, &[plan.outer.clone(), operands].concat())?;
+        let condition = match (plan.as_lookup(), within.negated) {
+            (Some(lookup), false) => {
+                let on = lookup.match_condition(within.usage, &arguments)?;
+                return self.semi_join(relation, &arguments, lookup.table.clone(), on, scope);
+            }
+            (Some(_), true) => not(self.mark_join(&mut relation, within.usage, &plan, &arguments, scope)?)?,
+            (None, false) => {
+                let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
+                let on = match_condition(&rows, &arguments)?;
+                return self.semi_join(relation, &arguments, rows.relation, on, scope);
+            }
+            (None, true) => {
+                let rows = self.distinct_rows(&plan, &relation, &arguments, scope)?;
+                let mut unmatched = vec![not(self.join_match(&mut relation, &rows, &arguments, scope)?)?];
+                if accepted::is_version_1() && rows.values().len() == 1 && rows.keys == 0 {
+                    // Version 1 does not count the rows of the subquery, so NULL is not even outside an empty one.
+                    unmatched.push(not(arguments[0].clone().is_null())?);
+                }
+                relation.node = self.filter(relation.node, unmatched, scope)?;
+                let count_rows = !accepted::is_version_1() || rows.keys > 0;
+                not(self.join_unknown(&mut relation, &rows, &arguments, count_rows, scope)?)?
+            }
+        };
+        if condition.as_literal() != Some(&Value::Boolean(true)) {
+            relation.node = self.filter(relation.node, vec![condition], scope)?;
+        }
+        Ok(relation)
+    }
+
+    /// Keeps the rows that match a row of `right`, which has one match at most. `on` numbers `arguments` and then its columns.
+    fn semi_join(
+        &mut self,
+        mut relation: Relation,
+        arguments: &[Expr],
+        right: Relation,
+        on: Vec<Expr>,
+        scope: &str,
+    ) -> Result<Relation, Refusal> {
+        // An inner join may exchange its sides, so the columns go through it.
+        let mut left = with_columns(&relation, arguments);
+        left.columns.splice(0..0, relation.columns.iter().cloned());
+        let on = on
+            .iter()
+            .map(|part| part.moved(&|column| column + relation.columns.len()));
+        let joined = self.join(
+            Joined::new(left),
+            right,
+            JoinKind::Inner,
+            on.collect(),
+            Span::empty(),
+            scope,
+        )?;
+        for (column, expr) in relation.columns.iter_mut().zip(joined.exprs) {
+            column.expr = expr;
+        }
+        relation.node = joined.node;
+        relation.windows = joined.windows;
+        relation.table.clear();
+        Ok(relation)
+    }
+
+    /// Joins the subquery of EXISTS or ANY, and returns the truth value. `arguments` are the outer values, then the operands.
+    pub(super) fn mark_join(
+        &mut self,
+        relation: &mut Relation,
+        usage: Usage,
+        plan: &Decorrelated,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let arguments = &checked(usage, plan, arguments)?;
+        if let Some(lookup) = plan.as_lookup() {
+            return self.lookup_truth(relation, usage, lookup, arguments, scope);
+        }
+        if let Usage::Any(comparison) = usage
+            && comparison != Comparison::Equal
+        {
+            let rows = self.comparable_rows(plan, relation, arguments, scope)?;
+            return self.join_extremes(relation, comparison, &rows, arguments, scope);
+        }
+        let rows = self.distinct_rows(plan, relation, arguments, scope)?;
+        let found = self.join_match(relation, &rows, arguments, scope)?;
+        let unknown = self.join_unknown(relation, &rows, arguments, true, scope)?;
+        three_valued(found, unknown)
+    }
+
+    /// The rows of a subquery, with one value for each operand.
+    fn comparable_rows(
+        &mut self,
+        plan: &Decorrelated,
+        relation: &Relation,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        let (outer, operands) = arguments.split_at(plan.outer.len());
+        let mut rows = self.keyed_rows(plan, relation, outer, scope)?;
+        let values = rows.values().len();
+        rows.relation.columns.drain(operands.len()..values);
+        for (value, operand) in rows.relation.columns.iter_mut().zip(operands) {
+            if *value.expr.data_type() == DataType::Null {
+                value.expr = Expr::null(operand.data_type().clone());
+            }
+        }
+        Ok(rows)
+    }
+
+    fn distinct_rows(
+        &mut self,
+        plan: &Decorrelated,
+        relation: &Relation,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Keyed, Refusal> {
+        let mut rows = self.comparable_rows(plan, relation, arguments, scope)?;
+        self.distinct(&mut rows.relation, scope)?;
+        Ok(rows)
+    }
+
+    /// Left-joins distinct rows by their keys and values, and returns whether one matched.
+    fn join_match(
+        &mut self,
+        relation: &mut Relation,
+        rows: &Keyed,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let on = match_condition(rows, arguments)?;
+        let mut right = rows.relation.clone();
+        // A column that is compared by `=` is NULL only without a match.
+        let marker = match rows.values().is_empty() && (rows.keys == 0 || rows.is_null_safe) {
+            true => {
+                right.columns.push(Column::new("found", truth(true)));
+                rows.keys
+            }
+            false => 0,
+        };
+        let joined = self.left_join(relation, arguments, right, on, scope)?;
+        not(joined.exprs[arguments.len() + marker].clone().is_null())
+    }
+
+    /// Returns whether `operands = values` is NULL for one of the rows, given that it is TRUE for none.
+    fn join_unknown(
+        &mut self,
+        relation: &mut Relation,
+        rows: &Keyed,
+        arguments: &[Expr],
+        count_rows: bool,
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let (outer, operands) = arguments.split_at(rows.keys);
+        let ([operand], [value]) = (operands, rows.values()) else {
+            return self.join_partial_match(relation, rows, arguments, scope);
+        };
+        if count_rows && !operand.nullable() && !value.expr.nullable() {
+            return Ok(truth(false));
+        }
+        let mut counts = vec![("unknown", "COUNT", None, Some(value.expr.clone().is_null()))];
+        counts.extend(count_rows.then_some(("rows", "COUNT", None, None)));
+        let summary = self.summarize(rows, counts, scope)?;
+        let counts = self.join_keyed(relation, &summary, outer, &format!("{scope}.value"))?;
+        match count_rows {
+            true => is_unknown(operand, &counts[0], &counts[1]),
+            false => is_positive(&counts[0]),
+        }
+    }
+
+    /// For row values: returns whether a row has NULL on either side, and is equal to the operands elsewhere.
+    fn join_partial_match(
+        &mut self,
+        relation: &mut Relation,
+        rows: &Keyed,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let (left, right) = sides(arguments, &rows.relation);
+        let (operands, values) = (&left[rows.keys..], &right[..rows.values().len()]);
+        let mut unknown = truth(false);
+        // Each of the two joins pairs all rows of a key, but takes only those with a NULL from one side.
+        for side in [operands, values] {
+            let mut nullable = side.iter().filter(|expr| expr.nullable());
+            let has_null = nullable.try_fold(truth(false), |any, expr| Expr::or(any, expr.clone().is_null()))?;
+            if has_null.as_literal().is_some() {
+                continue;
+            }
+            let mut on = rows.condition(&left, &right)?;
+            on.push(has_null);
+            for (operand, value) in operands.iter().zip(values) {
+                on.push(not(equal(operand.clone(), value.clone(), Span::empty())?.is(false)?)?);
+            }
+            let mut probes = with_columns(relation, arguments);
+            self.distinct(&mut probes, scope)?;
+            let exprs: Vec<Expr> = probes.columns.iter().map(|column| column.expr.clone()).collect();
+            let mut matched = self.semi_join(probes, &exprs, rows.relation.clone(), on, scope)?;
+            self.distinct(&mut matched, scope)?;
+            let matched = Keyed::by_domain(matched, arguments.len());
+            unknown = Expr::or(unknown, self.join_match(relation, &matched, arguments, scope)?)?;
+        }
+        Ok(unknown)
+    }
+
+    /// `x < ANY` and its like, which only need the least or the greatest value.
+    fn join_extremes(
+        &mut self,
+        relation: &mut Relation,
+        comparison: Comparison,
+        rows: &Keyed,
+        arguments: &[Expr],
+        scope: &str,
+    ) -> Result<Expr, Refusal> {
+        let (outer, operand) = (&arguments[..rows.keys], &arguments[rows.keys]);
+        let value = &rows.values()[0].expr;
+        let extremes: &[&str] = match comparison {
+            Comparison::Less | Comparison::LessEqual => &["MAX"],
+            Comparison::Greater | Comparison::GreaterEqual => &["MIN"],
+            Comparison::Equal | Comparison::NotEqual => &["MIN", "MAX"],
+        };
+        let mut aggregates = vec![
+            ("unknown", "COUNT", None, Some(value.clone().is_null())),
+            ("rows", "COUNT", None, None),
+        ];
+        aggregates.extend(extremes.iter().map(|name| (*name, *name, Some(value.clone()), None)));
+        let summary = self.summarize(rows, aggregates, scope)?;
+        let joined = self.join_keyed(relation, &summary, outer, scope)?;
+        let mut found = truth(false);
+        for extreme in &joined[2..2 + extremes.len()] {
+            let holds = Expr::compare(comparison, operand.clone(), extreme.clone())?;
+            found = Expr::or(found, holds.is(true)?)?;
+        }
+        three_valued(found, is_unknown(operand, &joined[0], &joined[1])?)
+    }
+}
+
+/// Checks that the subquery has a column for each operand. An operand that is a plain NULL gets the type of its column.
+fn checked(usage: Usage, plan: &Decorrelated, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+    let mut arguments = arguments.to_vec();
+    let Usage::Any(comparison) = usage else {
+        return Ok(arguments);
+    };
+    let operands = &mut arguments[plan.outer.len()..];
+    if operands.len() != plan.types.len() {
+        let (left, right) = (operands.len(), plan.types.len());
+        let message =
+            format!("the left side and the subquery need the same number of columns; they have {left} and {right}");
+        return Err(Refusal::new(Span::empty(), message));
+    }
+    if operands.len() > 1 && comparison != Comparison::Equal {
+        let message = "a row value is compared with a subquery by IN, NOT IN, = ANY or <> ALL";
+        return Err(Refusal::new(Span::empty(), message));
+    }
+    for (operand, data_type) in operands.iter_mut().zip(&plan.types) {
+        if operand.as_literal() == Some(&Value::Null) {
+            *operand = Expr::null(match data_type {
+                DataType::Null => DataType::Boolean,
+                other => other.clone(),
+            });
+        }
+    }
+    Ok(arguments)
+}
+
+/// The join condition under which a row has the outer values as its keys, and the operands as its values.
+fn match_condition(rows: &Keyed, arguments: &[Expr]) -> Result<Vec<Expr>, Refusal> {
+    let (left, right) = sides(arguments, &rows.relation);
+    let mut on = rows.condition(&left, &right)?;
+    for (operand, value) in left[rows.keys..].iter().zip(right) {
+        on.push(equal(operand.clone(), value, Span::empty())?);
+    }
+    Ok(on)
+}
+
+/// Whether comparing an operand with some rows, of which some are NULL, gives a NULL.
+fn is_unknown(operand: &Expr, nulls: &Expr, rows: &Expr) -> Result<Expr, Refusal> {
+    let by_operand = Expr::and(operand.clone().is_null(), is_positive(rows)?)?;
+    Ok(Expr::or(is_positive(nulls)?, by_operand)?)
+}
+
+fn is_positive(count: &Expr) -> Result<Expr, Refusal> {
+    Ok(Expr::compare(Comparison::Greater, count.clone(), Expr::literal(Value::Int(0)))?.is(true)?)
+}
+
+/// TRUE if `found`, else NULL if `unknown`, else FALSE.
+pub(super) fn three_valued(found: Expr, unknown: Expr) -> Result<Expr, Refusal> {
+    Ok(Expr::or(found, Expr::and(unknown, Expr::null(DataType::Boolean))?)?)
+}
+
+pub(super) fn truth(value: bool) -> Expr {
+    Expr::literal(Value::Boolean(value))
+}
+
+pub(super) fn not(condition: Expr) -> Result<Expr, Refusal> {
+    match condition.as_call() {
+        Some((Function::Not, [inner])) => Ok(inner.clone()),
+        _ => Ok(condition.opposite()?),
+    }
+}
+
+/// The parts that must all be TRUE.
+pub(super) fn conjuncts<'a>(condition: &'a Ast, parts: &mut Vec<&'a Ast>) {
+    match condition {
+        Ast::Nested(inner) => conjuncts(inner, parts),
+        Ast::BinaryOp {
+            left,
+            op: BinaryOperator::And,
+            right,
+        } => [left, right].into_iter().for_each(|side| conjuncts(side, parts)),
+        other => parts.push(other),
+    }
+}
+
+/// The conjunction of some conditions, if there are any.
+pub(super) fn all_of(conditions: impl IntoIterator<Item = Ast>) -> Option<Ast> {
+    conditions.into_iter().reduce(|left, right| Ast::BinaryOp {
+        left: Box::new(left),
+        op: BinaryOperator::And,
+        right: Box::new(right),
+    })
+}
+
+/// Columns that are numbered from `first`, whatever they are computed of.
+pub(super) fn numbered(columns: &[Column], first: usize) -> Vec<Column> {
+    let each = columns.iter().zip(first..).map(|(column, place)| Column {
+        expr: Expr::column_of(
+            place,
+            &column.name,
+            column.expr.data_type().clone(),
+            column.expr.nullable(),
+        ),
+        ..column.clone()
+    });
+    each.collect()
+}
+
+pub(super) fn equal(value: Expr, key: Expr, span: Span) -> Result<Expr, Refusal> {
+    Expr::compare(Comparison::Equal, value, key).map_err(|error| Refusal::new(span, error.message))
+}
