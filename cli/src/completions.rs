@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use clap::{ArgMatches, FromArgMatches as _};
 use clap_complete::Shell;
-use serde_json::Value;
 
-use crate::commands::service::ServicesArgs;
-use crate::commands::service::client::Client;
-use crate::commands::stream::JobsArgs;
+#[cfg(any(feature = "services", feature = "streaming"))]
+use crate::commands::workload::{SchedulerArgs, client::Client};
 use crate::commands::{ClusterArgs, agents, all_tasks, is_active};
 use crate::credentials::Contexts;
 use crate::exit::Failure;
@@ -55,9 +53,12 @@ pub(crate) struct CompletionsArgs {
 enum Kind {
     Agent,
     Task,
+    #[cfg(feature = "services")]
     Service,
     /// A service, or one of its instances.
+    #[cfg(feature = "services")]
     Instance,
+    #[cfg(feature = "streaming")]
     Job,
     /// What `why` explains.
     Target,
@@ -117,9 +118,12 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
         (_, "context") | ("context", "name") => Kind::Context,
         (_, "agent") => Kind::Agent,
         (_, "task") => Kind::Task,
+        #[cfg(feature = "services")]
         ("service", "id") => Kind::Service,
+        #[cfg(feature = "services")]
         ("service", "instance") => Kind::Instance,
         // `stream run --name` is for a new job.
+        #[cfg(feature = "streaming")]
         ("stream", "name" | "worker") if before.last()? != "--name" => Kind::Job,
         ("why", "target") => Kind::Target,
         _ => return None,
@@ -144,8 +148,9 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
             let tasks = all_tasks(operator()?.get_tasks().await.ok()?).into_iter();
             tasks.filter(is_active).map(|task| task.task_id.value).collect()
         }
+        #[cfg(feature = "services")]
         Kind::Service | Kind::Instance => {
-            let services = list(&ServicesArgs::from_arg_matches(matches).ok()?, "/v1/services").await?;
+            let services = list(&SchedulerArgs::from_arg_matches(matches).ok()?, "/v1/services").await?;
             let mut names = BTreeSet::new();
             for (id, service) in services {
                 let instances = service["instances"].as_array().filter(|_| kind == Kind::Instance);
@@ -159,8 +164,10 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
             }
             names
         }
+        #[cfg(feature = "streaming")]
         Kind::Job => {
-            let jobs = list(&JobsArgs::from_arg_matches(matches).ok()?.scheduler(), "/v1/jobs").await?;
+            let jobs = crate::commands::stream::JobsArgs::from_arg_matches(matches).ok()?;
+            let jobs = list(&jobs.scheduler(), "/v1/jobs").await?;
             jobs.keys().cloned().collect()
         }
         Kind::Target => {
@@ -176,7 +183,8 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
     })
 }
 
-async fn list(scheduler: &ServicesArgs, path: &str) -> Option<serde_json::Map<String, Value>> {
+#[cfg(any(feature = "services", feature = "streaming"))]
+async fn list(scheduler: &SchedulerArgs, path: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
     let client = Client::find_registered(scheduler).await.ok()?;
     serde_json::from_value(client.ask("GET", path, None).await.ok()?).ok()
 }

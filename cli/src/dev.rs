@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use proffer_files::modes;
 use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
-use proffer_stream_engine::state::SHARED_STORE_MODE;
 
 use crate::commands::DEFAULT_MASTER;
 use crate::credentials::{Contexts, LOCAL};
@@ -67,15 +66,9 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
             format!("cannot create {}: {error}", args.dir.display()),
         )
     })?;
-    let streams = Path::new(proffer_streaming::scheduler::STORE);
-    // Workers of streaming jobs write there as whatever user they run.
-    modes::create_directory(streams, SHARED_STORE_MODE)
-        .and_then(|()| modes::set(streams, SHARED_STORE_MODE))
-        .map_err(|error| {
-            let text = format!("cannot make {} writable for all: {error}", streams.display());
-            Failure::new(FailureKind::Failed, text)
-        })?;
-    let _locks = [args.dir.as_path(), streams].map(lock_against_cleanup);
+    let _lock = lock_against_cleanup(&args.dir);
+    #[cfg(feature = "streaming")]
+    let _store_lock = lock_against_cleanup(create_snapshot_store()?);
     let program = program_for_all(&args.dir)?;
     let options = ClusterOptions {
         program: program.clone(),
@@ -133,6 +126,18 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     }
     cluster.stop().await;
     Ok(())
+}
+
+/// Creates the default snapshot store of streaming jobs, whose workers may run as any user.
+#[cfg(feature = "streaming")]
+fn create_snapshot_store() -> Result<&'static Path, Failure> {
+    use proffer_stream_engine::state::SHARED_STORE_MODE;
+    let store = Path::new(proffer_streaming::scheduler::STORE);
+    let created = modes::create_directory(store, SHARED_STORE_MODE).and_then(|()| modes::set(store, SHARED_STORE_MODE));
+    created.map(|()| store).map_err(|error| {
+        let text = format!("failed to make {} writable for all users: {error}", store.display());
+        Failure::new(FailureKind::Failed, text)
+    })
 }
 
 /// `systemd-tmpfiles` deletes old files below `/var/tmp`, but skips a directory with a BSD lock: tmpfiles.d(5).

@@ -27,8 +27,10 @@ pub(crate) fn grouped(command: Command) -> Command {
     for (title, names) in GROUPS {
         template += &format!("\n{header}{title}:{header:#}\n");
         for name in names.split(' ') {
-            let about = command.find_subcommand(name).and_then(Command::get_about);
-            let about = about.map(ToString::to_string).unwrap_or_default();
+            // A build without a feature lacks its commands.
+            let Some(about) = command.find_subcommand(name).and_then(Command::get_about) else {
+                continue;
+            };
             template += &format!("  {literal}{name:<11}{literal:#}  {about}\n");
         }
     }

@@ -13,12 +13,16 @@ macro_rules! eprintln {
 mod commands;
 mod completions;
 mod credentials;
+#[cfg(feature = "demo")]
 mod demo;
 mod dev;
 #[cfg(test)]
 mod docs;
 mod exit;
 mod help;
+#[cfg(test)]
+#[path = "../../tests/imports.rs"]
+mod imports;
 pub mod local;
 mod multicall;
 mod output;
@@ -57,6 +61,7 @@ enum Command {
     /// Start a cluster on this machine and run it until Ctrl-C.
     Dev(dev::DevArgs),
     /// Run a demonstration: a cluster with a web service and a streaming job, and failures on purpose.
+    #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
     /// Say whether the cluster is well, and what needs a look. Exit with 0 if so, 7 if something is bad, 3 if no master answers.
     Status {
@@ -249,9 +254,11 @@ enum Command {
     State(commands::state::StateCommand),
     /// Run and manage long-running services.
     #[command(subcommand)]
+    #[cfg(feature = "services")]
     Service(commands::service::ServiceCommand),
     /// Run and manage streaming jobs.
     #[command(subcommand)]
+    #[cfg(feature = "streaming")]
     Stream(commands::stream::StreamCommand),
     /// Check files of settings, and show the settings of a program.
     #[command(subcommand)]
@@ -261,17 +268,22 @@ enum Command {
     #[command(flatten)]
     Daemon(Daemon),
     /// Run the scheduler of services.
+    #[cfg(feature = "services")]
     Services(proffer_services::Args),
     /// Run the scheduler of streaming jobs.
+    #[cfg(feature = "streaming")]
     Streaming(proffer_streaming::scheduler::Args),
     /// Run one worker of a streaming job (started by the streaming framework).
     #[command(hide = true)]
+    #[cfg(feature = "streaming")]
     StreamWorker(proffer_streaming::worker::WorkerArgs),
     /// Run the example web service.
     #[command(hide = true)]
+    #[cfg(feature = "demo")]
     ExampleWeb(proffer_examples::web::Args),
     /// Run the example framework with a custom executor.
     #[command(hide = true)]
+    #[cfg(feature = "demo")]
     ExamplePrimes(proffer_examples::primes::Args),
 }
 
@@ -294,6 +306,7 @@ pub fn main() -> ExitCode {
     // The allocator switches transparent huge pages off for the whole process, and so for the tasks that an agent starts. A kernel
     // that refuses this has none.
     let _ = rustix::thread::disable_transparent_huge_pages(false);
+    #[cfg(feature = "streaming")]
     if is_stream_worker(std::env::args_os()) {
         return proffer_streaming::worker::main(proffer_streaming::worker::WorkerArgs {});
     }
@@ -306,10 +319,15 @@ pub fn main() -> ExitCode {
             program(proffer_master::main_with(proffer_master::Args { origins, ..*args }))
         }
         Command::Daemon(Daemon::Agent(args)) => proffer_agent::main_with(proffer_agent::Args { origins, ..*args }),
+        #[cfg(feature = "services")]
         Command::Services(args) => program(proffer_services::main_with(args)),
+        #[cfg(feature = "streaming")]
         Command::Streaming(args) => program(proffer_streaming::scheduler::main_with(args)),
+        #[cfg(feature = "streaming")]
         Command::StreamWorker(args) => proffer_streaming::worker::main(args),
+        #[cfg(feature = "demo")]
         Command::ExampleWeb(args) => program(proffer_examples::web::main_with(args)),
+        #[cfg(feature = "demo")]
         Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
         Command::Config(command) => exit(commands::config::run(command)),
         command => match ask(command) {
@@ -320,6 +338,7 @@ pub fn main() -> ExitCode {
 }
 
 /// A job may have many workers, and each would keep the memory that it takes to know all commands.
+#[cfg(feature = "streaming")]
 fn is_stream_worker(mut args: impl ExactSizeIterator<Item = std::ffi::OsString>) -> bool {
     args.len() == 2 && args.nth(1).is_some_and(|name| name == "stream-worker")
 }
@@ -346,10 +365,12 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             // They end as what they ran has ended.
             Command::Run { cluster, args } => return commands::run::run(&cluster, &args).await,
             Command::Exec { cluster, args } => return commands::exec::run(&cluster, &args).await,
+            #[cfg(feature = "services")]
             Command::Service(command) => return commands::service::run(command).await,
             Command::Status { cluster, args } => return commands::status::run(&cluster, &args).await,
             Command::Attach { cluster, args } => return commands::attach::run(&cluster, &args).await,
             Command::Dev(args) => dev::run(&args).await,
+            #[cfg(feature = "demo")]
             Command::Demo(args) => demo::run(&args).await,
             Command::Open { cluster, args } => commands::open::run(&cluster, &args).await,
             Command::Top { cluster, args } => commands::top::run(&cluster, &args).await,
@@ -390,6 +411,7 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             Command::Context(command) => commands::context::run(command),
             Command::Secret(command) => commands::secret::run(command).await,
             Command::State(command) => commands::state::run(command).await,
+            #[cfg(feature = "streaming")]
             Command::Stream(command) => commands::stream::run(command).await,
             Command::Completions(args) => completions::run(settings::command(), &args).await,
             _ => unreachable!("dispatched before"),

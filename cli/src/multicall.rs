@@ -3,15 +3,22 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The commands that the program may be called as.
-const COMMANDS: [&str; 4] = ["master", "agent", "services", "streaming"];
+/// The long-running programs in this build. Each reads a settings file, and can be started through a link named `proffer-NAME`.
+pub(crate) const PROGRAMS: &[&str] = &[
+    "master",
+    "agent",
+    #[cfg(feature = "services")]
+    "services",
+    #[cfg(feature = "streaming")]
+    "streaming",
+];
 
 /// The arguments of a process, with the command in its place where the program's name says it.
 pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<_> = given.into_iter().collect();
     let name = arguments.first().and_then(|path| Path::new(path).file_name()?.to_str());
     let command = name.and_then(|name| name.strip_prefix("proffer-"));
-    if let Some(command) = COMMANDS.into_iter().find(|known| Some(*known) == command) {
+    if let Some(command) = PROGRAMS.iter().copied().find(|known| Some(*known) == command) {
         arguments.splice(..1, ["proffer".into(), command.into()]);
     }
     arguments

@@ -4,16 +4,17 @@ use std::ffi::OsString;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand as _};
-use proffer_settings::{Origins, PROGRAMS};
+use proffer_settings::Origins;
 
 use crate::exit::{Failure, FailureKind};
+use crate::multicall::PROGRAMS;
 use crate::output::{self, Format};
 use crate::target::GLOBAL_CONTEXT;
 use crate::{Cli, Daemon, help, suggestion};
 
 /// The command with all that it takes.
 pub(crate) fn command() -> Command {
-    let programs = PROGRAMS.into_iter();
+    let programs = PROGRAMS.iter().copied();
     programs.fold(help::grouped(Cli::command()), |command, name| {
         command.mut_subcommand(name, proffer_settings::with_config)
     })
@@ -170,7 +171,7 @@ mod tests {
 
     /// The page with the tables as they should be.
     fn page(text: &str) -> String {
-        PROGRAMS.into_iter().fold(text.to_owned(), |text, name| {
+        PROGRAMS.iter().copied().fold(text.to_owned(), |text, name| {
             let begin = format!("<!-- table: {name} -->\n");
             let (before, rest) = text.split_once(&begin).expect("the page has a table for each program");
             let (_, after) = rest.split_once("<!-- end -->").expect("the table has an end");

@@ -6,12 +6,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches};
-use proffer_settings::{Effective, PROGRAMS};
+use proffer_settings::Effective;
 use serde::Serialize;
 use serde_json::{Number, Value};
 
 use super::OutputArgs;
 use crate::exit::{Failure, FailureKind};
+use crate::multicall::PROGRAMS;
 use crate::output::{self, Dual, Row};
 use crate::settings;
 
@@ -22,7 +23,7 @@ pub(crate) enum ConfigCommand {
         /// The file.
         file: PathBuf,
         /// Program that the file is for; by default the one that knows its settings.
-        #[arg(long = "for", value_name = "PROGRAM", value_parser = PROGRAMS)]
+        #[arg(long = "for", value_name = "PROGRAM", value_parser = PROGRAMS.to_vec())]
         program: Option<String>,
     },
     /// Show the settings that a program would have here, and where each comes from.
@@ -30,7 +31,7 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         output: OutputArgs,
         /// Which program.
-        #[arg(value_parser = PROGRAMS)]
+        #[arg(value_parser = PROGRAMS.to_vec())]
         program: String,
         /// Flags that the program would be started with, such as `--config FILE`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -61,7 +62,8 @@ fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
 
 /// The program that knows most names of the file; of several the one after which the file is called.
 fn guess(file: &Path) -> Result<&'static str, Failure> {
-    let known = PROGRAMS.map(|name| (proffer_settings::known(&settings::program(name), file), name));
+    let count = |name: &&'static str| (proffer_settings::known(&settings::program(name), file), *name);
+    let known: Vec<_> = PROGRAMS.iter().map(count).collect();
     let most = known.iter().map(|(count, _)| *count).max();
     let best = known
         .iter()

@@ -21,13 +21,14 @@ mod resources;
 pub(crate) mod revocable;
 pub(crate) mod roles;
 pub(crate) mod run;
-mod scheduler_choice;
 pub(crate) mod secret;
+#[cfg(feature = "services")]
 pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod state;
 pub(crate) mod stats;
 pub(crate) mod status;
+#[cfg(feature = "streaming")]
 pub(crate) mod stream;
 pub(crate) mod tasks;
 pub(crate) mod terminal;
@@ -35,6 +36,8 @@ pub(crate) mod top;
 pub(crate) mod volumes;
 pub(crate) mod weights;
 pub(crate) mod why;
+#[cfg(any(feature = "services", feature = "streaming"))]
+pub(crate) mod workload;
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use proffer_units::unix_time;
 use serde::Serialize;
 
 use super::resources::{self, ResourcesField};
-use super::{ClusterArgs, OutputArgs, frameworks, service, stream, warn_incomplete};
+use super::{ClusterArgs, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
@@ -92,6 +92,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
 }
 
 /// Explains the service of a name, or else the streaming job.
+#[cfg_attr(not(any(feature = "services", feature = "streaming")), expect(unused_variables))]
 async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
     let text = format!(
         "no framework, role, service or job is named `{name}`; see `proffer frameworks`, `proffer roles`, `proffer service ls` and \
@@ -102,17 +103,19 @@ async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Res
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
         return Err(unknown);
     }
-    let of_services = match service::why(cluster, output, name).await {
+    // If no scheduler knows the name, a scheduler of services that could not be asked is the more useful error.
+    #[cfg(feature = "services")]
+    let unknown = match super::service::why(cluster, output, name).await {
+        Err(failure) if failure.kind == FailureKind::NotFound => unknown,
         Err(failure) if failure.kind != FailureKind::Failed => failure,
         explained => return explained,
     };
-    match stream::why(cluster, output, name).await {
-        Err(failure) if failure.kind == FailureKind::NotFound => Err(match of_services.kind {
-            FailureKind::NotFound => unknown,
-            _ => of_services,
-        }),
-        explained => explained,
+    #[cfg(feature = "streaming")]
+    match super::stream::why(cluster, output, name).await {
+        Err(failure) if failure.kind == FailureKind::NotFound => {}
+        explained => return explained,
     }
+    Err(unknown)
 }
 
 fn rows(claim: &Claim) -> Vec<ReasonRow> {

@@ -19,7 +19,12 @@ const INTERVAL: Duration = Duration::from_millis(10);
 /// How long a scheduler may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 /// The commands that start them, which are the names of their frameworks, too.
-const NAMES: [&str; 2] = ["services", "streaming"];
+const NAMES: &[&str] = &[
+    #[cfg(feature = "services")]
+    "services",
+    #[cfg(feature = "streaming")]
+    "streaming",
+];
 
 /// The running schedulers; they are killed when this is dropped.
 pub(super) struct Schedulers(Vec<Scheduler>);
@@ -41,8 +46,8 @@ impl Schedulers {
         user: Option<&str>,
     ) -> Result<Self, Failure> {
         let mut started = Vec::new();
-        let tokens = access::tokens(masters, &NAMES, user).await?;
-        for (name, token) in NAMES.into_iter().zip(tokens) {
+        let tokens = access::tokens(masters, NAMES, user).await?;
+        for (name, token) in NAMES.iter().copied().zip(tokens) {
             let mut args = vec![name.to_owned(), format!("--master={masters}")];
             args.extend(user.map(|user| format!("--user={user}")));
             let process = LocalProcess::start_apart(ProcessSpec {

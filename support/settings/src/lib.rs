@@ -27,4 +27,4 @@ pub use proffer_parsers::{
     FOREVER, OrNever, bytes, duration, duration_or_forever, duration_or_none, listening_address, longer_than_zero,
     seconds_or_forever, whole_seconds,
 };
-pub use program::{Effective, Error, Origins, PROGRAMS, Problem, Setting, check, known, parse, with_config, with_file};
+pub use program::{Effective, Error, Origins, Problem, Setting, check, known, parse, with_config, with_file};

@@ -11,9 +11,6 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::flags::{self, CONFIG};
 use crate::text::{self, Entry};
 
-/// The programs that read a file of settings, as the `proffer` command names them.
-pub const PROGRAMS: [&str; 4] = ["master", "agent", "services", "streaming"];
-
 /// Something in a file is wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {

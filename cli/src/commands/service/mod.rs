@@ -2,11 +2,8 @@
 //!
 //! Commands that need a cluster ask the control API of the services' scheduler. The masters know its address.
 
-pub(crate) mod client;
-pub(crate) mod instances;
 mod listing;
 mod local;
-pub(crate) mod logs;
 mod render;
 mod run;
 mod update;
@@ -20,19 +17,19 @@ use serde_json::{Value, json};
 use crate::commands::exec::{self, ProgramArgs};
 use crate::commands::logs::PartArgs;
 use crate::commands::session::TargetArgs;
+use crate::commands::workload::client::Client;
+use crate::commands::workload::instances::{self, MemberArgs, Named};
+use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output;
-
-use client::Client;
-use instances::{MemberArgs, Named};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ServiceCommand {
     /// Create or change a service from a file.
     Run {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Specification of the service, or a Marathon application; `-` reads standard input.
         file: PathBuf,
         #[command(flatten)]
@@ -43,7 +40,7 @@ pub(crate) enum ServiceCommand {
     /// Show what a file would change, without changing it.
     Plan {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Specification of the service, or a Marathon application; `-` reads standard input.
@@ -54,14 +51,14 @@ pub(crate) enum ServiceCommand {
     /// List services.
     Ls {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Show a service and its instances.
     Show {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Id of the service.
@@ -70,7 +67,7 @@ pub(crate) enum ServiceCommand {
     /// List the versions of a service.
     Versions {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         output: OutputArgs,
         /// Id of the service.
@@ -79,14 +76,14 @@ pub(crate) enum ServiceCommand {
     /// Change an existing service: single fields, or all of it from a file.
     Update {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         args: update::UpdateArgs,
     },
     /// Print the output of one instance or of all instances.
     Logs {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Service (`web`) or instance (`web.2`).
         #[arg(value_name = "ID[.N]")]
         instance: Named,
@@ -98,7 +95,7 @@ pub(crate) enum ServiceCommand {
     /// Run a program in the container of an instance.
     Exec {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Instance, such as `web.2`, or a service with a single instance.
         #[arg(value_name = "ID.N")]
         instance: Named,
@@ -113,7 +110,7 @@ pub(crate) enum ServiceCommand {
     /// Change the number of instances.
     Scale {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Id of the service.
         id: String,
         /// Number of instances.
@@ -124,7 +121,7 @@ pub(crate) enum ServiceCommand {
     /// Restart all instances, step by step.
     Restart {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Id of the service.
         id: String,
         #[command(flatten)]
@@ -133,7 +130,7 @@ pub(crate) enum ServiceCommand {
     /// Return to an earlier version.
     Rollback {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Id of the service.
         id: String,
         /// Version to return to; by default the latest one that differs.
@@ -145,14 +142,14 @@ pub(crate) enum ServiceCommand {
     /// Stop and delete a service.
     Stop {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         /// Id of the service.
         id: String,
     },
     /// Write a file from a template with the addresses of instances, such as the configuration of a proxy.
     Render {
         #[command(flatten)]
-        services: ServicesArgs,
+        services: SchedulerArgs,
         #[command(flatten)]
         args: render::RenderArgs,
     },
@@ -180,25 +177,6 @@ pub(crate) enum ServiceCommand {
         #[arg(long, value_name = "DIR", conflicts_with = "output")]
         into: Option<PathBuf>,
     },
-}
-
-/// How the scheduler of the services is found.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct ServicesArgs {
-    #[command(flatten)]
-    pub(crate) cluster: ClusterArgs,
-    /// Name or id of the scheduler's framework.
-    #[arg(long, default_value = "services", value_name = "NAME")]
-    pub(crate) framework: String,
-    /// Address of the scheduler's control API; by default the masters are asked for it.
-    #[arg(long, env = "PROFFER_SERVICES", value_name = "HOST:PORT")]
-    pub(crate) control: Option<String>,
-    /// What starts the scheduler.
-    #[arg(skip = "proffer services")]
-    pub(crate) program: &'static str,
-    /// What the scheduler runs.
-    #[arg(skip = "service")]
-    pub(crate) what: &'static str,
 }
 
 /// The role of a service.
@@ -327,18 +305,9 @@ fn path(id: &str) -> String {
     format!("/v1/services/{}", percent_encoded(id))
 }
 
-/// A name as one segment of a path, or as a value in a query.
-pub(crate) fn percent_encoded(name: &str) -> String {
-    let encoded = name.bytes().map(|byte| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    encoded.collect()
-}
-
 /// Shows what the instances of a service wait for.
 pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) -> Result<(), Failure> {
-    let services = ServicesArgs {
+    let services = SchedulerArgs {
         cluster: cluster.clone(),
         framework: "services".to_owned(),
         control: std::env::var("PROFFER_SERVICES").ok(),
@@ -350,7 +319,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
 }
 
 async fn exec_in(
-    services: &ServicesArgs,
+    services: &SchedulerArgs,
     named: &Named,
     member: &MemberArgs,
     token_file: Option<PathBuf>,

@@ -9,9 +9,9 @@ use proffer_services::render::{BUILT_IN, Installed, Output, RenderError, Rendere
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::client::Client;
 use super::local::print;
-use super::{ServicesArgs, percent_encoded};
+use crate::commands::workload::client::Client;
+use crate::commands::workload::{SchedulerArgs, percent_encoded};
 use crate::exit::{Failure, FailureKind};
 
 /// How long one request waits for a change.
@@ -80,7 +80,7 @@ pub(super) fn show(name: &str) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn run(services: &ServicesArgs, args: &RenderArgs) -> Result<(), Failure> {
+pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(), Failure> {
     let params: BTreeMap<_, _> = args.params.iter().cloned().collect();
     let template = Template::open(&args.template, params).map_err(|error| refused(&error))?;
     if !args.watch {
@@ -97,7 +97,7 @@ pub(super) async fn run(services: &ServicesArgs, args: &RenderArgs) -> Result<()
     }
 }
 
-async fn once(services: &ServicesArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
+async fn once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // Something is known from the first answer on; a scheduler that was just started takes a moment.
     let directory = directory(&Client::find(services).await?, args, Some(0), Duration::from_secs(20)).await?;
     if args.out == Path::new("-") {
@@ -115,7 +115,7 @@ async fn once(services: &ServicesArgs, args: &RenderArgs, template: Template) ->
 }
 
 /// Follows the services until it is told to end. What fails is said, and tried again.
-async fn watch(services: &ServicesArgs, args: &RenderArgs, template: Template) {
+async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) {
     let mut renderer = renderer(args, template);
     let (mut client, mut index) = (None, None);
     // What was changed by one that died before it could say so is said now.
@@ -155,7 +155,7 @@ async fn watch(services: &ServicesArgs, args: &RenderArgs, template: Template) {
 }
 
 async fn ask(
-    services: &ServicesArgs,
+    services: &SchedulerArgs,
     args: &RenderArgs,
     client: &mut Option<Client>,
     index: Option<u64>,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::client::Client;
 use super::listing::waits;
 use super::local::print;
 use super::{ChangeArgs, path};
+use crate::commands::workload::client::Client;
 use crate::exit::{Failure, FailureKind};
 
 /// How often it is asked how far an update is.

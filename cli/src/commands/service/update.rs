@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use proffer_services::ServiceSpec;
 
-use super::client::Client;
 use super::run::change as make;
 use super::{ChangeArgs, RoleArgs, local, path};
+use crate::commands::workload::client::Client;
 use crate::exit::{Failure, FailureKind};
 
 #[derive(Debug, clap::Args)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::print;
-use crate::commands::service::client::Client;
+use crate::commands::workload::client::Client;
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 

@@ -11,11 +11,11 @@ mod top;
 
 use serde_json::{Value, json};
 
-use super::service::ServicesArgs;
-use super::service::client::Client;
-use super::service::instances::{MemberArgs, Named};
-use super::service::logs;
 use crate::commands::logs::PartArgs;
+use crate::commands::workload::SchedulerArgs;
+use crate::commands::workload::client::Client;
+use crate::commands::workload::instances::{MemberArgs, Named};
+use crate::commands::workload::logs;
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
 use crate::output::{self, Format};
@@ -185,8 +185,8 @@ pub(crate) struct WaitArgs {
 }
 
 impl JobsArgs {
-    pub(crate) fn scheduler(&self) -> ServicesArgs {
-        ServicesArgs {
+    pub(crate) fn scheduler(&self) -> SchedulerArgs {
+        SchedulerArgs {
             cluster: self.cluster.clone(),
             framework: self.framework.clone(),
             control: self.control.clone(),
@@ -287,7 +287,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) 
 
 /// The path of a job in the scheduler's API. The name is percent-encoded, so that it cannot name another route or job.
 fn job_path(name: &str) -> String {
-    format!("/v1/jobs/{}", super::service::percent_encoded(name))
+    format!("/v1/jobs/{}", crate::commands::workload::percent_encoded(name))
 }
 
 async fn change(jobs: &JobsArgs, name: &str, what: &str, body: Option<Value>, wait: &WaitArgs) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::listing::{format_millis, jobs, read};
 use crate::commands::OutputArgs;
-use crate::commands::service::client::Client;
+use crate::commands::workload::client::Client;
 use crate::exit::Failure;
 use crate::output::{Format, Row, print as rows, text};
 

@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::ServicesArgs;
-use crate::commands::scheduler_choice;
+use super::{SchedulerArgs, scheduler_choice};
 use crate::exit::{Failure, FailureKind};
 
 /// How long an answer may take.
@@ -39,7 +38,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// One scheduler.
 #[derive(Debug)]
 pub(crate) struct Client {
-    args: ServicesArgs,
+    args: SchedulerArgs,
     way: Way,
     /// Why it must not get a request with a body.
     objection: Option<String>,
@@ -56,16 +55,16 @@ enum Way {
 
 impl Client {
     /// Finds the scheduler: at `--control`, or by the name of its framework. Waits for one that is starting.
-    pub(crate) async fn find(args: &ServicesArgs) -> Result<Self, Failure> {
+    pub(crate) async fn find(args: &SchedulerArgs) -> Result<Self, Failure> {
         Self::find_within(args, STARTUP).await
     }
 
     /// The same for a framework that may not exist: fails at once if the masters do not know it.
-    pub(crate) async fn find_registered(args: &ServicesArgs) -> Result<Self, Failure> {
+    pub(crate) async fn find_registered(args: &SchedulerArgs) -> Result<Self, Failure> {
         Self::find_within(args, Duration::ZERO).await
     }
 
-    async fn find_within(args: &ServicesArgs, timeout: Duration) -> Result<Self, Failure> {
+    async fn find_within(args: &SchedulerArgs, timeout: Duration) -> Result<Self, Failure> {
         let (way, objection) = match &args.control {
             Some(address) => (Way::Control(address.clone()), None),
             None => look(args, timeout).await?,
@@ -171,7 +170,7 @@ impl Client {
 /// Finds a scheduler by the name or id of its framework. Waits for `timeout`, and longer if the masters know the framework.
 ///
 /// Also returns why it must not get a specification, if so.
-async fn look(args: &ServicesArgs, timeout: Duration) -> Result<(Way, Option<String>), Failure> {
+async fn look(args: &SchedulerArgs, timeout: Duration) -> Result<(Way, Option<String>), Failure> {
     let mut operator = args.cluster.operator();
     let mut me = None;
     // Both count from an answer of the masters, so that the wait for a leader is not included.
@@ -221,7 +220,7 @@ async fn look(args: &ServicesArgs, timeout: Duration) -> Result<(Way, Option<Str
 }
 
 /// The failure if no scheduler is connected. One that serves only other roles is hidden from the caller.
-async fn missing(args: &ServicesArgs, is_registered: bool) -> Failure {
+async fn missing(args: &SchedulerArgs, is_registered: bool) -> Failure {
     let text = match args.cluster.whoami().await {
         Ok(me) if !is_registered && !me.grants.may_all(Right::List) => {
             scheduler_choice::unserved(&me, &args.framework, None)

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use proffer_proto::v1::Task;
-use proffer_services::plan::InstanceId;
 
-use super::ServicesArgs;
-use crate::commands::{all_tasks, is_active, scheduler_choice};
+use super::{SchedulerArgs, scheduler_choice};
+use crate::commands::{all_tasks, is_active};
 use crate::exit::{Failure, FailureKind};
 
 /// A service, or one instance of it: `web`, `web.2`.
@@ -40,16 +39,9 @@ pub(crate) struct MemberArgs {
     member: Option<String>,
 }
 
-impl MemberArgs {
-    fn is(&self, task_id: &str, main: &str) -> bool {
-        let sidecar = task_id.strip_prefix(main).and_then(|rest| rest.strip_prefix('.'));
-        sidecar == self.member.as_deref()
-    }
-}
-
 /// The tasks of the instances that are named, by index: the one that has not ended, or else the last one.
 pub(crate) async fn tasks(
-    services: &ServicesArgs,
+    services: &SchedulerArgs,
     named: &Named,
     member: &MemberArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
@@ -94,19 +86,29 @@ fn latest(named: &Named, member: &MemberArgs, tasks: impl Iterator<Item = Task>)
         (is_active(task), last.unwrap_or_default())
     };
     for task in tasks {
-        let id = task.task_id.value.clone();
-        let Some((instance, _)) = InstanceId::of_member(&id).filter(|(_, main)| member.is(&id, main)) else {
+        let Some((service, index, sidecar)) = parse_task_id(&task.task_id.value) else {
             continue;
         };
-        if instance.service != named.service || named.index.is_some_and(|index| index != instance.index) {
+        if service != named.service
+            || named.index.is_some_and(|wanted| wanted != index)
+            || sidecar != member.member.as_deref()
+        {
             continue;
         }
-        match found.get(&instance.index) {
+        match found.get(&index) {
             Some(known) if rank(known) >= rank(&task) => {}
-            _ => drop(found.insert(instance.index, task)),
+            _ => drop(found.insert(index, task)),
         }
     }
     found
+}
+
+/// Splits a task id of the form `NAME.INDEX.UNIQUE[.SIDECAR]`, which both schedulers use, into name, index and sidecar.
+fn parse_task_id(id: &str) -> Option<(&str, u32, Option<&str>)> {
+    let mut parts = id.split('.');
+    let (name, index, _unique, sidecar) = (parts.next()?, parts.next()?, parts.next()?, parts.next());
+    let is_valid = parts.next().is_none() && !id.split('.').any(str::is_empty);
+    is_valid.then_some((name, index.parse().ok()?, sidecar))
 }
 
 #[cfg(test)]

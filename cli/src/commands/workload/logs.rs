@@ -6,7 +6,7 @@ use std::time::Duration;
 use proffer_proto::v1::Task;
 use tokio::task::JoinSet;
 
-use super::ServicesArgs;
+use super::SchedulerArgs;
 use super::instances::{MemberArgs, Named, tasks};
 use crate::commands::logs::{CopyError, PartArgs, copy};
 use crate::commands::session::stdio::{Stream, warn};
@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// Copies what the instances wrote; with `--follow` also what those write that take their places, until it is told to end.
 pub(crate) async fn run(
-    services: &ServicesArgs,
+    services: &SchedulerArgs,
     named: &Named,
     member: &MemberArgs,
     part: &PartArgs,
@@ -73,7 +73,7 @@ async fn all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure>
     last.map_or(Ok(()), Err)
 }
 
-async fn copy_one(services: ServicesArgs, task: Task, part: PartArgs, name: Option<String>) -> Result<(), CopyError> {
+async fn copy_one(services: SchedulerArgs, task: Task, part: PartArgs, name: Option<String>) -> Result<(), CopyError> {
     let Some(name) = name else {
         return copy(&services.cluster, &task, &part, Stream::write).await;
     };

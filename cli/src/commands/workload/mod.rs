@@ -1,0 +1,37 @@
+//! Code that `proffer service` and `proffer stream` share: finding a scheduler, calling its control API, and reading the logs of its
+//! tasks.
+
+pub(crate) mod client;
+pub(crate) mod instances;
+pub(crate) mod logs;
+mod scheduler_choice;
+
+use super::ClusterArgs;
+
+/// How the scheduler of the services is found.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct SchedulerArgs {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// Name or id of the scheduler's framework.
+    #[arg(long, default_value = "services", value_name = "NAME")]
+    pub(crate) framework: String,
+    /// Address of the scheduler's control API; by default the masters are asked for it.
+    #[arg(long, env = "PROFFER_SERVICES", value_name = "HOST:PORT")]
+    pub(crate) control: Option<String>,
+    /// What starts the scheduler.
+    #[arg(skip = "proffer services")]
+    pub(crate) program: &'static str,
+    /// What the scheduler runs.
+    #[arg(skip = "service")]
+    pub(crate) what: &'static str,
+}
+
+/// A name as one segment of a path, or as a value in a query.
+pub(crate) fn percent_encoded(name: &str) -> String {
+    let encoded = name.bytes().map(|byte| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    });
+    encoded.collect()
+}
