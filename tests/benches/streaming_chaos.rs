@@ -18,7 +18,7 @@ async fn main() -> anyhow::Result<()> {
     let campaign = Campaign {
         seed: bench::number("--seed=")?.unwrap_or(1) as u64,
         blows: bench::number("--kills=")?.unwrap_or(usual),
-        blows_per_job: 20,
+        faults_per_job: 20,
         masters: 3,
         agents: 3,
         query: match bench::has_flag("--updating") {

@@ -222,7 +222,7 @@ async fn begin(streams: &Streams, name: &str, argument: String, mem: u64) -> any
     streams
         .ask("PUT", &format!("/v1/jobs/{name}?new=true"), &spec.to_string())
         .await?;
-    streams.running_behind(name, 0).await?;
+    streams.running_after(name, 0).await?;
     Ok(())
 }
 

@@ -70,7 +70,7 @@ impl Measured {
         });
         let path = format!("/v1/jobs/{JOB}?new=true");
         self.streams.ask("PUT", &path, &spec.to_string()).await?;
-        self.streams.running_behind(JOB, 0).await
+        self.streams.running_after(JOB, 0).await
     }
 
     /// Ends it, and waits until its workers are gone.
@@ -115,7 +115,7 @@ impl Measured {
         let (mut running, mut snapshot) = (Vec::new(), Vec::new());
         for sample in 0..samples {
             let (job, struck) = self.strike(sample, Signal::KILL).await?;
-            self.streams.running_behind(JOB, number(&job)).await?;
+            self.streams.running_after(JOB, number(&job)).await?;
             running.push(millis(struck.elapsed()));
             let committed = self.streams.job(JOB).await?.committed;
             self.streams
@@ -138,7 +138,7 @@ impl Measured {
                 .until(JOB, "a failure", |job| job.restarts > restarts)
                 .await?;
             noticed.push(millis(struck.elapsed()));
-            self.streams.running_behind(JOB, number(&job)).await?;
+            self.streams.running_after(JOB, number(&job)).await?;
             running.push(millis(struck.elapsed()));
         }
         bench::print_percentiles(BENCH, "stopped_to_noticed", "ms", &mut noticed);
@@ -159,7 +159,7 @@ impl Measured {
                     &json!({"workers": 4}).to_string(),
                 )
                 .await?;
-            let job = self.streams.running_behind(JOB, number(&job)).await?;
+            let job = self.streams.running_after(JOB, number(&job)).await?;
             took.push(millis(began.elapsed()));
             gaps.push(job.last_gap_ms.context("it was interrupted")? as f64);
             anyhow::ensure!(job.workers() == 4, "{job:#?}");

@@ -1,4 +1,4 @@
-//! A closed cluster on several [`Hosts`].
+//! A test cluster with authentication that spans several simulated [`Hosts`].
 //!
 //! The first letter of a process's name gives its kind: `m1` is a master, `a1` an agent, `s1` a services scheduler and `j1` a
 //! streaming scheduler. All listen on their default ports. The schedulers serve every role and every user but root.
@@ -31,7 +31,7 @@ pub const STREAMING_PORT: u16 = 5053;
 pub struct Layout {
     /// The name of the test.
     pub name: &'static str,
-    /// Each host with its processes. The host `client` is added.
+    /// Each host with its processes. A host named `client` is added automatically.
     pub hosts: &'static [(&'static str, &'static [&'static str])],
     /// More flags for every master.
     pub master_flags: &'static [&'static str],
@@ -39,9 +39,6 @@ pub struct Layout {
 
 impl Layout {
     /// Starts the cluster, and runs a scenario on the host `client`. Skips it where this machine cannot have hosts.
-    ///
-    /// # Errors
-    /// The cluster does not start, or the scenario fails. The logs are kept then.
     pub fn run(
         self,
         scenario: impl AsyncFnOnce(&mut Site) -> anyhow::Result<()> + Send + 'static,
@@ -55,7 +52,7 @@ impl Layout {
         let names: Vec<&str> = self.hosts.iter().map(|(host, _)| *host).chain(["client"]).collect();
         let hosts = Hosts::new(&directory, &names)?;
         let logs = format!("the logs are in {}", directory.display());
-        // This thread, and every thread and process that it starts, is on the client's host.
+        // This thread, and every thread and process that it starts, runs on the client's host.
         let thread = std::thread::spawn(move || {
             hosts.enter("client")?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -90,9 +87,7 @@ pub struct Site {
     processes: BTreeMap<&'static str, LocalProcess>,
     /// The processes of [`Site::shell`].
     shells: Vec<LocalProcess>,
-    /// The layout.
     pub layout: Layout,
-    /// The hosts.
     pub hosts: Hosts,
     /// The directory of all files. The work directory of a process is `NAME/work`.
     pub directory: PathBuf,
@@ -216,7 +211,7 @@ impl Site {
         format!("{}:{port}", self.ip(process))
     }
 
-    /// Starts a shell line on a host, with the token of [`Site::user`]. It is stopped with the site.
+    /// Starts a shell command on a host, with the token of [`Site::user`]. It is stopped with the site.
     pub fn shell(&mut self, host: &str, name: &str, line: &str) -> anyhow::Result<()> {
         // The shell ignores the arguments that are appended.
         let args = ["-c".to_owned(), line.to_owned()];

@@ -1,6 +1,7 @@
-//! Hosts whose process 1 is systemd, to install packages on and to start units.
+//! Test hosts that run systemd as pid 1, for installing packages and starting units.
 //!
-//! `system/boot` says what they share with this machine. Dropping [`Systems`] kills all their processes and removes what they made.
+//! `system/boot` defines what they share with this machine. Dropping [`Systems`] kills their processes and removes
+//! their files.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -24,7 +25,7 @@ const START_SSH: &str = "
     dropbearkey -t ed25519 -f /run/host-key
     systemd-run --unit dropbear dropbear -F -W 1000000 -r /run/host-key";
 
-/// Running hosts on a network of their own.
+/// Running systemd hosts on a private network.
 #[derive(Debug)]
 pub struct Systems {
     /// The name of the directory, and the prefix of the cgroups.
@@ -40,7 +41,7 @@ struct System {
     process: Child,
 }
 
-/// What this machine lacks to boot them.
+/// The missing prerequisite for booting them, if any.
 pub fn missing() -> Option<String> {
     let programs = [
         ("/lib/systemd/systemd", "systemd"),

@@ -1,4 +1,4 @@
-//! A closed cluster that two teams share.
+//! A test cluster with authentication that two teams share.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,16 +12,14 @@ use crate::caller::Caller;
 use crate::cluster::Builder;
 use crate::{Cluster, DEADLINE};
 
-/// A closed cluster and its callers.
+/// The cluster and its callers.
 #[derive(Debug)]
 pub struct Teams {
     /// The schedulers. They are declared first, so that they are dropped before the cluster.
     pub schedulers: Vec<LocalProcess>,
-    /// More flags for the schedulers that start from now on.
+    /// Extra flags for schedulers that start later.
     pub scheduler_flags: Vec<String>,
-    /// The cluster.
     pub cluster: Cluster,
-    /// The administrator.
     pub admin: Caller,
     /// `anna`, who has `run`, `read` and `exec` for the role `a`, and the Unix user `daemon`.
     pub a: Caller,

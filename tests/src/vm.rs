@@ -1,6 +1,6 @@
-//! Boots a kernel of its own in an emulated machine with pure cgroup v2, and runs test binaries in it.
+//! Runs test binaries in a QEMU virtual machine with pure cgroup v2.
 //!
-//! The machine's root file system is made of busybox, the binaries and the libraries they are linked with.
+//! Its root file system consists of busybox, the binaries and their shared libraries.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,36 +9,37 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
-/// Emulation is ten to twenty times slower than the machine it runs on.
+/// Emulation is 10 to 20 times slower than the host.
 const DEADLINE: Duration = Duration::from_secs(1_200);
 
-/// The kernel's modules: with that of loop devices the machine has a disk.
+/// The directory of kernel modules. The loop device module gives the machine a disk.
 const MODULES: &str = "modules";
-/// What kernels that were fetched before lack.
+/// A cached kernel without this module is outdated, and is fetched again.
 const NEWEST_MODULE: &str = "nft_fib_ipv4.ko";
 
-/// Both processors take turns on one thread. On a thread each, one can go on executing the breakpoint with which the kernel guards code
-/// that it changes (cgroup-BPF does, with its first program and after its last), after the other has changed it back: for ever.
+/// Emulates both CPUs on one thread. With a thread each, one CPU can loop forever on the breakpoint that the kernel
+/// inserts while it patches code, even after the other has removed it. cgroup BPF patches code for its first and last
+/// program.
 const ACCELERATOR: &str = "tcg,thread=single";
 
-/// A lock-up is a panic, after twice `watchdog_thresh` seconds, and a panic the end.
+/// A lock-up panics after twice `watchdog_thresh` seconds, and a panic stops the machine.
 const PARAMETERS: &str =
     "quiet loglevel=5 panic=-1 softlockup_panic=1 watchdog_thresh=30 mitigations=off cgroup_no_v1=all no_timer_check";
 
-/// What is put into the machine.
+/// The contents of a virtual machine.
 #[derive(Debug)]
 pub struct Machine {
-    /// Where files are gathered; removed afterwards.
+    /// The staging directory, which is removed afterwards.
     pub directory: PathBuf,
-    /// Files and where they go below `/tests`.
+    /// Files and their destinations under `/tests`.
     pub files: Vec<(PathBuf, String)>,
-    /// Programs of this host, and where they go; those that are not here are left out.
+    /// Host programs and their destinations. Missing programs are omitted.
     pub programs: Vec<(&'static str, &'static str)>,
     /// Run by `sh` in `/tests`; its exit status is the machine's.
     pub script: String,
 }
 
-/// What is missing for an emulated machine, if anything.
+/// The missing prerequisite for a virtual machine, if any.
 pub fn missing() -> Option<String> {
     let programs = ["qemu-system-x86_64", "busybox", "cpio", "ldd", "strip"];
     let absent = programs.iter().find(|program| find(program).is_none())?;
@@ -47,7 +48,7 @@ pub fn missing() -> Option<String> {
     ))
 }
 
-/// The kernel: `$PROFFER_VM_KERNEL`, or Debian's, fetched once below `target`. Its modules lie beside it.
+/// The kernel: `$PROFFER_VM_KERNEL`, or Debian's, which is cached under `target` with its modules.
 pub fn kernel(target: &Path) -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("PROFFER_VM_KERNEL") {
         return Ok(path.into());
@@ -83,7 +84,7 @@ impl Machine {
             }
         }
         let initrd = self.directory.join("initrd");
-        // The emulated processor would take long to decompress it.
+        // Uncompressed, because the emulated CPU would take long to decompress it.
         let pack = "find . | cpio -o -H newc --quiet > ../initrd";
         succeed(Command::new("sh").args(["-c", pack]).current_dir(&root))?;
         let output = self.directory.join("console");
@@ -153,7 +154,7 @@ impl Machine {
     }
 }
 
-/// The shared libraries of a program, and its loader; none of a static one.
+/// The shared libraries and loader of a program. A static program has none.
 fn linked_with(program: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let output = Command::new("ldd").arg(program).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -175,7 +176,7 @@ fn succeed(command: &mut Command) -> anyhow::Result<()> {
 
 fn find(program: &str) -> Option<PathBuf> {
     let mut path = std::env::var_os("PATH")?;
-    // Where the programs of administrators are.
+    // System tools may be outside the user's `PATH`.
     path.push(":/usr/sbin:/sbin");
     std::env::split_paths(&path)
         .map(|directory| directory.join(program))

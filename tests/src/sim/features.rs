@@ -1,23 +1,23 @@
-//! What a seed has beside the usual: each switches some on.
+//! Optional features of a simulation. Each seed enables a random subset.
 
 use super::rng::Rng;
 
-/// What there is in a world.
+/// The features that a run uses.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Features {
     /// The operator sets guarantees and limits of roles.
     pub(crate) quotas: bool,
     /// Frameworks launch task groups, which share a pod.
     pub(crate) groups: bool,
-    /// Frameworks launch tasks on executors of their own.
+    /// Frameworks launch tasks on custom executors.
     pub(crate) executors: bool,
     /// Frameworks launch gangs.
     pub(crate) gangs: bool,
-    /// Frameworks also make calls that make no sense.
-    pub(crate) nonsense: bool,
-    /// A principal calls, whose rights come and go.
+    /// Frameworks also make invalid calls.
+    pub(crate) invalid_calls: bool,
+    /// A principal makes calls while its permissions are granted and revoked.
     pub(crate) guest: bool,
-    /// Whoever has many events to read is behind.
+    /// Schedulers with many unread events trigger backpressure.
     pub(crate) slow_readers: bool,
 }
 
@@ -28,7 +28,7 @@ impl Features {
             groups: rng.one_in(2),
             executors: rng.one_in(2),
             gangs: rng.one_in(2),
-            nonsense: rng.one_in(2),
+            invalid_calls: rng.one_in(2),
             guest: rng.one_in(3),
             slow_readers: rng.one_in(2),
         }

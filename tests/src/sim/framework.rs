@@ -1,4 +1,4 @@
-//! A model framework: what it wrote down, what it is offered, what it knows of its tasks.
+//! A model framework for the simulator: it answers offers, tracks its tasks, and reconciles after failures.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use proffer_proto::v1::{
 };
 
 use super::features::Features;
-use super::nonsense;
+use super::invalid_calls;
 use super::rng::Rng;
-use super::volumes::{Asked, Ledger};
+use super::volumes::{Ledger, VolumeOperation};
 use super::wire;
 
-/// A task that was said to be unreachable so often is given up.
+/// A task is considered lost after this many unreachable reports.
 const UNREACHABLE_MAX: u32 = 4;
 
-/// What a framework wants done after a step.
+/// A framework's effect on the simulation.
 #[derive(Debug)]
 pub(crate) enum FrameworkAction {
     Call(Box<Call>),
     Saw(Box<TaskStatus>),
-    /// It asks for operations.
-    Asks(Vec<Asked>),
-    /// An operation is done, on this agent.
-    Done(Asked, AgentId),
-    /// The stream is of no more use: subscribe again.
+    /// It requests volume operations.
+    Asks(Vec<VolumeOperation>),
+    /// An operation has finished on this agent.
+    Done(VolumeOperation, AgentId),
+    /// The stream is unusable, so it resubscribes.
     Resubscribe,
-    /// The framework was removed: it starts again as a new one.
+    /// The framework was removed, and restarts with a new id.
     Removed,
 }
 
@@ -37,18 +37,18 @@ pub(crate) enum FrameworkAction {
 pub(crate) struct KnownTask {
     agent: AgentId,
     pub(crate) state: TaskState,
-    /// How often in a row it was said to be unreachable.
+    /// Consecutive unreachable reports.
     unreachable: u32,
 }
 
 impl KnownTask {
-    /// Unknown of a member of a gang that waits.
+    /// `None` for a member of a gang that is not placed yet.
     fn agent(&self) -> Option<AgentId> {
         Some(self.agent.clone()).filter(|id| !id.value.is_empty())
     }
 }
 
-/// A model framework. `id`, `tasks` and the counters are written down before they are acted on and survive a crash.
+/// A model framework. `id`, `tasks` and the counters are persisted before it acts on them, and survive a crash.
 #[derive(Debug)]
 pub(crate) struct ModelFramework {
     pub(crate) index: usize,
@@ -58,14 +58,14 @@ pub(crate) struct ModelFramework {
     pub(crate) operations: Ledger,
     launched: u64,
     pub(crate) finished: u64,
-    /// It launches until so many tasks have finished.
+    /// It launches tasks until this many have finished.
     pub(crate) wanted: u64,
     pub(crate) up: bool,
     pub(crate) stream: Option<StreamId>,
     pub(crate) subscribed: bool,
-    /// The machine whose master it believes to lead.
+    /// The machine that it believes to run the leader.
     pub(crate) target: usize,
-    /// It crashed and never comes back: the masters must remove it, and end its tasks.
+    /// True if it has crashed for good. The masters must then remove it and kill its tasks.
     pub(crate) dead: bool,
     features: Features,
 }
@@ -177,10 +177,10 @@ impl ModelFramework {
             operations.push(self.group(infos));
         } else {
             if self.features.executors && rng.one_in(2) {
-                infos.iter_mut().for_each(|info| self.entrust(info));
+                infos.iter_mut().for_each(|info| self.assign_to_executor(info));
             }
-            if self.features.nonsense && rng.one_in(4) {
-                infos.push(nonsense::task(offer, self.launched, rng));
+            if self.features.invalid_calls && rng.one_in(4) {
+                infos.push(invalid_calls::task(offer, self.launched, rng));
             }
             operations.push(launch(infos));
         }
@@ -193,8 +193,8 @@ impl ModelFramework {
         self.call(call::Type::Accept, |call| call.accept = Some(accept))
     }
 
-    /// Gives a task to the framework's executor, which has the same id wherever and whenever it runs.
-    fn entrust(&self, task: &mut TaskInfo) {
+    /// Assigns a task to the framework's executor, which always has the same id.
+    fn assign_to_executor(&self, task: &mut TaskInfo) {
         let memory = wire::allocated(wire::scalar("mem", 32.0), &wire::role(self.index));
         task.executor = Some(Box::new(ExecutorInfo {
             executor_id: "own".into(),
@@ -224,7 +224,7 @@ impl ModelFramework {
         }
     }
 
-    /// Small tasks that are launched whole or not at all, some wherever there is room.
+    /// A gang of small tasks, some of which may be placed on any agent.
     fn gang(&mut self, offer: &Offer, count: u64, rng: &mut Rng) -> call::accept::Gang {
         let role = offer.allocation_info.as_ref().and_then(|info| info.role.clone());
         let role = role.unwrap_or_default();
@@ -287,7 +287,7 @@ impl ModelFramework {
         Some(self.described(offer.agent_id.clone(), resources, &role))
     }
 
-    /// A new task, which is written down.
+    /// Creates and persists a new task.
     fn described(&mut self, agent_id: AgentId, resources: Vec<Resource>, role: &str) -> TaskInfo {
         self.launched += 1;
         let task_id = TaskId::from(format!("t{}", self.launched));
@@ -315,9 +315,9 @@ impl ModelFramework {
             && !task.state.is_terminal()
         {
             task.state = match status.state() {
-                // A task that the master never heard of: the ACCEPT was lost.
+                // The master does not know the task, so the ACCEPT was lost.
                 TaskState::TaskUnknown => TaskState::TaskDropped,
-                // Its agent may never come back: one that stopped before it heard its own id comes back as another.
+                // Its agent may never return: an agent that stopped before it learned its id registers with a new one.
                 TaskState::TaskUnreachable if task.unreachable == UNREACHABLE_MAX => TaskState::TaskLost,
                 state => state,
             };
@@ -360,7 +360,7 @@ impl ModelFramework {
         }
     }
 
-    /// Asks how every operation stands whose outcome is not known.
+    /// Reconciles the operations with an unknown outcome.
     pub(crate) fn reconcile_operations(&self) -> Option<Call> {
         let open = self.operations.open.keys();
         let operations: Vec<_> = open
@@ -376,7 +376,7 @@ impl ModelFramework {
         })
     }
 
-    /// Asks for the state of every task that is not known to have ended.
+    /// Reconciles the tasks that are not known to be terminal.
     pub(crate) fn reconcile(&self) -> Option<Call> {
         let tasks: Vec<call::reconcile::Task> = self
             .tasks
@@ -394,8 +394,8 @@ impl ModelFramework {
         })
     }
 
-    /// Now and then: kill a task, or suppress and revive.
-    pub(crate) fn whim(&self, rng: &mut Rng) -> Call {
+    /// A random call: kill a task, suppress or revive.
+    pub(crate) fn random_call(&self, rng: &mut Rng) -> Call {
         let running: Vec<_> = self
             .tasks
             .iter()

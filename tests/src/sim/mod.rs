@@ -1,29 +1,28 @@
-//! The deterministic simulator: groups of real masters (the real core, the real raft members) and real agents (their core) among
-//! model frameworks, operators and clients of the frameworks' state, under a seeded network, seeded disks and clocks.
+//! The deterministic simulator. It runs the real master core, Raft member and agent core against model frameworks,
+//! operators and state store clients, with simulated networks, disks and clocks.
 //!
-//! Everything runs on one thread, over one queue of events in the order of virtual time. A seed decides every delay,
-//! fault and choice, so the seed of a failure replays it.
+//! Everything runs on one thread, from one event queue in virtual time. The seed decides every delay, fault and choice,
+//! so it reproduces a failure.
 //!
-//! - `masters`: a machine with its disk and clock; the process on it, which does what the real driver does between core
-//!   and member; the network between masters. Messages are encoded and decoded as in reality, and are delayed, lost,
-//!   repeated and overtaken.
-//! - `agent`: a machine with its journal, containers, executors and volumes; the agent on it, which does what the real driver does.
-//! - `framework`, `volumes`, `state_client`, `watcher`, `operator`: the models around them.
-//! - The links of both to masters behave as TCP streams do: messages of one direction arrive in order or the link breaks, and
-//!   what was in flight is lost. They look for the leader as real ones do.
-//! - `world`: the queue, the faults, and who hears what.
-//! - [`checkers`]: what must hold. They see only what a member tells and what goes over the wires.
+//! - `masters`: machines with disks and clocks, a model of the master's driver, and the network between masters.
+//!   Messages are really encoded and decoded, and are delayed, dropped, duplicated and reordered.
+//! - `agent`: machines with journals, containers, executors and volumes, and a model of the agent's driver.
+//! - `framework`, `volumes`, `state_client`, `watcher`, `operator`: model clients. Their connections, and those of
+//!   agents, behave like TCP: messages arrive in order, or the connection breaks and loses those in flight. They search
+//!   for the leader as real clients do.
+//! - `world`: the event loop, fault injection and message delivery.
+//! - [`checkers`]: the invariants. They see only applied entries and network messages.
 //!
-//! A crashed master returns with what its disk holds, a crashed agent with its journal and containers, or without containers where
-//! its machine lost its power, and a crashed framework with what it wrote down.
+//! After a crash, a master recovers from its disk, and a framework from its persisted state. An agent recovers its
+//! journal, and its containers unless the machine lost power.
 
 mod agent;
 mod campaign;
 pub mod checkers;
 mod features;
 mod framework;
+mod invalid_calls;
 mod masters;
-mod nonsense;
 mod operator;
 mod options;
 mod queue;

@@ -1,42 +1,41 @@
-//! The model operator, who changes the group while it runs.
+//! A model operator that changes Raft membership while the cluster runs.
 //!
-//! It repairs what is broken (a member whose disk is lost is replaced by a new one), and by whim adds, replaces and removes
-//! masters and hands the leadership over, also to one who is about to leave. It never leaves fewer voters than the
-//! group began with, and never replaces two at once.
+//! It replaces members that lost their disk. It also adds, replaces and removes masters at random, and transfers
+//! leadership, even to a member that is being removed. It never goes below the initial number of voters, and never
+//! replaces two at once.
 
 use proffer_replication::{GroupChange, Status};
 
 use super::rng::Rng;
 
-/// What an operator is up to.
+/// The operator's behaviour in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// Lets the group be.
+    /// Changes nothing.
     Idle,
-    /// Adds, replaces, removes, hands over.
+    /// Adds, replaces and removes masters, and transfers leadership.
     Restless,
     /// Replaces members whose disks are lost.
     Repairs,
 }
 
-/// What an operator does next.
+/// The operator's next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Deed {
+pub(crate) enum OperatorAction {
     Nothing,
-    /// A new master is started and asks to join.
-    StartNewcomer,
+    /// Starts a new master, which asks to join.
+    StartJoiningMaster,
     Change(GroupChange),
-    /// The member is removed, and in the same moment the leadership is handed to it, or the leader is lost: it may come to
-    /// lead with its own removal in its log.
+    /// Removes the member while leadership moves to it or the leader fails. It may then become leader with its own
+    /// removal in its log.
     RemoveAtABadTime(u64),
     Transfer(Option<u64>),
 }
 
-/// An operator.
 #[derive(Debug)]
 pub(crate) struct Operator {
     pub(crate) policy: Policy,
-    /// How many voters the group is to have.
+    /// The desired number of voters.
     size: usize,
 }
 
@@ -45,11 +44,18 @@ impl Operator {
         Operator { policy, size }
     }
 
-    /// Decides, from what the leader says of the group. `lost` are members that never come back; `joining` says whether a
-    /// newcomer is on its way in; `calm` that only repairs are wanted.
-    pub(crate) fn decide(&self, status: &Status, lost: &[u64], joining: bool, calm: bool, rng: &mut Rng) -> Deed {
+    /// Chooses an action from the leader's status. `lost` lists members that never return, `joining` is true while a
+    /// master joins, and `calm` allows only repairs.
+    pub(crate) fn decide(
+        &self,
+        status: &Status,
+        lost: &[u64],
+        joining: bool,
+        calm: bool,
+        rng: &mut Rng,
+    ) -> OperatorAction {
         if !status.voters_outgoing.is_empty() {
-            return Deed::Nothing;
+            return OperatorAction::Nothing;
         }
         let is_lost = |id: &u64| lost.contains(id);
         if let Some(learner) = status.learners.iter().copied().find(|id| !is_lost(id)) {
@@ -57,35 +63,35 @@ impl Operator {
             let grows = status.voters.len() < self.size || (!calm && rng.one_in(2));
             let by_whim = || if grows { None } else { self.someone_else(status, rng) };
             let replaces = broken.or_else(by_whim);
-            return Deed::Change(GroupChange::Promote { id: learner, replaces });
+            return OperatorAction::Change(GroupChange::Promote { id: learner, replaces });
         }
         if let Some(learner) = status.learners.first() {
-            return Deed::Change(GroupChange::Remove(*learner));
+            return OperatorAction::Change(GroupChange::Remove(*learner));
         }
         if joining {
-            return Deed::Nothing;
+            return OperatorAction::Nothing;
         }
         if status.voters.iter().any(is_lost) {
-            return Deed::StartNewcomer;
+            return OperatorAction::StartJoiningMaster;
         }
         if status.voters.len() > self.size {
             return self.remove(status, calm, rng);
         }
         if calm || self.policy != Policy::Restless {
-            return Deed::Nothing;
+            return OperatorAction::Nothing;
         }
         match rng.range(0, 3) {
-            0 => Deed::Transfer(None),
-            1 => Deed::Transfer(self.someone_else(status, rng)),
-            _ => Deed::StartNewcomer,
+            0 => OperatorAction::Transfer(None),
+            1 => OperatorAction::Transfer(self.someone_else(status, rng)),
+            _ => OperatorAction::StartJoiningMaster,
         }
     }
 
-    fn remove(&self, status: &Status, calm: bool, rng: &mut Rng) -> Deed {
+    fn remove(&self, status: &Status, calm: bool, rng: &mut Rng) -> OperatorAction {
         match self.someone_else(status, rng) {
-            Some(id) if !calm && !rng.one_in(3) => Deed::RemoveAtABadTime(id),
-            Some(id) => Deed::Change(GroupChange::Remove(id)),
-            None => Deed::Nothing,
+            Some(id) if !calm && !rng.one_in(3) => OperatorAction::RemoveAtABadTime(id),
+            Some(id) => OperatorAction::Change(GroupChange::Remove(id)),
+            None => OperatorAction::Nothing,
         }
     }
 

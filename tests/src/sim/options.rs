@@ -1,30 +1,28 @@
-//! What is simulated.
+//! Parameters of a simulation.
 
 use proffer_master_core::PlantedBug as CoreBug;
 use proffer_replication::PlantedBug;
 
-/// What is simulated, beside what the seed decides.
+/// The parameters that the seed does not decide.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// How many masters a group begins with; the seed decides between 3 and 5 if unset.
+    /// The initial number of masters. If unset, the seed chooses 3 or 5.
     pub masters: Option<usize>,
-    /// How many agents.
     pub agents: usize,
-    /// How many frameworks.
     pub frameworks: usize,
-    /// How many tasks each framework wants finished.
+    /// The number of tasks that each framework must finish.
     pub tasks: u64,
-    /// How many clients of the frameworks' state.
+    /// The number of clients of the framework state store.
     pub state_clients: usize,
-    /// How many answered calls each of them wants.
+    /// The number of calls that each client must complete.
     pub state_calls: u64,
-    /// For how long there are faults, in virtual milliseconds.
+    /// The duration of the fault phase, in virtual milliseconds.
     pub faults_ms: u64,
-    /// How long after that everything must be done, in virtual milliseconds.
+    /// The time allowed for recovery afterwards, in virtual milliseconds.
     pub settle_ms: u64,
-    /// A known bug, to show that it is found.
+    /// A known bug to inject, which shows that the checkers detect it.
     pub planted: Option<Planted>,
-    /// Prints every line of the history to standard error.
+    /// Prints the trace to standard error.
     pub print: bool,
 }
 
@@ -45,14 +43,14 @@ impl Default for Options {
     }
 }
 
-/// A bug that was made once, here or elsewhere.
+/// A known bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Planted {
-    /// One of the raft member.
+    /// A bug in the Raft member.
     Member(PlantedBug),
-    /// One of the master's core.
+    /// A bug in the master's core.
     Core(CoreBug),
-    /// Disks acknowledge a sync before anything is on them.
+    /// Disks acknowledge a sync before the data is durable.
     LyingDisk,
     /// An agent forgets a status update as soon as it is sent, as if it had been acknowledged.
     LostAcknowledgement,

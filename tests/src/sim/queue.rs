@@ -1,8 +1,7 @@
-//! Events in the order of virtual time; those of one moment in the order in which they were added.
+//! The simulator's event queue, ordered by virtual time and then by insertion.
 
 use std::collections::BTreeMap;
 
-/// What will happen.
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
     events: BTreeMap<(u64, u64), E>,
@@ -22,7 +21,7 @@ impl<E> Queue<E> {
         self.events.insert((at, self.sequence), event);
     }
 
-    /// The next event, and when it happens.
+    /// Removes the next event, and returns it with its time.
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
         self.events.pop_first().map(|((at, _), event)| (at, event))
     }

@@ -1,10 +1,10 @@
-//! What a run did, and how it failed.
+//! Statistics and failure reports of simulator runs.
 
 use std::fmt;
 
 use super::checkers::Violation;
 
-/// What a run, or many, did.
+/// Statistics of one or more runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Report {
     /// Runs.
@@ -15,31 +15,31 @@ pub struct Report {
     pub events: u64,
     /// Faults injected.
     pub faults: u64,
-    /// Leading masters that were killed or lost their power.
+    /// Leaders that were killed or lost power.
     pub leader_kills: u64,
-    /// Other masters that were killed or lost their power.
+    /// Other masters that were killed or lost power.
     pub other_kills: u64,
-    /// Of all these, losses of power.
+    /// The power failures among them.
     pub power_losses: u64,
     /// Masters that lost their disk.
     pub wiped: u64,
-    /// Cuts of the network between masters.
+    /// Network partitions between masters.
     pub partitions: u64,
     /// Terms that had a leader.
     pub terms: u64,
-    /// Changes of the group that took effect.
+    /// Applied membership changes.
     pub group_changes: u64,
-    /// Snapshots that one master sent to another, and that replaced its state.
+    /// Snapshots that a master installed from another.
     pub snapshots: u64,
     /// Committed changes.
     pub committed: u64,
     /// Tasks started.
     pub tasks: u64,
-    /// Times that a task was said to be killed because what it used was lent.
+    /// Tasks reported as preempted.
     pub preempted: u64,
     /// Status updates that reached their frameworks.
     pub updates: u64,
-    /// Volumes that were made or destroyed, as their frameworks heard.
+    /// Confirmed volume creations and destructions.
     pub operations: u64,
     /// Gangs that were launched.
     pub gangs: u64,
@@ -47,28 +47,28 @@ pub struct Report {
     pub grouped: u64,
     /// Tasks that were launched on custom executors.
     pub entrusted: u64,
-    /// Journals of agents that were damaged.
+    /// Corrupted agent journals.
     pub damaged: u64,
-    /// Calls of a principal that were carried out.
+    /// Allowed calls of the guest principal.
     pub granted: u64,
-    /// Changes of quota that were asked for.
+    /// Requested quota changes.
     pub quotas: u64,
-    /// Calls that made no sense and were refused.
+    /// Rejected invalid calls.
     pub refused: u64,
-    /// Times that a scheduler was behind with its events.
+    /// Times that a scheduler triggered backpressure.
     pub behind: u64,
-    /// Calls about the frameworks' state that were answered.
+    /// Completed state store calls.
     pub state_calls: u64,
-    /// Writes of frameworks' state for which there was no room.
+    /// State store writes that exceeded the size limit.
     pub state_refused: u64,
-    /// Calls about the frameworks' state whose answer was lost.
+    /// State store calls whose response was lost.
     pub state_unknown: u64,
     /// Equal for every run of one seed.
     pub trace_hash: u64,
 }
 
 impl Report {
-    /// Adds another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Report) {
         let pairs = [
             (&mut self.seeds, other.seeds),
@@ -155,16 +155,15 @@ impl fmt::Display for Report {
     }
 }
 
-/// A run in which something did not hold.
+/// A run that violated an invariant.
 #[derive(Debug, Clone)]
 pub struct SimFailure {
-    /// The seed that shows it again.
+    /// The seed that reproduces it.
     pub seed: u64,
-    /// What did not hold.
     pub violation: Violation,
-    /// When, in virtual milliseconds.
+    /// The virtual time of the violation.
     pub at_ms: u64,
-    /// The end of the history.
+    /// The tail of the trace.
     pub history: String,
 }
 

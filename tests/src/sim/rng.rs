@@ -1,4 +1,4 @@
-//! The simulator's only source of chance.
+//! The simulator's seeded random number generator, its only source of randomness.
 
 /// SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number from `low` to `high`, both included.
+    /// A number in `low..=high`.
     pub(crate) fn range(&mut self, low: u64, high: u64) -> u64 {
         low + self.next() % (high - low + 1)
     }
@@ -27,12 +27,12 @@ impl Rng {
         self.range(0, length as u64 - 1) as usize
     }
 
-    /// One of them; none of none.
+    /// A random element, or `None` if the list is empty.
     pub(crate) fn pick<T: Copy>(&mut self, list: &[T]) -> Option<T> {
         (!list.is_empty()).then(|| list[self.index(list.len())])
     }
 
-    /// True once in `n` times.
+    /// Returns true with probability `1 / n`.
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         self.next().is_multiple_of(n)
     }

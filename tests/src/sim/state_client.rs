@@ -1,4 +1,4 @@
-//! A model client of the frameworks' state: one call after the other, over few keys, so that clients meet.
+//! A model client of the framework state store. It makes one call at a time on a few keys, so that clients conflict.
 
 use std::collections::BTreeMap;
 
@@ -6,34 +6,34 @@ use proffer_proto::state::{Answer, Call, Delete, Get, List, Put, answer, call};
 
 use super::rng::Rng;
 
-/// Whose keys all of them use.
+/// The namespace that all clients share.
 pub(crate) const NAMESPACE: &str = "services/shared";
 const KEYS: u64 = 4;
-/// By how much the longest value is longer than the shortest.
+/// The maximum padding of a value, in bytes.
 const PADDING_MAX: u64 = 150;
 
-/// A client that makes calls until it has made enough.
+/// A client that runs until it has completed its number of calls.
 #[derive(Debug)]
 pub(crate) struct StateClient {
     pub(crate) index: usize,
-    /// The machine that it believes to lead.
+    /// The machine that it believes to run the leader.
     pub(crate) target: usize,
-    /// The call that waits for its answer, and its number in the history.
+    /// The call in flight.
     pub(crate) open: Option<Open>,
-    /// Calls that were answered.
+    /// Completed calls.
     pub(crate) answered: u64,
     pub(crate) wanted: u64,
     written: u64,
-    /// The versions that it saw last.
+    /// The last version that it saw of each key.
     versions: BTreeMap<String, u64>,
 }
 
-/// A call on its way.
+/// A call in flight.
 #[derive(Debug, Clone)]
 pub(crate) struct Open {
-    /// Its place in the history.
+    /// Its index in the history.
     pub(crate) operation: usize,
-    /// Grows with every attempt, so that a late answer or alarm of an earlier one is known.
+    /// Incremented at each retry, to detect late responses and timeouts of earlier attempts.
     pub(crate) attempt: u64,
 }
 
@@ -54,10 +54,10 @@ impl StateClient {
         self.answered >= self.wanted && self.open.is_none()
     }
 
-    /// The next call. No two write the same value, so that a write in the log is known to be this one.
+    /// Generates the next call. Written values are unique, so each log entry maps to one call.
     pub(crate) fn next_call(&mut self, rng: &mut Rng) -> Call {
         let key = format!("k{}", rng.range(1, KEYS));
-        // Sometimes of a version that it made up.
+        // Sometimes with a wrong version.
         let expected_version = Some(match rng.one_in(8) {
             true => rng.range(0, 40),
             false => self.versions.get(&key).copied().unwrap_or_default(),
@@ -90,7 +90,7 @@ impl StateClient {
         })
     }
 
-    /// Learns from an answer.
+    /// Updates the known versions from a response.
     pub(crate) fn learn(&mut self, call: &Call, answer: &Answer) {
         self.answered += 1;
         match (&call.body, &answer.body) {
@@ -119,7 +119,7 @@ impl StateClient {
     }
 }
 
-/// Whether the call changes nothing: its loss is of no consequence.
+/// Returns true if the call is read-only, so that its loss has no effect.
 pub(crate) fn only_reads(call: &Call) -> bool {
     matches!(call.body, Some(call::Body::Get(_) | call::Body::List(_)))
 }

@@ -1,12 +1,12 @@
-//! The readable history of a run.
+//! The human-readable trace of a simulator run.
 
 use std::collections::VecDeque;
 use std::fmt;
 
-/// How many lines are kept for a failure.
+/// The number of lines kept for a failure report.
 const LINES_MAX: usize = 400;
 
-/// The last lines of the history, and a hash over all of it.
+/// The last lines of the trace, and a hash of the whole run.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     lines: VecDeque<String>,
@@ -23,7 +23,7 @@ impl Trace {
         }
     }
 
-    /// A line that is kept.
+    /// Records a line.
     pub(crate) fn line(&mut self, now: u64, text: fmt::Arguments<'_>) {
         let line = format!("{now:>8} {text}");
         self.mix(line.as_bytes());
@@ -36,14 +36,14 @@ impl Trace {
         self.lines.push_back(line);
     }
 
-    /// A line of which there are too many to keep: it is made only where it is printed.
+    /// Prints a high-volume line. It is not recorded, and is formatted only if printing is on.
     pub(crate) fn detail(&self, now: u64, text: impl FnOnce() -> String) {
         if self.print {
             eprintln!("{now:>8}   {}", text());
         }
     }
 
-    /// What must be the same in every run of a seed.
+    /// Adds bytes to the determinism hash.
     pub(crate) fn mix(&mut self, bytes: &[u8]) {
         for byte in bytes {
             // FNV-1a.
@@ -51,7 +51,7 @@ impl Trace {
         }
     }
 
-    /// Equal for two runs of one seed, or something is not deterministic.
+    /// The determinism hash, which must be equal for all runs of a seed.
     pub(crate) fn hash(&self) -> u64 {
         self.hash
     }

@@ -1,4 +1,4 @@
-//! What model frameworks do with persistent volumes.
+//! Persistent volume operations of the model frameworks.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,29 @@ use proffer_sdk::operations;
 use super::rng::Rng;
 use super::wire;
 
-/// An operation whose agent was said to be unreachable so often is given up: an agent that stopped before it heard its own id comes
-/// back as another.
+/// An operation is abandoned after this many unreachable reports, because an agent that stopped before it learned its
+/// id registers with a new one.
 const UNREACHABLE_MAX: u32 = 4;
-/// How large every volume is.
 const VOLUME_MEGABYTES: f64 = 4.0;
 
-/// What an operation is to do with a volume.
+/// A requested volume operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum VolumeOperation {
     Create(String),
     Destroy(String),
 }
 
-/// The operations of a model framework whose outcome it does not know. Written down before they are asked for.
+/// A framework's operations with an unknown outcome. They are persisted before they are sent.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    pub(crate) open: BTreeMap<String, Asked>,
-    /// How often in a row the agents of open operations were said to be unreachable.
+    pub(crate) open: BTreeMap<String, VolumeOperation>,
+    /// Consecutive unreachable reports for each pending operation.
     unreachable: BTreeMap<String, u32>,
     made: u64,
 }
 
 impl Ledger {
-    /// Now and then makes a volume of an offer, or destroys the one that is in it; the volume that there is then.
+    /// Randomly creates a volume on an offer, or destroys the one in it. Returns the volume that exists afterwards.
     pub(crate) fn operate(
         &mut self,
         framework: usize,
@@ -45,9 +44,9 @@ impl Ledger {
             .find(|resource| operations::volume_id(resource).is_some());
         let role = offer.allocation_info.as_ref().and_then(|info| info.role.clone());
         let role = role.unwrap_or_default();
-        let whim = rng.one_in(3);
+        let random_call = rng.one_in(3);
         if let Some(volume) = there {
-            if !whim {
+            if !random_call {
                 return (Vec::new(), Some(volume.clone()));
             }
             let id = operations::volume_id(volume).unwrap_or_default().to_owned();
@@ -56,7 +55,7 @@ impl Ledger {
                 ..volume.clone()
             };
             let destroy = operations::destroy(vec![volume.clone()]);
-            let destroy = self.named(framework, destroy, Asked::Destroy(id));
+            let destroy = self.named(framework, destroy, VolumeOperation::Destroy(id));
             return (vec![destroy, operations::unreserve(vec![space])], None);
         }
         let is_plain = |resource: &&Resource| resource.name == "disk" && resource.reservations.is_empty();
@@ -66,7 +65,7 @@ impl Ledger {
             .filter(is_plain)
             .map(|disk| wire::amount(std::slice::from_ref(disk), "disk"))
             .sum();
-        if !whim || plain < VOLUME_MEGABYTES {
+        if !random_call || plain < VOLUME_MEGABYTES {
             return (Vec::new(), None);
         }
         self.made += 1;
@@ -74,22 +73,22 @@ impl Ledger {
         let space = operations::reserved(operations::scalar("disk", VOLUME_MEGABYTES), &role);
         let volume = operations::volume(space.clone(), &id, "data");
         let create = operations::create(vec![volume.clone()]);
-        let create = self.named(framework, create, Asked::Create(id));
+        let create = self.named(framework, create, VolumeOperation::Create(id));
         (
             vec![operations::reserve(vec![space]), create],
             Some(wire::allocated(volume, &role)),
         )
     }
 
-    fn named(&mut self, framework: usize, operation: Operation, asked: Asked) -> Operation {
+    fn named(&mut self, framework: usize, operation: Operation, asked: VolumeOperation) -> Operation {
         self.made += 1;
         let id = format!("op{framework}-{}", self.made);
         self.open.insert(id.clone(), asked);
         operations::named(operation, &id)
     }
 
-    /// Learns how an operation stands; what is done, where that is news.
-    pub(crate) fn learn(&mut self, status: &OperationStatus) -> Option<Asked> {
+    /// Handles an operation status. Returns the operation if it has newly finished.
+    pub(crate) fn learn(&mut self, status: &OperationStatus) -> Option<VolumeOperation> {
         let id = &status.operation_id.as_ref()?.value;
         if status.state() == OperationState::OperationUnreachable {
             let times = self.unreachable.entry(id.clone()).or_default();

@@ -1,17 +1,16 @@
-//! A model watcher of the frameworks' state, who watches again whenever its stream ends.
+//! A model watcher of the framework state store. It reconnects whenever its stream ends.
 
 use proffer_master_core::StreamId;
 use proffer_proto::state::{Event, Watch};
 
 use super::state_client::NAMESPACE;
 
-/// A watcher.
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    /// The machine whose master it believes to lead.
+    /// The machine that it believes to run the leader.
     pub(crate) target: usize,
     pub(crate) stream: Option<StreamId>,
-    /// What each stream brought, the newest last.
+    /// The events of each stream, oldest stream first.
     pub(crate) seen: Vec<Vec<Event>>,
 }
 

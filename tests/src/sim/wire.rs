@@ -1,8 +1,8 @@
-//! Short forms of the messages that model agents and frameworks send.
+//! Constructors for the protocol messages of model agents and frameworks.
 
 use proffer_proto::v1::{CommandInfo, FrameworkId, FrameworkInfo, Resource, TaskId, framework_info, resource, value};
 
-/// A task within the cluster.
+/// The cluster-wide identity of a task.
 pub(crate) type TaskKey = (FrameworkId, TaskId);
 
 pub(crate) fn scalar(name: &str, amount: f64) -> Resource {
@@ -43,7 +43,7 @@ pub(crate) fn first_port(resources: &[Resource]) -> Option<u64> {
     ranges.range.first().map(|range| range.begin)
 }
 
-/// The resources as allocated to the role of the offer.
+/// Marks a resource as allocated to a role.
 pub(crate) fn allocated(mut resource: Resource, role: &str) -> Resource {
     resource.allocation_info = Some(resource::AllocationInfo {
         role: Some(role.to_owned()),
@@ -51,7 +51,7 @@ pub(crate) fn allocated(mut resource: Resource, role: &str) -> Resource {
     resource
 }
 
-/// Resources that the agent declares as the role's.
+/// Marks a resource as statically reserved for a role.
 pub(crate) fn reserved(mut resource: Resource, role: &str) -> Resource {
     resource.reservations.push(resource::ReservationInfo {
         r#type: Some(resource::reservation_info::Type::Static.into()),
@@ -81,7 +81,7 @@ pub(crate) fn framework_info(index: usize, failover_seconds: f64) -> FrameworkIn
     }
 }
 
-/// The role of the framework of this number.
+/// The role of the framework with this index.
 pub(crate) fn role(index: usize) -> String {
     format!("role-{}", index % 2)
 }

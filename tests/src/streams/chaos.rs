@@ -1,8 +1,8 @@
-//! A campaign against streaming jobs: while they read, what they need is killed, stopped, cut off and filled up, and they are
-//! rescaled. In the end their output has to be that of a computation over the whole input, line by line.
+//! Chaos test for streaming jobs: kills, pauses and disconnects their processes, fills their disk, and rescales them.
+//! The output must equal a batch computation over the whole input.
 //!
-//! One job follows the other; every second one reads files that are written meanwhile, and is drained. What is done, and when,
-//! comes from a seed; what the machine makes of it does not.
+//! Jobs run one after another. Every second job reads files that grow while it runs, and is then drained. A seed
+//! chooses the faults and their timing, but the run itself is not deterministic.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,69 +23,61 @@ use tokio::task::JoinSet;
 
 use super::{SETTLE_DEADLINE, Streams, bid, expected, generator, seen, totals, updating};
 use crate::Cluster;
-use crate::chaos::Chance;
+use crate::chaos::SplitMix;
 use crate::cluster::Builder;
 
-/// How many bids a second there are.
+/// Bids per second.
 const RATE: u64 = 20_000;
-/// How many bids there are for each thing that is done to a job.
-const BIDS_PER_BLOW: u64 = 10_000;
-/// In so many files.
+/// Input size per injected fault.
+const BIDS_PER_FAULT: u64 = 10_000;
 const INPUT_FILES: u64 = 5;
-/// How many bids there are for each row of the table of an updating query.
+/// Bids per row of the table that an updating query joins.
 const BIDS_PER_LOT: u64 = 50;
 /// The file of that table.
 const LOTS: &str = "lots";
-/// How much room the snapshots and the output have.
+/// The size of the disk for snapshots and output.
 const DISK: &str = "size=48m";
 
-/// What is done.
+/// Parameters of a chaos run.
 #[derive(Clone, Copy, Debug)]
 pub struct Campaign {
-    /// Where chance begins.
     pub seed: u64,
-    /// How often something is done to a job.
+    /// The total number of faults.
     pub blows: usize,
-    /// To one job.
-    pub blows_per_job: usize,
-    /// How many masters there are.
+    pub faults_per_job: usize,
     pub masters: usize,
-    /// How many agents there are.
     pub agents: usize,
-    /// What the jobs compute.
     pub query: Query,
 }
 
-/// What a job computes.
+/// The query of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Query {
-    /// Totals by windows, whose rows stay as they are.
+    /// Windowed totals, which are append-only.
     Windows,
-    /// Totals without windows, joined with a table. What is left of all changes counts.
+    /// Totals without windows, joined with a table. The materialized changelog is compared.
     Updating,
 }
 
-/// What became of it.
+/// Results of a chaos run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// What was done, and how often.
+    /// Fault counts by kind.
     pub blows: BTreeMap<&'static str, usize>,
-    /// How many jobs there were.
     pub jobs: usize,
-    /// How many bids they read.
     pub bids: u64,
-    /// How many attempts they took.
+    /// Job attempts in total.
     pub attempts: u64,
-    /// Lines that a computation over the whole input has and the output has not.
+    /// Expected lines that the output lacks.
     pub lost: usize,
-    /// Lines that the output has and the computation has not, or once more than it.
+    /// Output lines that are unexpected or duplicated.
     pub doubled: usize,
-    /// For how long jobs did not compute that had been hit, in milliseconds.
+    /// The downtime after each fault, in milliseconds.
     pub gaps_ms: Vec<f64>,
 }
 
-/// What may be done, and how often of all.
-const BLOWS: [(&str, u64); 9] = [
+/// The kinds of faults and their weights.
+const FAULT_WEIGHTS: [(&str, u64); 9] = [
     ("worker killed", 6),
     ("worker stopped", 1),
     ("agent killed", 2),
@@ -97,9 +89,9 @@ const BLOWS: [(&str, u64); 9] = [
     ("connection cut", 3),
 ];
 
-/// Carries a campaign out.
+/// Runs a chaos campaign.
 pub async fn run(cluster: Builder, campaign: Campaign) -> anyhow::Result<(Cluster, Outcome)> {
-    // Agents see what was mounted before they started.
+    // Agents see only mounts that existed when they started.
     let disk = Disk::new()?;
     let cluster = cluster
         .masters(campaign.masters)
@@ -108,39 +100,39 @@ pub async fn run(cluster: Builder, campaign: Campaign) -> anyhow::Result<(Cluste
         .start()
         .await?;
     let streams = Streams::start(cluster, campaign.agents, 2, &disk.path("store")).await?;
-    let mut world = World {
+    let mut world = ChaosRun {
         streams,
         campaign,
-        chance: Chance(campaign.seed),
+        chance: SplitMix(campaign.seed),
         disk,
         later: JoinSet::new(),
         outcome: Outcome::default(),
     };
     let mut left = campaign.blows;
     while left > 0 {
-        let blows = left.min(campaign.blows_per_job);
+        let blows = left.min(campaign.faults_per_job);
         world.job(blows).await?;
         left -= blows;
     }
     Ok((world.streams.end(), world.outcome))
 }
 
-struct World {
+struct ChaosRun {
     streams: Streams,
     campaign: Campaign,
-    chance: Chance,
+    chance: SplitMix,
     disk: Disk,
-    /// What ends by itself after a while.
+    /// Faults that end after a delay.
     later: JoinSet<()>,
     outcome: Outcome,
 }
 
-impl World {
-    /// Runs one job, strikes so many blows, and compares.
+impl ChaosRun {
+    /// Runs one job, injects faults, and checks its output.
     async fn job(&mut self, blows: usize) -> anyhow::Result<()> {
         self.outcome.jobs += 1;
         let name = format!("job-{}", self.outcome.jobs);
-        let bids = BIDS_PER_BLOW * (blows as u64 + 1);
+        let bids = BIDS_PER_FAULT * (blows as u64 + 1);
         let out = self.disk.path(&name);
         let input = self.streams.cluster.local().directory().join("input").join(&name);
         let reads_files = self.outcome.jobs.is_multiple_of(2);
@@ -175,12 +167,12 @@ impl World {
             .ask("PUT", &format!("{path}?new=true"), &spec.to_string())
             .await?;
         for _ in 0..blows {
-            // Half of them hit a job that has just come back, or has not yet.
+            // Half of the faults hit a job that is still recovering.
             if self.chance.below(2) == 0 {
                 self.computes(&name).await?;
             }
             tokio::time::sleep(Duration::from_millis(self.chance.below(400))).await;
-            self.strike(&name).await?;
+            self.inject_fault(&name).await?;
         }
         if let Some(writing) = writing {
             writing.await??;
@@ -196,7 +188,7 @@ impl World {
         Ok(())
     }
 
-    /// Faults of workers: writing a snapshot takes long now and then.
+    /// A failpoint specification that sometimes delays the snapshot writes of workers.
     fn slow_disk(&mut self) -> String {
         let place = SNAPSHOT_WRITE.0;
         let waits = (0..3).map(|_| (100 + self.chance.below(900), 1 + self.chance.below(40)));
@@ -204,7 +196,7 @@ impl World {
         waits.join(";")
     }
 
-    /// Waits until a job computes, or has ended.
+    /// Waits until a job is running or has finished.
     async fn computes(&mut self, name: &str) -> anyhow::Result<()> {
         use JobPhase::{Ended, Running};
         let job = self.streams.job(name).await?;
@@ -220,11 +212,11 @@ impl World {
         Ok(())
     }
 
-    /// Does something to a job, or to what it needs.
-    async fn strike(&mut self, name: &str) -> anyhow::Result<()> {
-        let all: u64 = BLOWS.iter().map(|(_, share)| share).sum();
+    /// Injects one random fault.
+    async fn inject_fault(&mut self, name: &str) -> anyhow::Result<()> {
+        let all: u64 = FAULT_WEIGHTS.iter().map(|(_, share)| share).sum();
         let mut drawn = self.chance.below(all);
-        let blow = BLOWS.iter().find(|(_, share)| {
+        let blow = FAULT_WEIGHTS.iter().find(|(_, share)| {
             let is_it = drawn < *share;
             drawn = drawn.saturating_sub(*share);
             is_it
@@ -282,7 +274,7 @@ impl World {
     }
 
     async fn signal_worker(&mut self, name: &str, signal: Signal) -> anyhow::Result<()> {
-        // It may have ended by itself meanwhile, and so it may below.
+        // The job may have finished meanwhile, here and below.
         let Some(worker) = self.worker(name).await? else {
             return Ok(());
         };
@@ -291,7 +283,7 @@ impl World {
         };
         let _ = pidfd_send_signal(&worker, signal);
         if signal == Signal::STOP {
-            // Who wakes up late belongs to an attempt that is over.
+            // A worker that resumes late belongs to a superseded attempt.
             let time = Duration::from_millis(self.chance.below(5_000));
             self.later.spawn(async move {
                 tokio::time::sleep(time).await;
@@ -362,14 +354,14 @@ impl World {
     }
 }
 
-/// The rows of the table that come with these bids.
+/// The table rows that belong to these bids.
 fn lot_lines(bids: Range<u64>) -> String {
     let lots = (bids.start / BIDS_PER_LOT..bids.end / BIDS_PER_LOT).map(updating::lot);
     lots.map(|(auction, category)| format!("{auction},{category}\n"))
         .collect()
 }
 
-/// Writes the bids that a generator would make into files, at the same rate, and the table beside them.
+/// Writes the generator's bids to files at the generator's rate, and the table next to them.
 async fn write_bids(input: PathBuf, bids: u64) -> anyhow::Result<()> {
     fs::create_dir_all(&input)?;
     let name = |file| input.join(format!("{file}.csv"));
@@ -396,7 +388,7 @@ async fn write_bids(input: PathBuf, bids: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The connections of a process at these ports, as its descriptors.
+/// The file descriptors of a process's connections on these ports.
 fn sockets(process: Pid, ports: &[(u16, u16)]) -> io::Result<Vec<i32>> {
     let process = process.as_raw_nonzero();
     let table = fs::read_to_string(format!("/proc/{process}/net/tcp"))?;
@@ -429,14 +421,14 @@ fn sockets(process: Pid, ports: &[(u16, u16)]) -> io::Result<Vec<i32>> {
     Ok(found)
 }
 
-/// Ends a connection of another process for both sides.
+/// Shuts down a connection of another process in both directions.
 fn cut(process: Pid, socket: i32) -> io::Result<()> {
     let process = pidfd_open(process, PidfdFlags::empty())?;
     let socket = pidfd_getfd(process, socket, PidfdGetfdFlags::empty())?;
     Ok(rustix::net::shutdown(socket, Shutdown::Both)?)
 }
 
-/// A small disk in memory for the snapshots and the output, which can be filled up.
+/// A small tmpfs for snapshots and output, which a test can fill.
 struct Disk(PathBuf);
 
 impl Disk {
@@ -446,7 +438,7 @@ impl Disk {
         let data = std::ffi::CString::new(DISK)?;
         let mounted = mount("none", &directory, "tmpfs", MountFlags::empty(), Some(data.as_c_str()));
         mounted.with_context(|| format!("mount a disk at {}", directory.display()))?;
-        // Workers may run as somebody else.
+        // Workers may run as another user.
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o1777))?;
         Ok(Disk(directory))
     }
@@ -455,7 +447,7 @@ impl Disk {
         self.0.join(name)
     }
 
-    /// Leaves no room until what is returned is dropped.
+    /// Fills the disk until the returned guard is dropped.
     fn fill(&self) -> anyhow::Result<Filler> {
         let filler = Filler(self.path("filler"));
         let mut file = File::create(&filler.0)?;

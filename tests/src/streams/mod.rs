@@ -1,4 +1,4 @@
-//! A cluster with schedulers of streaming jobs: what the campaign against them and the measurement of recoveries share.
+//! A test cluster with streaming schedulers, for the chaos test and the recovery benchmark.
 
 pub mod chaos;
 mod updating;
@@ -12,23 +12,22 @@ use proffer::local::{LocalProcess, ProcessSpec};
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
 use serde_json::Value;
 
-use crate::chaos::Chance;
+use crate::chaos::SplitMix;
 use crate::http::ask;
 use crate::{Cluster, DEADLINE, cluster};
 
-/// How long something may take that is begun anew again and again.
+/// The timeout for a job that restarts repeatedly.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(180);
-/// How long one answer may take.
+/// The timeout of one request.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Bids of the connector `generator` are made on so many splits, for so many auctions.
+/// The number of splits of the `generator` source.
 const SPLITS: u64 = 5;
 const AUCTIONS: u64 = 37;
 
-/// A cluster and its schedulers of streaming jobs.
+/// A cluster and its streaming schedulers.
 #[derive(Debug)]
 pub struct Streams {
-    /// The cluster.
     pub cluster: Cluster,
     agents: usize,
     schedulers: Vec<LocalProcess>,
@@ -37,7 +36,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Starts so many schedulers, whose jobs keep their snapshots below a directory.
+    /// Starts the schedulers. Jobs store their snapshots under `store`.
     pub async fn start(cluster: Cluster, agents: usize, schedulers: usize, store: &Path) -> anyhow::Result<Streams> {
         let mut streams = Streams {
             cluster,
@@ -75,7 +74,7 @@ impl Streams {
         Ok(())
     }
 
-    /// Kills a scheduler as `kill -9` does and starts it again.
+    /// Kills a scheduler with SIGKILL and restarts it.
     pub async fn restart_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
         let process = &mut self.schedulers[number];
         process.kill();
@@ -84,13 +83,13 @@ impl Streams {
         Ok(())
     }
 
-    /// Ends a scheduler, and starts this version in its place.
+    /// Stops a scheduler and starts this build instead.
     pub async fn upgrade_scheduler(&mut self, number: usize) -> anyhow::Result<()> {
         self.controls[number] = cluster::upgrade(&mut self.schedulers[number]).await?;
         Ok(())
     }
 
-    /// Asks whichever scheduler is the active one, until one answers.
+    /// Sends a request to the active scheduler, and retries until one responds.
     pub async fn ask(&self, method: &str, path: &str, body: &str) -> anyhow::Result<Value> {
         let (began, masters) = (Instant::now(), self.cluster.addresses());
         loop {
@@ -110,13 +109,13 @@ impl Streams {
         }
     }
 
-    /// A job as its scheduler sees it.
+    /// The status of a job.
     pub async fn job(&self, name: &str) -> anyhow::Result<JobStatus> {
         let answer = self.ask("GET", &format!("/v1/jobs/{name}"), "").await?;
         Ok(serde_json::from_value(answer)?)
     }
 
-    /// Looks at a job every few milliseconds until it is as wanted.
+    /// Polls a job until its status satisfies the condition.
     pub async fn until(
         &self,
         name: &str,
@@ -135,8 +134,8 @@ impl Streams {
         }
     }
 
-    /// Waits until an attempt behind `attempt` computes; returns the job.
-    pub async fn running_behind(&self, name: &str, attempt: u64) -> anyhow::Result<JobStatus> {
+    /// Waits until an attempt after `attempt` is running, and returns the job's status.
+    pub async fn running_after(&self, name: &str, attempt: u64) -> anyhow::Result<JobStatus> {
         let runs = |job: &JobStatus| {
             let number = job.attempt.as_ref().map_or(0, |attempt| attempt.number);
             job.phase == JobPhase::Running && number > attempt
@@ -144,7 +143,7 @@ impl Streams {
         self.until(name, "it to run", runs).await
     }
 
-    /// The processes of a job's workers, by the ids of their tasks.
+    /// The pids of a job's workers, by task id.
     pub async fn workers(&mut self, name: &str) -> anyhow::Result<BTreeMap<String, u32>> {
         let mut found = BTreeMap::new();
         for agent in 0..self.agents {
@@ -160,7 +159,7 @@ impl Streams {
         Ok(found)
     }
 
-    /// Ends the schedulers, whose jobs should have ended, and gives the cluster back.
+    /// Stops the schedulers and returns the cluster. All jobs should have finished.
     pub fn end(self) -> Cluster {
         for mut process in self.schedulers {
             process.kill();
@@ -169,8 +168,8 @@ impl Streams {
     }
 }
 
-/// A job that counts and sums bids by auction and 100 ms of event time, into files below `out`. Bids come from `source`, the
-/// options of a connector.
+/// A job that counts and sums bids by auction in 100 ms windows, and writes files under `out`. `source` has the
+/// connector options.
 pub fn totals(source: &str, out: &Path) -> String {
     let out = out.display();
     format!(
@@ -182,15 +181,15 @@ pub fn totals(source: &str, out: &Path) -> String {
     )
 }
 
-/// The options of a generator of bids: how many there are, if there is an end, and how many a second.
+/// The options of a `generator` source with an optional row limit, and a rate in rows per second.
 pub fn generator(rows: Option<u64>, rate: u64) -> String {
     let rows = rows.map_or_else(String::new, |rows| format!(", rows = {rows}"));
     format!("connector = 'generator', kind = 'bids', splits = {SPLITS}, keys = {AUCTIONS}, rate = {rate}{rows}")
 }
 
-/// A bid, from the definition of the generator: auction, price and time.
+/// The auction, price and time of a bid, as the generator defines them.
 pub fn bid(number: u64) -> (u64, u64, u64) {
-    let hash = Chance(number).number();
+    let hash = SplitMix(number).number();
     (
         hash % AUCTIONS,
         1 + ((hash >> 40) & 0xf_ffff),
@@ -198,7 +197,7 @@ pub fn bid(number: u64) -> (u64, u64, u64) {
     )
 }
 
-/// What [`totals`] has to give for the first bids, computed over all of them at once; sorted.
+/// The sorted output that [`totals`] must produce for the first `rows` bids.
 pub fn expected(rows: u64) -> Vec<String> {
     let mut windows: BTreeMap<(u64, u64), (u64, u64)> = BTreeMap::new();
     for (auction, price, time) in (0..rows).map(bid) {
@@ -212,7 +211,7 @@ pub fn expected(rows: u64) -> Vec<String> {
     rows
 }
 
-/// The lines of the files that can be seen in a directory, sorted.
+/// The sorted lines of the committed files in a directory.
 pub fn seen(out: &Path) -> anyhow::Result<Vec<String>> {
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(out).with_context(|| format!("read {}", out.display()))? {

@@ -1,4 +1,4 @@
-//! A job whose rows change while it runs: totals of auctions, joined with a table of their categories, and summed by category.
+//! An updating query for tests: totals by auction, joined with a table of categories, and summed by category.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,8 @@ use super::{AUCTIONS, bid};
 
 const CATEGORIES: u64 = 7;
 
-/// The job. Bids come from `source` and the table from `lots`, both the options of a connector. Changes go into files below `out`.
+/// The job's SQL. `source` and `lots` have the connector options of the bids and the table. The changelog goes to files
+/// under `out`.
 pub(super) fn script(source: &str, lots: &str, out: &Path) -> String {
     let out = out.display();
     format!(
@@ -27,7 +28,7 @@ pub(super) fn lot(number: u64) -> (u64, u64) {
     (number % AUCTIONS, bid(number).1 % CATEGORIES)
 }
 
-/// The result over so many bids and rows of the table, computed over all of them at once.
+/// The expected result for these numbers of bids and table rows.
 pub(super) fn expected(bids: u64, lots: u64) -> Vec<String> {
     let mut auctions: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
     for (auction, price, _) in (0..bids).map(bid) {
@@ -46,7 +47,7 @@ pub(super) fn expected(bids: u64, lots: u64) -> Vec<String> {
     categories.into_iter().map(row).collect()
 }
 
-/// The row of a line of the output, and 1 if it comes or -1 if it goes.
+/// Parses a changelog line into its row and 1 for an insertion or -1 for a retraction.
 pub(super) fn change(line: &str) -> anyhow::Result<(&str, i64)> {
     match line.rsplit_once(',').context("a change has several columns")? {
         (row, "insert" | "update_after") => Ok((row, 1)),

@@ -20,7 +20,7 @@ async fn strike(name: &str, query: Query) -> anyhow::Result<()> {
     let campaign = Campaign {
         seed: 7,
         blows: 6,
-        blows_per_job: 3,
+        faults_per_job: 3,
         masters: 3,
         agents: 2,
         query,

@@ -135,7 +135,7 @@ impl World {
         let began = Instant::now();
         // The workers may be between two attempts.
         while began.elapsed() < Duration::from_secs(120) {
-            let job = self.streams.running_behind(JOB, 0).await?;
+            let job = self.streams.running_after(JOB, 0).await?;
             let task = &job.attempt.context("a running job has an attempt")?.workers[1].task_id;
             let pid = self.streams.workers(JOB).await?.remove(task);
             if pid
@@ -169,7 +169,7 @@ impl World {
         };
         self.streams.until(JOB, "a trouble", |job| names_kafka(job, "")).await?;
         tokio::time::sleep_until((began + duration / 2).into()).await;
-        let before = self.streams.running_behind(JOB, 0).await?.restarts;
+        let before = self.streams.running_after(JOB, 0).await?.restarts;
         self.kill_worker(Signal::KILL).await?;
         let waits = |job: &JobStatus| job.restarts > before && names_kafka(job, "cannot connect to");
         self.streams.until(JOB, "workers that wait", waits).await?;

@@ -34,7 +34,7 @@ async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -
     streams
         .ask("PUT", &format!("{path}?new=true"), &spec.to_string())
         .await?;
-    ensure!(streams.running_behind(JOB, 0).await?.workers() == 1);
+    ensure!(streams.running_after(JOB, 0).await?.workers() == 1);
 
     let grown = |job: &JobStatus| job.phase == JobPhase::Running && job.workers() == 2;
     let job = streams.until(JOB, "a second worker", grown).await?;

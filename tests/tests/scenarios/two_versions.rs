@@ -112,7 +112,7 @@ async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> 
     upgrade(streams.cluster.master()).await?;
     upgrade(streams.cluster.agent(0)).await?;
     streams.upgrade_scheduler(0).await?;
-    streams.running_behind("bids", 0).await?;
+    streams.running_after("bids", 0).await?;
     let masters = streams.cluster.addresses();
     succeed(&masters, &["stream", "rescale", "bids", "2"]).await?;
     let grown = |job: &JobStatus| job.phase == JobPhase::Running && job.workers() == 2;

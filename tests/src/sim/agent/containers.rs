@@ -1,4 +1,4 @@
-//! The containers of a machine. They outlive the agent, not the machine.
+//! Simulated containers. They survive an agent restart, but not a power failure.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,13 @@ pub(super) struct Containers {
 pub(super) struct Container {
     pub(super) order: Box<LaunchOrder>,
     phase: Phase,
-    /// The agent hears when it ends.
+    /// True if the agent is notified when it exits.
     is_watched: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Phase {
-    /// The program starts when all it needs is there, and its launch is in the journal.
+    /// The program starts once preparation is done and the launch is journaled.
     Preparing {
         is_prepared: bool,
         is_recorded: bool,
@@ -38,7 +38,7 @@ enum Phase {
     Ended(Exit),
 }
 
-/// How programs end.
+/// A normal exit.
 pub(crate) fn exited(code: i32) -> Exit {
     Exit {
         code: Some(code),
@@ -46,7 +46,7 @@ pub(crate) fn exited(code: i32) -> Exit {
     }
 }
 
-/// Asked to, or by force.
+/// An exit by SIGTERM, or by SIGKILL if forced.
 pub(super) fn signalled(by_force: bool) -> Exit {
     Exit {
         signal: Some(if by_force { SIGKILL } else { SIGTERM }),
@@ -78,7 +78,7 @@ impl Containers {
         self.all.insert(container.order.container.clone(), container);
     }
 
-    /// All that it needs is there. The container, if its program starts now.
+    /// Marks preparation as done. Returns the container if its program starts now.
     pub(super) fn prepared(&mut self, id: &ContainerId) -> Option<&Container> {
         if let Phase::Preparing { is_prepared, .. } = &mut self.all.get_mut(id)?.phase {
             *is_prepared = true;
@@ -86,7 +86,7 @@ impl Containers {
         self.start(id)
     }
 
-    /// Its launch is in the journal. The container, if its program starts now.
+    /// Marks the launch as journaled. Returns the container if its program starts now.
     pub(super) fn recorded(&mut self, id: &ContainerId) -> Option<&Container> {
         if let Phase::Preparing { is_recorded, .. } = &mut self.all.get_mut(id)?.phase {
             *is_recorded = true;
@@ -112,7 +112,7 @@ impl Containers {
         Some(own)
     }
 
-    /// What the kernel would refuse: a port that another program has. The port, if there is one.
+    /// Returns a port of this container that another program has bound, if any.
     pub(super) fn port_taken(&self, id: &ContainerId) -> Option<u64> {
         let port = wire::first_port(&self.all.get(id)?.order.task.resources)?;
         let others = self.all.iter().filter(|(other, own)| *other != id && own.runs());
@@ -120,7 +120,7 @@ impl Containers {
         ports.any(|other| other == port).then_some(port)
     }
 
-    /// Nothing is left of a container whose launch was given up. False where its program runs already.
+    /// Removes a container whose launch was cancelled. Returns false if its program already runs.
     pub(super) fn give_up(&mut self, id: &ContainerId) -> bool {
         let prepares = |container: &Container| matches!(container.phase, Phase::Preparing { .. });
         let given_up = self.all.get(id).is_some_and(prepares);
@@ -138,7 +138,7 @@ impl Containers {
         }
     }
 
-    /// Its program ends, if it runs. True if the agent hears that.
+    /// Terminates its program, if it runs. Returns true if the agent is notified.
     pub(super) fn end(&mut self, id: &ContainerId, exit: Exit) -> bool {
         let Some(own) = self.all.get_mut(id).filter(|own| own.runs()) else {
             return false;
@@ -147,7 +147,7 @@ impl Containers {
         own.is_watched
     }
 
-    /// The agent wants to hear when it ends. True if it has.
+    /// Subscribes the agent to the container's exit. Returns true if it has already exited.
     pub(super) fn watch(&mut self, id: &ContainerId) -> bool {
         let Some(own) = self.all.get_mut(id) else { return false };
         own.is_watched = true;
@@ -169,7 +169,7 @@ impl Containers {
         self.all.remove(id);
     }
 
-    /// The agent's process is gone: nobody watches, and what was only prepared goes.
+    /// Handles the agent's exit: clears all watches, and removes containers that never started.
     pub(super) fn agent_ended(&mut self) {
         self.all.retain(|_, own| !matches!(own.phase, Phase::Preparing { .. }));
         self.all.values_mut().for_each(|own| own.is_watched = false);
@@ -179,7 +179,7 @@ impl Containers {
         self.all.clear();
     }
 
-    /// What a new agent process finds of those that it knows.
+    /// The state in which a restarted agent finds its known containers.
     pub(super) fn recover(&mut self, known: &[ContainerId]) -> Vec<(ContainerId, Recovered)> {
         self.all.retain(|id, own| {
             let is_known = known.contains(id);

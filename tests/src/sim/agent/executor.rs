@@ -1,4 +1,4 @@
-//! A model of a custom executor, which keeps to the v1 protocol. Its tasks are its own threads, and it outlives the agent.
+//! A model of a custom executor that follows the v1 protocol. Its tasks are threads, and it survives agent restarts.
 
 use std::collections::BTreeMap;
 
@@ -19,17 +19,17 @@ pub(super) struct Executor {
     pub(super) stream: Option<u64>,
     /// Events that were sent on the stream, and not read yet.
     pub(super) unread: Vec<Event>,
-    /// When each of its tasks ends.
+    /// The finish time of each task.
     running: BTreeMap<TaskId, u64>,
     unacknowledged_tasks: Vec<TaskInfo>,
     unacknowledged_updates: Vec<call::Update>,
     is_shut_down: bool,
-    /// It never ends by itself, which would also end a task that it was never told of.
+    /// True if it never exits by itself. An exit would also terminate a task that it has not received yet.
     lasts: bool,
 }
 
 impl Executor {
-    /// The one that this order starts, if it starts one.
+    /// Creates the executor of this launch, if it has one.
     pub(super) fn of(order: &LaunchOrder, rng: &mut Rng) -> Option<Self> {
         let executor = order.executor.as_ref()?;
         let Start::Executor(token) = &executor.start else {
@@ -48,13 +48,13 @@ impl Executor {
         self.framework == key.0 && self.running.contains_key(&key.1)
     }
 
-    /// Its stream is gone, with what was under way on it.
+    /// Breaks its stream, and drops the messages in flight.
     pub(super) fn lose_stream(&mut self) -> Option<u64> {
         self.unread.clear();
         self.stream.take()
     }
 
-    /// Reads its events and ends the tasks whose time has come. Returns the updates that this makes.
+    /// Reads its events and finishes the tasks that are due. Returns the resulting updates.
     fn work(&mut self, now: u64, rng: &mut Rng, actions: &mut Vec<AgentAction>) -> Vec<call::Update> {
         let mut news = Vec::new();
         for event in std::mem::take(&mut self.unread) {
@@ -123,7 +123,7 @@ impl Executor {
 }
 
 impl Agent {
-    /// The executor in this container gets the processor.
+    /// Runs one step of the executor in this container.
     pub(super) fn executor_works(
         &mut self,
         now: u64,
@@ -165,7 +165,7 @@ impl Agent {
         }
     }
 
-    /// The executor that reads this stream, unless it has lost it.
+    /// The executor that is connected to this stream, if any.
     pub(super) fn executor_at(&mut self, stream: u64) -> Option<&mut Executor> {
         self.executors
             .values_mut()

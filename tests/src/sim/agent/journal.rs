@@ -1,7 +1,7 @@
-//! The journal of an agent: what of it is on the disk, and what would be after a crash.
+//! A simulated agent journal that tracks which records would survive a crash.
 //!
-//! It does what `checkpoint` of the real agent does. A process that is killed leaves behind what was written; a machine that loses
-//! its power leaves behind what was synced, and a beginning of the rest.
+//! It mirrors the real agent's checkpointing. Written records survive a process crash. After a power failure, only
+//! synced records and a prefix of the others remain.
 
 use proffer_agent::storage::checkpoint::Need;
 use proffer_agent::storage::checkpoint::record::Record;
@@ -11,11 +11,11 @@ use crate::sim::rng::Rng;
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// What the records that were synced amount to.
+    /// The state that the synced records produce.
     durable: SavedState,
     /// In the page cache, oldest first.
     written: Vec<Record>,
-    /// Waits for the thread that writes.
+    /// Batches queued for the writer thread.
     queued: Vec<Batch>,
     syncing: Option<Syncing>,
 }
@@ -27,16 +27,17 @@ struct Batch {
     ticket: u64,
 }
 
-/// What the thread has taken up.
+/// The write in progress.
 #[derive(Debug)]
 struct Syncing {
     tickets: Vec<u64>,
-    /// So many of the written records are on the disk then.
+    /// The number of written records that are durable afterwards.
     count: usize,
 }
 
 impl Journal {
-    /// Takes records. True when what they need is so already; otherwise [`Journal::finish`] returns the ticket.
+    /// Appends records. Returns true if their durability requirement is already met; otherwise [`Journal::finish`]
+    /// returns the ticket later.
     pub(super) fn append(&mut self, records: Vec<Record>, need: Need, ticket: u64) -> bool {
         if need < Need::Durable && self.queued.is_empty() {
             self.written.extend(records);
@@ -46,12 +47,12 @@ impl Journal {
         false
     }
 
-    /// Whether something would be lost with the machine, and nobody sees to it.
+    /// Returns true if there are unsynced records and no sync is pending.
     pub(super) fn must_flush(&self) -> bool {
         !self.written.is_empty() && self.queued.is_empty() && self.syncing.is_none()
     }
 
-    /// Begins to write what waits. How long that takes, or nothing if there is nothing to do now.
+    /// Starts writing the queued batches. Returns the duration, or `None` if there is nothing to start.
     pub(super) fn begin(&mut self, rng: &mut Rng) -> Option<u64> {
         if self.syncing.is_some() || self.queued.is_empty() {
             return None;
@@ -72,7 +73,7 @@ impl Journal {
         })
     }
 
-    /// What was taken up is as safe as it had to be: the tickets, oldest first.
+    /// Completes the write in progress, and returns its tickets, oldest first.
     pub(super) fn finish(&mut self) -> Vec<u64> {
         let Some(syncing) = self.syncing.take() else {
             return Vec::new();
@@ -87,13 +88,13 @@ impl Journal {
         }
     }
 
-    /// The process was killed. Returns the records that are lost.
+    /// Simulates a process crash. Returns the lost records.
     pub(super) fn killed(&mut self) -> Vec<Record> {
         self.syncing = None;
         self.queued.drain(..).flat_map(|batch| batch.records).collect()
     }
 
-    /// The machine has lost its power. Returns the records that are lost.
+    /// Simulates a power failure. Returns the lost records.
     pub(super) fn power_lost(&mut self, rng: &mut Rng) -> Vec<Record> {
         let count = rng.range(0, self.written.len() as u64) as usize;
         self.sync(count);
@@ -101,7 +102,7 @@ impl Journal {
         lost.into_iter().chain(self.killed()).collect()
     }
 
-    /// What the next process finds. The journal was compacted meanwhile.
+    /// The compacted state that the next agent process recovers.
     pub(super) fn open(&self) -> SavedState {
         let mut found = SavedState::default();
         let compacted = self.durable.records().into_iter();

@@ -1,4 +1,4 @@
-//! An agent: the real core, and around it what the real driver does; its machine with journal, containers and volumes.
+//! A simulated agent: the real core with a model of its driver, journal, containers and volumes.
 
 mod containers;
 mod executor;
@@ -24,47 +24,47 @@ use containers::Containers;
 use executor::Executor;
 use journal::Journal;
 
-/// The processors of every agent.
+/// CPUs per agent.
 pub(crate) const AGENT_CPUS: f64 = 4.0;
-/// What of that is reserved.
+/// The statically reserved part of them.
 const RESERVED_CPUS: f64 = 1.5;
 const NANOSECONDS: u64 = 1_000_000;
-/// How long what is written may wait for its flush.
+/// The maximum delay before written records are synced.
 const FLUSH_MS: u64 = 50;
-/// How long programs live that are not told to end.
+/// The maximum run time of a program that is not killed.
 const LIFE_MS_MAX: u64 = 4_000;
 const KILL_GRACE: Duration = Duration::from_millis(500);
 
-/// What an agent does to the world.
+/// An agent's effect on the simulation.
 #[derive(Debug)]
 pub(crate) enum AgentAction {
     Send(u64, AgentMessage),
-    /// It gives its stream up.
+    /// It closes its stream.
     Close(u64),
     /// The program of a task starts.
     Started(TaskKey),
-    /// It has a port that another program has.
+    /// The task needs a port that another program has bound.
     PortTaken(TaskKey, u64),
-    /// A program is asked to end, or killed.
+    /// A task's program receives SIGTERM or SIGKILL.
     Ends(TaskKey),
-    /// An update goes into the journal.
+    /// A status update is journaled.
     Generated(TaskKey, TaskStatus),
-    /// It is lost with the journal's end.
+    /// A status update is lost with the journal's tail.
     Lost(TaskKey, TaskStatus),
-    /// Its framework is removed, or the agent gone for good: its updates are void, and it may be killed.
+    /// The task's framework was removed or its agent is gone. Its updates no longer count, and it may be killed.
     Forgot(TaskKey),
     /// The data of this volume is removed.
     Removed(String),
-    /// Something happens on the machine after so long.
+    /// Schedules an event on the machine after this delay.
     After(u64, AgentEvent),
 }
 
-/// What happens on an agent's machine.
+/// An event on an agent's machine.
 #[derive(Debug)]
 pub(crate) enum AgentEvent {
-    /// To the process of this number.
+    /// An event for this incarnation of the agent process.
     Process(u64, ProcessEvent),
-    /// A program ends.
+    /// A program exits.
     Ends(ContainerId, Exit),
     ExecutorWorks(ContainerId),
 }
@@ -73,11 +73,11 @@ pub(crate) enum AgentEvent {
 pub(crate) enum ProcessEvent {
     /// The core's timer.
     Wake,
-    /// What was only written is made durable.
+    /// Written records are synced.
     Flush,
-    /// The journal has done what it began.
+    /// The journal has completed a write.
     Journaled,
-    /// All that a container needs is there.
+    /// A container's preparation is done.
     Prepared(ContainerId),
     Launched(ContainerId),
     NotLaunched(ContainerId),
@@ -89,44 +89,44 @@ pub(crate) enum ProcessEvent {
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) index: usize,
-    /// The machine whose master it believes to lead.
+    /// The machine that it believes to run the leader.
     pub(crate) target: usize,
     pub(crate) connection: Option<ConnectionId>,
-    /// As the last process knew it.
+    /// The id that the last agent process had.
     pub(crate) id: Option<AgentId>,
     process: Option<Process>,
-    /// Counts processes.
+    /// Incremented at each start of the agent process.
     incarnation: u64,
     boots: u64,
     journal: Journal,
     containers: Containers,
     /// The custom executors that run.
     executors: BTreeMap<ContainerId, Executor>,
-    /// Counts their streams.
+    /// Counts executor streams.
     executor_streams: u64,
     /// The data of persistent volumes.
-    volumes: BTreeSet<Place>,
+    volumes: BTreeSet<VolumeLocation>,
     /// A planted bug: an update is forgotten when it is sent, not when it is acknowledged.
     forgets: bool,
 }
 
-/// Where the data of a volume lies: its role and id, and the layout that it was made in.
-type Place = (String, String, i64, u64);
+/// The location of a volume's data: its role and id, and the layout version that created it.
+type VolumeLocation = (String, String, i64, u64);
 
 #[derive(Debug)]
 struct Process {
     core: Core,
-    /// Effects that wait for the ticket before them, oldest first.
+    /// Effects that wait for a journal ticket, oldest first.
     waiting: VecDeque<(u64, Vec<Effect>)>,
     next_ticket: u64,
-    /// Containers whose launch is on its way into the journal.
+    /// Containers whose launch record is not yet journaled.
     gates: VecDeque<(u64, ContainerId)>,
     wake: Option<Timestamp>,
-    /// When layouts that were ordered before are done.
+    /// The time at which earlier volume changes complete.
     laid_out_at: u64,
 }
 
-/// Counts instead of drawing.
+/// Deterministic id generator.
 struct Counter {
     agent: usize,
     incarnation: u64,
@@ -179,7 +179,7 @@ impl Agent {
         Settings {
             agent: AgentInfo {
                 hostname: format!("host-{}", self.index),
-                // What is reserved is lent to frameworks of the other role while nobody of this one wants it.
+                // Idle reserved resources are offered as revocable to frameworks of the other role.
                 resources: vec![
                     wire::scalar("cpus", AGENT_CPUS - RESERVED_CPUS),
                     wire::reserved(wire::scalar("cpus", RESERVED_CPUS), "role-0"),
@@ -207,7 +207,7 @@ impl Agent {
             .is_some_and(|process| process.core.is_registered())
     }
 
-    /// A process starts, and takes over what the last one left.
+    /// Starts the agent process, which recovers the state of the previous one.
     pub(crate) fn start(&mut self, now: u64, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let ids = Counter {
             agent: self.index,
@@ -230,7 +230,7 @@ impl Agent {
         self.route(now, effects, rng, actions);
     }
 
-    /// The process is killed.
+    /// Kills the agent process.
     pub(crate) fn kill(&mut self, actions: &mut Vec<AgentAction>) {
         let lost = self.journal.killed();
         self.containers.agent_ended();
@@ -240,7 +240,7 @@ impl Agent {
         self.end(lost, actions);
     }
 
-    /// The machine loses its power, and with it all that runs.
+    /// Simulates a power failure, which terminates all containers.
     pub(crate) fn lose_power(&mut self, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let lost = self.journal.power_lost(rng);
         self.containers.power_lost();
@@ -249,7 +249,7 @@ impl Agent {
         self.end(lost, actions);
     }
 
-    /// The machine goes down with a damaged journal. The operator moves that away, so the agent begins anew under another id.
+    /// Simulates a crash that corrupts the journal. The operator removes it, so the agent registers with a new id.
     pub(crate) fn lose_journal(&mut self, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let tasks = self.process.iter().flat_map(|process| process.core.tasks());
         actions.extend(tasks.map(|(name, _)| AgentAction::Forgot(key(&name.framework, &name.task))));
@@ -265,7 +265,7 @@ impl Agent {
         actions.extend(lost.map(|(key, status)| AgentAction::Lost(key, status)));
     }
 
-    /// A message of the master that the stream leads to.
+    /// Handles a message from the connected master.
     pub(crate) fn hear(
         &mut self,
         now: u64,
@@ -288,7 +288,7 @@ impl Agent {
         self.step(now, AgentInput::Message(connection.0, message), rng, actions);
     }
 
-    /// Something happens on the machine.
+    /// Handles an event on the machine.
     pub(crate) fn happens(&mut self, now: u64, event: AgentEvent, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         match event {
             AgentEvent::ExecutorWorks(container) => self.executor_works(now, container, rng, actions),
@@ -330,7 +330,7 @@ impl Agent {
                 return;
             }
             ProcessEvent::Launched(container) => {
-                // It may have ended already: its supervisor knows that, and tells it to who watches.
+                // It may have exited already. Its shim then reports the exit to the watcher.
                 let pid = self.containers.pid(&container).unwrap_or(1);
                 AgentInput::Launched(container, Ok(pid))
             }
@@ -353,7 +353,7 @@ impl Agent {
         self.step(now, input, rng, actions);
     }
 
-    /// Makes and removes the data of volumes.
+    /// Creates and removes volume data.
     fn lay_out(&mut self, wanted: Volumes, actions: &mut Vec<AgentAction>) -> LaidOut {
         self.volumes.extend(wanted.volumes.iter().map(place));
         for going in &wanted.going {
@@ -375,7 +375,7 @@ impl Agent {
         self.route(now, effects, rng, actions);
     }
 
-    /// Writes the records of a step and carries out the rest, or lets it wait.
+    /// Journals the records of a step, and performs or defers its other effects.
     fn route(&mut self, now: u64, effects: Vec<Effect>, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let (mut records, mut rest, mut launches, mut need) = (Vec::new(), Vec::new(), Vec::new(), Need::Nothing);
         for effect in effects {
@@ -390,7 +390,7 @@ impl Agent {
                 }
                 Effect::Note(record) => records.push(record),
                 Effect::Launch(order) => launches.push(order),
-                Effect::Send(session, message) if is_so_anyway(&message) => {
+                Effect::Send(session, message) if is_stateless(&message) => {
                     actions.push(AgentAction::Send(session, message));
                 }
                 other => rest.push(other),
@@ -442,7 +442,7 @@ impl Agent {
         }
     }
 
-    /// Carries out what waited for the journal.
+    /// Performs the effects that waited for the journal.
     fn journaled(&mut self, now: u64, rng: &mut Rng, actions: &mut Vec<AgentAction>) {
         let Some(ticket) = self.journal.finish().into_iter().max() else {
             return self.write(rng, actions);
@@ -481,7 +481,7 @@ impl Agent {
                 }
                 Effect::Terminate(container) => {
                     self.told_to_end(&container, actions);
-                    // Some do not listen.
+                    // Some programs ignore SIGTERM.
                     if !rng.one_in(4) {
                         let ends = AgentEvent::Ends(container, containers::signalled(false));
                         actions.push(AgentAction::After(rng.range(0, 400), ends));
@@ -537,7 +537,7 @@ impl Agent {
     }
 
     fn told_to_end(&self, container: &ContainerId, actions: &mut Vec<AgentAction>) {
-        // In a group the end of one is the end of the others.
+        // In a task group, one exit terminates the other tasks.
         let container = self.containers.get(container);
         let alone = container.filter(|container| container.order.executor.is_none());
         actions.extend(alone.map(|container| AgentAction::Ends(container.key())));
@@ -569,7 +569,6 @@ impl Agent {
         actions.push(AgentAction::After(delay, event));
     }
 
-    /// Whether the program of the task runs.
     pub(crate) fn runs(&self, key: &TaskKey) -> bool {
         self.containers.runs(key) || self.executors.values().any(|executor| executor.runs(key))
     }
@@ -586,7 +585,7 @@ impl Agent {
             .sum()
     }
 
-    /// The tasks that have not ended.
+    /// The non-terminal tasks.
     pub(crate) fn running(&self) -> impl Iterator<Item = TaskKey> {
         let process = self.process.iter();
         let tasks = process.flat_map(|process| process.core.tasks());
@@ -596,7 +595,7 @@ impl Agent {
     }
 }
 
-/// Begins a launch, whose program starts when its record is in the journal.
+/// Starts a launch. The program starts once its record is journaled.
 fn prepare(
     containers: &mut Containers,
     incarnation: u64,
@@ -617,8 +616,8 @@ fn prepare(
     actions.push(AgentAction::After(delay, AgentEvent::Process(incarnation, event)));
 }
 
-/// Whether the message says what nothing on disk can change.
-fn is_so_anyway(message: &AgentMessage) -> bool {
+/// Returns true if the message does not depend on journaled state.
+fn is_stateless(message: &AgentMessage) -> bool {
     use agent_message::Body::{Freed, Pong};
     matches!(message.body, Some(Pong(_) | Freed(_)))
 }
@@ -627,7 +626,7 @@ fn clock(now: u64) -> Timestamp {
     Timestamp(now * NANOSECONDS)
 }
 
-fn place(volume: &Volume) -> Place {
+fn place(volume: &Volume) -> VolumeLocation {
     (volume.role.clone(), volume.id.clone(), volume.lineage, volume.since)
 }
 

@@ -1,4 +1,4 @@
-//! Nobody hears of a registry change that is not committed.
+//! Checker: no agent or framework learns of a registry change before it is committed.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::Violation;
 
 const NAME: &str = "durable_before_visible";
 
-/// Reads the committed changes as they are told for the first time.
+/// Tracks registry changes as they are first applied.
 #[derive(Debug, Default)]
 pub(crate) struct DurableBeforeVisible {
     agents: BTreeSet<AgentId>,
@@ -19,7 +19,6 @@ pub(crate) struct DurableBeforeVisible {
 }
 
 impl DurableBeforeVisible {
-    /// A change is committed.
     pub(crate) fn committed(&mut self, change: &Change) {
         match &change.body {
             Some(Body::AdmitAgent(admit)) => self.agents.extend(admit.agent.id.clone()),

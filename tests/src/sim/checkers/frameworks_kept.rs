@@ -1,6 +1,7 @@
-//! A framework goes only when its failover deadline has passed, and then it does go; its id is refused only when it is gone.
+//! Checker: a framework is removed if, and only if, its failover deadline has passed. Its id is rejected only after its
+//! removal.
 //!
-//! Reads the committed changes, so it sees what every master sees. Model frameworks are never torn down.
+//! It reads the committed changes, as every master does. Model frameworks are never torn down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +15,12 @@ const NAME: &str = "frameworks_kept";
 
 #[derive(Debug, Default)]
 pub(crate) struct FrameworksKept {
-    /// With their failover deadlines, while they are disconnected.
+    /// Live frameworks, with their failover deadlines while they are disconnected.
     alive: BTreeMap<FrameworkId, Option<i64>>,
     removed: BTreeSet<FrameworkId>,
 }
 
 impl FrameworksKept {
-    /// A change is committed.
     pub(crate) fn committed(&mut self, change: &Change) -> Result<(), Violation> {
         match &change.body {
             Some(Body::PutFramework(put)) => {
@@ -51,7 +51,7 @@ impl FrameworksKept {
         Err(Violation::new(NAME, what))
     }
 
-    /// A master refuses a framework's subscription.
+    /// Checks a master's rejection of a subscription.
     pub(crate) fn refused(&self, id: Option<&FrameworkId>, why: &str) -> Result<(), Violation> {
         if id.is_some_and(|id| self.removed.contains(id)) {
             return Ok(());
@@ -59,7 +59,7 @@ impl FrameworksKept {
         Err(Violation::new(NAME, format!("framework {id:?} is refused: {why}")))
     }
 
-    /// At the end: a framework that never came back is gone.
+    /// Final check: a framework that never resubscribed has been removed.
     pub(crate) fn finish(&self, dead: &FrameworkId) -> Result<(), Violation> {
         match self.alive.get(dead) {
             None => Ok(()),

@@ -1,12 +1,12 @@
-//! What must hold in every run; each checker watches from outside and keeps its own books.
+//! Invariant checkers of the simulator. Each observes the system from outside and keeps its own records.
 
 mod caught_up;
 mod committed_never_lost;
 mod configurations_equal;
 mod durable_before_visible;
 mod frameworks_kept;
-mod gangs_whole;
-mod grants_heeded;
+mod gangs_atomic;
+mod grants_enforced;
 mod no_removed_leader;
 mod no_task_lost;
 mod no_task_twice;
@@ -25,8 +25,8 @@ pub(crate) use committed_never_lost::CommittedNeverLost;
 pub(crate) use configurations_equal::{Configuration, ConfigurationsEqual};
 pub(crate) use durable_before_visible::DurableBeforeVisible;
 pub(crate) use frameworks_kept::FrameworksKept;
-pub(crate) use gangs_whole::GangsWhole;
-pub(crate) use grants_heeded::GrantsHeeded;
+pub(crate) use gangs_atomic::GangsAtomic;
+pub(crate) use grants_enforced::GrantsHeeded;
 pub(crate) use no_removed_leader::NoRemovedLeader;
 pub(crate) use no_task_lost::NoTaskLost;
 pub(crate) use no_task_twice::NoTaskTwice;
@@ -40,12 +40,10 @@ pub(crate) use updates_not_lost::UpdatesNotLost;
 pub(crate) use volumes_kept::VolumesKept;
 pub(crate) use watches_complete::check as watches_complete;
 
-/// A property that does not hold: which, and how it was seen.
+/// A violated invariant.
 #[derive(Debug, Clone)]
 pub struct Violation {
-    /// The checker.
     pub checker: &'static str,
-    /// What it saw.
     pub what: String,
 }
 

@@ -1,4 +1,4 @@
-//! A member that has applied its own removal does not lead any more.
+//! Checker: a member that has applied its own removal no longer acts as leader.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,6 @@ pub(crate) struct NoRemovedLeader {
 }
 
 impl NoRemovedLeader {
-    /// A member has applied a configuration.
     pub(crate) fn applied(&mut self, member: u64, configuration: &Configuration) {
         if configuration.contains(member) {
             self.gone.remove(&member);
@@ -22,7 +21,6 @@ impl NoRemovedLeader {
         }
     }
 
-    /// A message is sent.
     pub(crate) fn sent(&self, message: &Message) -> Result<(), Violation> {
         if !is_of_leader(message) || !self.gone.contains(&message.from) {
             return Ok(());

@@ -1,4 +1,5 @@
-//! A task ends because it ends, because its framework kills it, because its agent is drained, or because its framework is gone; never because a master was lost.
+//! Checker: no task is lost because of a master failure. A task terminates only by itself, by a kill from its
+//! framework, by a drain, or with its framework.
 
 use std::collections::BTreeSet;
 
@@ -13,24 +14,24 @@ const NAME: &str = "no_task_lost";
 pub(crate) struct NoTaskLost {
     kills: BTreeSet<TaskKey>,
     drains: BTreeSet<AgentId>,
-    /// Those that an agent may end.
+    /// Tasks that an agent may terminate.
     doomed: BTreeSet<TaskKey>,
-    /// Said to have ended by a master that had it from no agent.
+    /// Tasks that a master reported as terminal without an update from an agent.
     written_off: BTreeSet<TaskKey>,
 }
 
 impl NoTaskLost {
-    /// A framework asks for the end of a task.
+    /// Records a framework's kill request.
     pub(crate) fn kill_asked(&mut self, key: TaskKey) {
         self.kills.insert(key);
     }
 
-    /// An operator orders that an agent be drained.
+    /// Records an operator's drain request.
     pub(crate) fn drain_ordered(&mut self, agent: AgentId) {
         self.drains.insert(agent);
     }
 
-    /// An agent is told to kill a task because it is drained.
+    /// Checks a kill that a master sends for a drain.
     pub(crate) fn drain_told(&mut self, agent: Option<&AgentId>, key: &TaskKey) -> Result<(), Violation> {
         self.doomed.insert(key.clone());
         if agent.is_some_and(|agent| self.drains.contains(agent)) {
@@ -42,12 +43,12 @@ impl NoTaskLost {
         ))
     }
 
-    /// What a task uses is lent: masters may have it killed to take that back.
+    /// Records that a task uses revocable resources, so it may be preempted.
     pub(crate) fn lent(&mut self, key: TaskKey) {
         self.kills.insert(key);
     }
 
-    /// An agent is told to kill a task.
+    /// Checks a kill that a master sends to an agent.
     pub(crate) fn kill_told(&mut self, key: &TaskKey) -> Result<(), Violation> {
         self.doomed.insert(key.clone());
         if self.kills.contains(key) {
@@ -59,12 +60,12 @@ impl NoTaskLost {
         ))
     }
 
-    /// An agent hears that a task's framework is removed, or that it may never come back itself.
+    /// Records that an agent learned of the removal of the task's framework, or that it is itself gone.
     pub(crate) fn forgot(&mut self, key: TaskKey) {
         self.doomed.insert(key);
     }
 
-    /// An agent ends the program of a task.
+    /// Checks that an agent may terminate this task.
     pub(crate) fn ended(&self, key: &TaskKey) -> Result<(), Violation> {
         if self.doomed.contains(key) {
             return Ok(());
@@ -76,7 +77,7 @@ impl NoTaskLost {
         Err(Violation::new(NAME, what))
     }
 
-    /// A framework is told a task's state; `runs` says whether an agent runs it now.
+    /// Checks a status update to a framework. `runs` is true if the task is still running.
     pub(crate) fn told(&mut self, key: &TaskKey, status: &TaskStatus, runs: bool) -> Result<(), Violation> {
         let state = status.state();
         let over = state.is_terminal() || state == TaskState::TaskUnknown;
@@ -98,7 +99,7 @@ impl NoTaskLost {
         Ok(())
     }
 
-    /// An agent starts a task.
+    /// Checks the start of a task.
     pub(crate) fn started(&self, key: &TaskKey) -> Result<(), Violation> {
         if !self.written_off.contains(key) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A task is started at most once in the whole cluster, whatever fails.
+//! Checker: a task starts at most once in the whole cluster, despite failures.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
-//! An offer belongs to one framework and ends in one way; what a master offers of an agent is never more than the agent has.
+//! Checker: an offer belongs to one framework and ends exactly once, and a master never offers more of an agent than it
+//! has.
 //!
-//! A master that was deposed and has not noticed may still have offers open; they are worth nothing, so each master's
-//! offers are counted by themselves. No two masters ever make the same id.
+//! A deposed master may not know it yet, and its offers are void. So offers are summed per master. Offer ids are unique
+//! across masters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ pub(crate) struct OffersExclusive {
     ever: BTreeSet<OfferId>,
     outstanding: BTreeMap<OfferId, Outstanding>,
     rescinded: BTreeSet<OfferId>,
-    /// Tasks that were asked for with an offer that had been rescinded.
+    /// Tasks that were requested on a rescinded offer.
     void: BTreeSet<TaskKey>,
 }
 
@@ -79,7 +80,7 @@ impl OffersExclusive {
         }
     }
 
-    /// An ACCEPT reaches a master.
+    /// Records an ACCEPT that reaches a master.
     pub(crate) fn accepted(&mut self, framework: &FrameworkId, accept: &Accept) {
         if accept.offer_ids.iter().any(|offer| self.rescinded.contains(offer)) {
             let launches = accept.operations.iter().flat_map(|operation| &operation.launch);
@@ -89,7 +90,7 @@ impl OffersExclusive {
         }
     }
 
-    /// An agent starts a task.
+    /// Checks the start of a task.
     pub(crate) fn started(&self, key: &TaskKey) -> Result<(), Violation> {
         match self.void.contains(key) {
             true => Err(Violation::new(

@@ -1,4 +1,4 @@
-//! A term has one leader: of all members, one only speaks as a leader in it.
+//! Raft election safety checker: each term has at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(crate) struct OneLeaderATerm {
 }
 
 impl OneLeaderATerm {
-    /// A member says that it leads.
+    /// Records a member's claim to leadership.
     pub(crate) fn leads(&mut self, term: u64, member: u64) -> Result<(), Violation> {
         let leader = *self.terms.entry(term).or_insert(member);
         if leader == member {
@@ -22,7 +22,7 @@ impl OneLeaderATerm {
         Err(Violation::new("one_leader_a_term", what))
     }
 
-    /// A message is sent. Some only a leader sends.
+    /// Checks a message, some kinds of which only a leader sends.
     pub(crate) fn sent(&mut self, message: &Message) -> Result<(), Violation> {
         if is_of_leader(message) {
             return self.leads(message.term, message.from);
@@ -30,13 +30,13 @@ impl OneLeaderATerm {
         Ok(())
     }
 
-    /// How many terms had a leader.
+    /// The number of terms with a leader.
     pub(crate) fn count(&self) -> u64 {
         self.terms.len() as u64
     }
 }
 
-/// Whether only a leader sends it.
+/// Returns true if only a leader sends this kind of message.
 pub(super) fn is_of_leader(message: &Message) -> bool {
     use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
     matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat | MsgSnapshot)

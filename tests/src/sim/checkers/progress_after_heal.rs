@@ -1,4 +1,4 @@
-//! When the faults are over, everything that can run does run within a bounded time.
+//! Liveness checker: after the faults stop, every task that can run does so within a bounded time.
 
 use super::Violation;
 use crate::sim::agent::Agent;

@@ -1,4 +1,5 @@
-//! For every agent: offered + allocated + free = total, and whatever else the core says of itself.
+//! Checker for resource accounting: on every agent, offered + allocated + free = total. It also checks the core's other
+//! invariants.
 
 use proffer_master_core::Master;
 

@@ -1,13 +1,11 @@
-//! The frameworks' state is linearizable: there is one order of all calls that explains every answer, and in which a call
-//! that was answered before another was made comes first.
+//! Linearizability checker for the framework state store: one total order of all calls must explain every response and
+//! respect real-time order.
 //!
-//! The check is complete, and needs no search, because a version *is* the place of its write in the replicated log, and
-//! says so to the caller: versions come from one counter that only grows, so the order of the writes is told, and it is the
-//! log's (which all masters agree on: `committed_never_lost`). What is left to choose is where the reads go, among the gaps between
-//! writes, and that choice is greedy: every constraint has the form "not before", so taking each call in the order of its
-//! beginning and giving it the first place that explains its answer, and is not before the place of any call that had ended by then, yields
-//! the least solution. If that fails there is none. What each place holds is found by replaying the
-//! writes on a model that is independent of the core.
+//! The check is complete and needs no search. A version is the log index of its write, so the order of the writes is
+//! known, and all masters agree on it (`committed_never_lost`). Only the reads remain to be placed between the writes.
+//! Every constraint is a lower bound, so a greedy choice gives the least solution: take the calls in order of their
+//! start, and give each the first position that explains its response and is not before any call that had already
+//! completed. If that fails, no order exists. A model that is independent of the core replays the writes.
 
 mod model;
 
@@ -25,16 +23,16 @@ const NAME: &str = "state_linearizable";
 #[derive(Debug, Clone)]
 pub(crate) struct Operation {
     pub(crate) client: usize,
-    /// Moments are numbered; no two are the same.
+    /// A logical timestamp, unique in the history.
     pub(crate) begun: u64,
-    /// None while it has no answer: it may take effect at any time after its beginning, or never.
+    /// `None` if there was no response. The call may then take effect at any time after its start, or never.
     pub(crate) ended: Option<u64>,
     pub(crate) call: Call,
-    /// None where it was refused, too: it has no effect.
+    /// Also `None` if the call was rejected, which has no effect.
     pub(crate) answer: Option<Answer>,
 }
 
-/// Looks for an order that explains every answer. `log` is what was committed, in order.
+/// Searches for an order that explains every response. `log` has the committed changes in order.
 pub(crate) fn check(log: &[(u64, Change)], operations: &[Operation]) -> Result<(), Violation> {
     let model = Model::replay(log);
     let mut order: Vec<&Operation> = operations.iter().collect();
@@ -63,7 +61,7 @@ pub(crate) fn check(log: &[(u64, Change)], operations: &[Operation]) -> Result<(
     unanswered(log, &unknown, &claimed)
 }
 
-/// Write `i` takes place at `2i`, a read between the writes `i` and `i + 1` at `2i + 1`.
+/// Write `i` has position `2i`, and a read between writes `i` and `i + 1` has position `2i + 1`.
 fn place(
     model: &Model,
     operation: &Operation,
@@ -110,7 +108,7 @@ fn place(
     })
 }
 
-/// Never does the state hold more than it may.
+/// Checks that the store never exceeds its size limit.
 pub(crate) fn check_limit(log: &[(u64, Change)], bytes_max: u64) -> Result<(), Violation> {
     match Model::replay(log).beyond(bytes_max) {
         None => Ok(()),
@@ -138,8 +136,8 @@ fn asks_for(operation: &Operation, write: &WriteState) -> bool {
     }
 }
 
-/// Every committed write belongs to a call of its own: an answered one, or one whose answer is unknown and that had begun
-/// by then. Writes that took no effect belong to calls that were told of the conflict, and may be any.
+/// Checks that every committed write has its own call: either one with a response, or one with an unknown outcome that
+/// had started by then. Writes without effect belong to calls that got a conflict, and are not matched.
 fn unanswered(log: &[(u64, Change)], unknown: &[(u64, &Operation)], claimed: &BTreeSet<u64>) -> Result<(), Violation> {
     let model = Model::replay(log);
     let mut used = vec![false; unknown.len()];
@@ -150,7 +148,7 @@ fn unanswered(log: &[(u64, Change)], unknown: &[(u64, &Operation)], claimed: &BT
         if claimed.contains(index) || !model.takes_effect(*index) {
             continue;
         }
-        // The calls are in the order of their beginnings, so the first that fits leaves the most to the others.
+        // The calls are sorted by start time, so the first match leaves the most choices for the others.
         let fits = unknown.iter().enumerate().position(|(place, (not_before, operation))| {
             !used[place] && 2 * index >= *not_before && asks_for(operation, write)
         });

@@ -1,4 +1,4 @@
-//! After one and the same entry every master has the same registry, and the one that follows from the entries.
+//! State machine safety checker: after the same log entry, every master's registry equals the replay of the log.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use super::Violation;
 
 #[derive(Debug, Default)]
 pub(crate) struct StatesEqual {
-    /// Hashes of the registry.
+    /// Registry hashes by log index.
     after: BTreeMap<u64, u64>,
 }
 
 impl StatesEqual {
-    /// A master, or the replay of all committed entries, has this state after an entry.
+    /// Records the registry hash of a master, or of the replay, after an entry.
     pub(crate) fn seen(&mut self, who: &str, index: u64, hash: u64) -> Result<(), Violation> {
         if *self.after.entry(index).or_insert(hash) == hash {
             return Ok(());

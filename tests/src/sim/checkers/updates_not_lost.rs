@@ -1,4 +1,4 @@
-//! Every status update of an agent reaches its framework, in order for each task.
+//! Checker: every status update of an agent reaches its framework, in order for each task.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ struct History {
 #[derive(Debug)]
 struct Update {
     uuid: Vec<u8>,
-    /// The machine lost its power before it was on the disk: it may come, or never.
+    /// True if a power failure came before the update was durable. It may or may not be delivered.
     is_lost: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct UpdatesNotLost {
 }
 
 impl History {
-    /// Whether an update before this one was not seen.
+    /// Returns true if an earlier update was not delivered.
     fn misses(&self, place: usize) -> bool {
         let before = self.generated.get(self.seen..place).unwrap_or_default();
         before.iter().any(|update| !update.is_lost)
@@ -37,7 +37,7 @@ impl History {
 }
 
 impl UpdatesNotLost {
-    /// An agent writes an update down.
+    /// Records an update that an agent journals.
     pub(crate) fn generated(&mut self, key: &TaskKey, status: &TaskStatus) {
         let update = Update {
             uuid: status.uuid().to_vec(),
@@ -46,7 +46,7 @@ impl UpdatesNotLost {
         self.tasks.entry(key.clone()).or_default().generated.push(update);
     }
 
-    /// An agent crashed, and the update is not in its journal.
+    /// Records that an update was missing from the journal after a crash.
     pub(crate) fn lost(&mut self, key: &TaskKey, status: &TaskStatus) -> Result<(), Violation> {
         let history = self.tasks.entry(key.clone()).or_default();
         let place = history.generated.iter().position(|update| update.uuid == status.uuid());
@@ -62,7 +62,7 @@ impl UpdatesNotLost {
         Ok(())
     }
 
-    /// The framework was removed, and its updates with it.
+    /// Discards the updates of a removed framework.
     pub(crate) fn forgot(&mut self, key: &TaskKey) {
         self.tasks.entry(key.clone()).or_default().forgotten = true;
     }
@@ -90,12 +90,12 @@ impl UpdatesNotLost {
         }
     }
 
-    /// How many updates reached their frameworks.
+    /// The number of delivered updates.
     pub(crate) fn count(&self) -> u64 {
         self.tasks.values().map(|history| history.seen as u64).sum()
     }
 
-    /// At the end, after everything healed; `alive` says whether a framework still exists.
+    /// Final check, after all faults have healed. `alive` returns true if the task's framework still exists.
     pub(crate) fn finish(&self, alive: impl Fn(&TaskKey) -> bool) -> Result<(), Violation> {
         for (key, history) in &self.tasks {
             if alive(key) && !history.forgotten && history.misses(history.generated.len()) {

@@ -1,5 +1,5 @@
-//! A volume whose making was told as finished is on its agent, with what is in it, until somebody asks for its destruction or the agent
-//! is gone.
+//! Checker: a persistent volume whose creation was confirmed keeps its data until it is destroyed on request or its
+//! agent is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use proffer_proto::v1::AgentId;
 
 use super::Violation;
 use crate::sim::agent::Agent;
-use crate::sim::volumes::Asked;
+use crate::sim::volumes::VolumeOperation;
 
 const NAME: &str = "volumes_kept";
 
@@ -19,24 +19,29 @@ pub(crate) struct VolumesKept {
 }
 
 impl VolumesKept {
-    /// A framework sends an operation to a master.
-    pub(crate) fn asked(&mut self, asked: &Asked) {
-        if let Asked::Destroy(id) = asked {
+    /// Records an operation that a framework sends.
+    pub(crate) fn asked(&mut self, asked: &VolumeOperation) {
+        if let VolumeOperation::Destroy(id) = asked {
             self.kept.remove(id);
             self.unwanted.insert(id.clone());
         }
     }
 
-    /// A framework hears that an operation is done.
-    pub(crate) fn finished(&mut self, asked: &Asked, agent: &AgentId, agents: &[Agent]) -> Result<(), Violation> {
+    /// Checks an operation that is reported as finished.
+    pub(crate) fn finished(
+        &mut self,
+        asked: &VolumeOperation,
+        agent: &AgentId,
+        agents: &[Agent],
+    ) -> Result<(), Violation> {
         self.done += 1;
         let here = agents.iter().find(|model| model.id.as_ref() == Some(agent));
         match asked {
-            Asked::Create(id) if !self.unwanted.contains(id) => {
+            VolumeOperation::Create(id) if !self.unwanted.contains(id) => {
                 self.kept.insert(id.clone(), agent.clone());
                 self.finish(agents)
             }
-            Asked::Destroy(id) if here.is_some_and(|model| model.has_volume(id)) => {
+            VolumeOperation::Destroy(id) if here.is_some_and(|model| model.has_volume(id)) => {
                 let what = format!("the volume {id} is destroyed, and still on agent {agent}");
                 Err(Violation::new(NAME, what))
             }
@@ -44,7 +49,7 @@ impl VolumesKept {
         }
     }
 
-    /// An agent removes the data of a volume.
+    /// Checks an agent's removal of volume data.
     pub(crate) fn removed(&self, id: &str) -> Result<(), Violation> {
         if self.unwanted.contains(id) {
             return Ok(());
@@ -53,7 +58,7 @@ impl VolumesKept {
         Err(Violation::new(NAME, what))
     }
 
-    /// Whether every volume is where it is said to be.
+    /// Final check: every volume is on its agent.
     pub(crate) fn finish(&self, agents: &[Agent]) -> Result<(), Violation> {
         for (id, agent) in &self.kept {
             let here = agents.iter().find(|model| model.id.as_ref() == Some(agent));

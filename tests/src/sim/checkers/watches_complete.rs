@@ -1,4 +1,4 @@
-//! A watch of the frameworks' state sees what was there at some moment, and from then on every change, once, in order.
+//! Checker: a watch of the framework state store sees a consistent snapshot, and then every change once and in order.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::Violation;
 
 const NAME: &str = "watches_complete";
 
-/// Looks for the moment at which a stream of events began. True if it has seen everything up to now.
+/// Searches for the log index at which the watch began. Returns true if it has seen all changes since.
 pub(crate) fn check(log: &[(u64, Change)], namespace: &str, seen: &[Event]) -> Result<bool, Violation> {
     let Some(current) = seen
         .iter()
@@ -21,7 +21,7 @@ pub(crate) fn check(log: &[(u64, Change)], namespace: &str, seen: &[Event]) -> R
     let changes = changes(log, namespace);
     let (there, then) = (&seen[..current], &seen[current + 1..]);
     let mut held = BTreeMap::new();
-    // The same may have been there at several moments: the last one that fits has seen the most.
+    // The same snapshot may match several indexes. The last match has seen the most.
     let mut found = None;
     for begun in 0..=changes.len() {
         let fits = held.values().eq(there) && changes[begun..].len() >= then.len();
@@ -46,7 +46,7 @@ pub(crate) fn check(log: &[(u64, Change)], namespace: &str, seen: &[Event]) -> R
     })
 }
 
-/// What every watch of the namespace that was open all the time would have heard.
+/// The events that a watch of the namespace would see from the start of the log.
 fn changes(log: &[(u64, Change)], namespace: &str) -> Vec<Event> {
     let mut versions: BTreeMap<&str, u64> = BTreeMap::new();
     let mut changes = Vec::new();

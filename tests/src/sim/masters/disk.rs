@@ -1,13 +1,13 @@
-//! A master's disk: what of the log, the hard state and the snapshots is on it, and what would be after a crash.
+//! A simulated master disk that tracks which log entries, hard state and snapshots would survive a crash.
 //!
 //! ```text
 //! handed over ──▶ waiting ──▶ syncing (one batch at a time) ──▶ durable
 //!                                   └── nothing in it has to be synced ──▶ cached
 //! ```
 //!
-//! A process that is killed leaves behind what is durable, what the kernel has cached, and a beginning of the batch
-//! that was being written. A machine that loses its power leaves behind what is durable and a beginning of the rest, in
-//! the order of the writes: the log's frames have checksums, so a torn write is cut off as if it had never been.
+//! After a process crash, the durable data, the page cache and a prefix of the batch in progress remain. After a power
+//! failure, the durable data and a prefix of the rest remain, in write order. Log frames have checksums, so a torn
+//! write is discarded.
 
 use std::collections::VecDeque;
 
@@ -16,18 +16,18 @@ use proffer_replication::{Start, Write};
 
 use crate::sim::rng::Rng;
 
-/// How long a disk that lies keeps what it has acknowledged in its volatile cache, in milliseconds.
+/// How long a faulty disk keeps acknowledged writes in its volatile cache, in milliseconds.
 const LIE_MS: u64 = 500;
 
-/// Something that is to be on the disk.
+/// A pending write.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
     Write(Write),
-    /// A snapshot of the master's own state: the log goes on from there.
+    /// A local snapshot, which compacts the log.
     Compact(Snapshot),
 }
 
-/// What a log holds.
+/// The contents of the Raft storage.
 #[derive(Debug, Clone, Default)]
 struct Image {
     hard_state: HardState,
@@ -35,11 +35,11 @@ struct Image {
     entries: Vec<Entry>,
 }
 
-/// A disk, with the page cache before it.
+/// A disk and its page cache.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     durable: Image,
-    /// In the page cache, or in the volatile cache of a disk that lies, and since when.
+    /// Writes in the page cache, or in the volatile cache of a faulty disk, with their times.
     cached: VecDeque<(u64, Change)>,
     syncing: Vec<Change>,
     waiting: Vec<Change>,
@@ -50,7 +50,7 @@ pub(crate) struct Disk {
     pub(crate) full: bool,
 }
 
-/// What a master finds when it starts.
+/// The storage that a master recovers at start.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) start: Start,
@@ -58,7 +58,7 @@ pub(crate) struct Found {
 }
 
 impl Disk {
-    /// A disk that acknowledges a sync before anything is on it.
+    /// A faulty disk that acknowledges a sync before the data is durable.
     pub(crate) fn liar() -> Self {
         Disk {
             lies: true,
@@ -66,7 +66,7 @@ impl Disk {
         }
     }
 
-    /// The first snapshot of a group, written with the work directory.
+    /// Writes the group's initial snapshot.
     pub(crate) fn found(&mut self, snapshot: Snapshot) {
         self.durable.hard_state.term = snapshot.get_metadata().term;
         self.durable.hard_state.commit = snapshot.get_metadata().index;
@@ -77,7 +77,7 @@ impl Disk {
         self.waiting.push(change);
     }
 
-    /// Begins to write everything that waits. How long it takes, or nothing if there is nothing to do now.
+    /// Starts writing the queued changes. Returns the duration, or `None` if there is nothing to start.
     pub(crate) fn begin(&mut self, rng: &mut Rng) -> Option<u64> {
         if !self.syncing.is_empty() || self.waiting.is_empty() {
             return None;
@@ -90,7 +90,7 @@ impl Disk {
         })
     }
 
-    /// The batch is written: the number of the last write in it. An error if the disk is full.
+    /// Completes the batch, and returns the number of its last write. Fails if the disk is full.
     pub(crate) fn finish(&mut self, now: u64, rng: &mut Rng) -> Result<Option<u64>, DiskFull> {
         if self.full {
             self.tear(now, rng);
@@ -117,12 +117,12 @@ impl Disk {
         Ok(last)
     }
 
-    /// The process was killed.
+    /// Simulates a process crash.
     pub(crate) fn killed(&mut self, now: u64, rng: &mut Rng) {
         self.tear(now, rng);
     }
 
-    /// The machine lost its power.
+    /// Simulates a power failure.
     pub(crate) fn power_lost(&mut self, now: u64, rng: &mut Rng) {
         if self.lies {
             while self.cached.front().is_some_and(|(since, _)| since + LIE_MS <= now) {
@@ -135,7 +135,7 @@ impl Disk {
         self.sync();
     }
 
-    /// What a master finds when it starts. It syncs what it finds before it says anything of it.
+    /// Recovers the storage. Like a real master, it syncs the data before using it.
     pub(crate) fn open(&mut self) -> Found {
         if !self.lies {
             self.sync();
@@ -155,17 +155,17 @@ impl Disk {
         }
     }
 
-    /// The applied registry reached the disk.
+    /// Persists the applied registry.
     pub(crate) fn keep_applied(&mut self, index: u64, registry: Vec<u8>) {
         self.applied = Some((index, registry));
     }
 
-    /// The applied registry is gone or unreadable.
+    /// Simulates the loss or corruption of the applied registry.
     pub(crate) fn lose_applied(&mut self) {
         self.applied = None;
     }
 
-    /// Of what is being written, a beginning reaches the page cache.
+    /// Simulates a torn write: a prefix of the batch reaches the page cache.
     fn tear(&mut self, now: u64, rng: &mut Rng) {
         let reached = rng.range(0, self.syncing.len() as u64) as usize;
         let syncing = std::mem::take(&mut self.syncing);
@@ -187,7 +187,6 @@ impl Disk {
     }
 }
 
-/// Nothing more can be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskFull;
 

@@ -1,9 +1,9 @@
-//! The data of a log entry, as the driver of the real master writes it.
+//! Encoding of log entries, as in the real master's driver.
 
 use proffer_proto::registry::Change;
 use prost::Message as _;
 
-/// The first byte says what the rest is.
+/// The first byte is a type tag.
 const CHANGE: u8 = 1;
 
 pub(crate) fn encode(change: &Change) -> Vec<u8> {

@@ -1,27 +1,27 @@
-//! A machine that a master runs on: its disk, its clock, and the process while there is one.
+//! A simulated master machine: its disk, its clock and its process.
 
 use super::Process;
 use super::disk::Disk;
 use crate::sim::world::Event;
 
-/// A machine. It may stand idle, wait for its power, or run a master.
+/// A machine that is idle, powered off, or running a master.
 #[derive(Debug)]
 pub(crate) struct Machine {
-    /// Who the master is: made with its work directory. None on an empty disk.
+    /// The Raft member id, created with the work directory. `None` on an empty disk.
     pub(crate) member: Option<u64>,
     pub(crate) disk: Disk,
     pub(crate) process: Option<Process>,
-    /// Grows whenever a process ends; what belongs to an older one is void.
+    /// Incremented at each process exit. Events for an older incarnation are dropped.
     pub(crate) incarnation: u64,
-    /// What its clock shows beside the true time, in milliseconds.
+    /// The clock skew, in milliseconds.
     pub(crate) clock_ahead: i64,
-    /// What waits for a process that stands still.
+    /// The events queued while the process is paused.
     pub(crate) paused: Option<Vec<Event>>,
-    /// Agents, frameworks and other clients cannot reach it until then.
+    /// Until this time, agents, frameworks and other clients cannot reach it.
     pub(crate) cut_from_clients_until: u64,
-    /// It is started again when it stops.
+    /// True if the process is restarted when it exits.
     pub(crate) in_service: bool,
-    /// What the driver's one timer is set to, in true time.
+    /// The deadline of the driver's timer, in simulation time.
     pub(crate) wake: Option<u64>,
 }
 
@@ -44,12 +44,12 @@ impl Machine {
         self.process.as_ref().is_some_and(Process::leads)
     }
 
-    /// What its clock shows.
+    /// The local time.
     pub(crate) fn clock(&self, now: u64) -> u64 {
         now.saturating_add_signed(self.clock_ahead)
     }
 
-    /// The true time at which its clock shows this.
+    /// Converts a local time to simulation time.
     pub(crate) fn true_time(&self, shown: u64) -> u64 {
         shown.saturating_add_signed(-self.clock_ahead)
     }

@@ -1,4 +1,4 @@
-//! The group of masters: machines with disks and clocks, the processes on them, and the network between them.
+//! Simulated masters: machines with disks and clocks, their processes, and the network between them.
 
 pub(crate) mod disk;
 mod entries;
@@ -9,4 +9,4 @@ mod process;
 pub(crate) use entries::decode;
 pub(crate) use machine::Machine;
 pub(crate) use network::Network;
-pub(crate) use process::{Ask, Door, Output, Process};
+pub(crate) use process::{LeaderHint, MembershipRequest, Output, Process};

@@ -1,18 +1,19 @@
-//! The network between masters: messages are delayed, lost, repeated and overtaken; ways are cut, also one way only.
+//! The simulated network between masters. It delays, drops, duplicates and reorders messages, and has one-way
+//! partitions.
 
 use std::collections::BTreeSet;
 
 use crate::sim::rng::Rng;
 
-/// What becomes of a message: the delays of its copies. None if it is lost.
-pub(crate) type Fate = Vec<u64>;
+/// The delay of each delivered copy of a message. Empty if the message is dropped.
+pub(crate) type DeliveryDelays = Vec<u64>;
 
-/// The ways between the machines.
+/// The links between the machines.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    /// From and to.
+    /// Partitioned (sender, receiver) pairs.
     cut: BTreeSet<(usize, usize)>,
-    /// Nothing is lost or repeated any more.
+    /// True once messages are no longer dropped or duplicated.
     pub(crate) calm: bool,
 }
 
@@ -21,9 +22,9 @@ impl Network {
         self.cut.contains(&(from, to))
     }
 
-    pub(crate) fn fate(&mut self, from: usize, to: usize, rng: &mut Rng) -> Fate {
+    pub(crate) fn fate(&mut self, from: usize, to: usize, rng: &mut Rng) -> DeliveryDelays {
         if self.is_cut(from, to) || (!self.calm && rng.one_in(100)) {
-            return Fate::new();
+            return DeliveryDelays::new();
         }
         let mut fate = vec![self.delay(rng)];
         if !self.calm && rng.one_in(100) {
@@ -40,14 +41,14 @@ impl Network {
         }
     }
 
-    /// Cuts the ways from every machine of one side to every machine of the other.
+    /// Blocks messages from each machine in `from` to each machine in `to`.
     pub(crate) fn cut(&mut self, from: &[usize], to: &[usize]) {
         for a in from {
             self.cut.extend(to.iter().filter(|b| *b != a).map(|b| (*a, *b)));
         }
     }
 
-    /// Every way is open again.
+    /// Removes all partitions.
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }
@@ -75,7 +76,7 @@ mod tests {
     fn messages_are_lost_repeated_and_overtaken() {
         let mut rng = Rng::new(7);
         let mut network = Network::default();
-        let fates: Vec<Fate> = (0..5_000).map(|_| network.fate(0, 1, &mut rng)).collect();
+        let fates: Vec<DeliveryDelays> = (0..5_000).map(|_| network.fate(0, 1, &mut rng)).collect();
         assert!(fates.iter().any(Vec::is_empty));
         assert!(fates.iter().any(|fate| fate.len() == 2));
         assert!(fates.windows(2).any(|pair| pair[0].first() > pair[1].first()));

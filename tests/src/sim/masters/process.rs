@@ -1,4 +1,4 @@
-//! A running master: the real core and the real member, and between them what the real driver does.
+//! A simulated master process: the real core and the real Raft member, joined by a model of the driver.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,15 +13,15 @@ use prost::Message as _;
 use super::disk::Found;
 use super::entries;
 
-/// Proposals of the driver itself are numbered from here on, far beyond those of the core.
+/// The driver's own proposals are numbered from here, far above those of the core.
 const OWN_PROPOSALS: u64 = 1 << 63;
-/// The state is compared with that of the other masters after every so many entries.
+/// The registry is compared across masters at this interval of entries.
 const COMPARED_EVERY: u64 = 8;
 
-/// What a process does to the world, in order.
+/// A process's effect on the simulation.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// Never `Propose` or `Read`: these stay inside.
+    /// Never `Propose` or `Read`, which the process handles itself.
     Effect(Effect),
     Send(Box<Message>),
     Write(Write),
@@ -30,7 +30,7 @@ pub(crate) enum Output {
         index: u64,
         data: Bytes,
     },
-    /// The state after the entry, by its hash.
+    /// The registry hash after an entry.
     State {
         index: u64,
         hash: u64,
@@ -43,25 +43,25 @@ pub(crate) enum Output {
     },
     GroupChanged {
         index: u64,
-        /// Absent where the member has applied another change since.
+        /// `None` if the member has since applied another configuration change.
         configuration: Option<Box<Status>>,
     },
     Removed,
 }
 
-/// What an operator, or a master that wants to join, asks of the leader.
+/// A membership request to the leader, from an operator or a joining master.
 #[derive(Debug, Clone)]
-pub(crate) enum Ask {
+pub(crate) enum MembershipRequest {
     Join(registry::Member),
     Change(GroupChange),
     Transfer(Option<u64>),
 }
 
-/// What someone who looks for the leader is told.
+/// A master's response to a leader search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum LeaderHint {
     Leads,
-    /// Member of that id leads.
+    /// The member with this id leads.
     Elsewhere(u64),
     Nobody,
 }
@@ -72,39 +72,39 @@ pub(crate) struct Process {
     pub(crate) id: u64,
     pub(crate) core: Master,
     member: Member,
-    /// Changes up to here were restored and are not told to the core again.
+    /// Entries up to this index were restored, and are not applied to the core again.
     restored: u64,
-    /// A snapshot is taken after so many entries.
+    /// The number of entries between snapshots.
     snapshot_entries: u64,
-    /// The group waits for one.
+    /// True if Raft has requested a snapshot.
     snapshot_wanted: bool,
     inputs: VecDeque<Input>,
     effects: Effects,
     outcomes: Vec<Outcome>,
-    /// What the core wants to be in the log.
+    /// The core's pending proposals.
     proposals: Vec<(u64, Vec<u8>)>,
     leads: bool,
     leader: Option<u64>,
-    /// The real driver stops then.
+    /// True once the member is removed, which stops the real driver.
     removed: bool,
-    /// The core has taken a step since this was last asked.
+    /// True if the core has stepped since the last check.
     stepped: bool,
-    /// What the driver itself has proposed.
-    own: BTreeMap<u64, Own>,
+    /// The driver's own pending proposals.
+    own: BTreeMap<u64, DriverProposal>,
     changes: BTreeMap<u64, GroupChange>,
     numbered: u64,
 }
 
-/// What a proposal of the driver is for.
+/// The purpose of a driver proposal.
 #[derive(Debug)]
-enum Own {
-    /// A newcomer becomes a learner once its address is known.
+enum DriverProposal {
+    /// A joining master becomes a learner once its address is committed.
     Join(u64),
     Forget,
 }
 
 impl Process {
-    /// Starts with what is on the disk.
+    /// Starts from the recovered storage.
     pub(crate) fn start(
         found: Found,
         config: Config,
@@ -147,7 +147,7 @@ impl Process {
         })
     }
 
-    /// Whether the state after the entry is compared.
+    /// Returns true if the registry is compared after this entry.
     pub(crate) fn compares(index: u64) -> bool {
         index.is_multiple_of(COMPARED_EVERY)
     }
@@ -167,15 +167,15 @@ impl Process {
         self.leads
     }
 
-    pub(crate) fn door(&self) -> Door {
+    pub(crate) fn door(&self) -> LeaderHint {
         match self.leader {
-            _ if self.leads => Door::Leads,
-            Some(id) if id != self.id => Door::Elsewhere(id),
-            _ => Door::Nobody,
+            _ if self.leads => LeaderHint::Leads,
+            Some(id) if id != self.id => LeaderHint::Elsewhere(id),
+            _ => LeaderHint::Nobody,
         }
     }
 
-    /// Whether the core has taken a step since this was last asked.
+    /// Returns true if the core has stepped since the last call.
     pub(crate) fn has_stepped(&mut self) -> bool {
         std::mem::take(&mut self.stepped)
     }
@@ -184,7 +184,7 @@ impl Process {
         self.member.status()
     }
 
-    /// The index up to which the core has heard of changes, and the registry after it.
+    /// The applied index, and the encoded registry at that index.
     pub(crate) fn applied(&self) -> (u64, Vec<u8>) {
         (
             self.member.applied().max(self.restored),
@@ -192,35 +192,37 @@ impl Process {
         )
     }
 
-    /// For the member, whatever it is; [`Process::settle`] must follow.
+    /// Gives access to the Raft member. Call [`Process::settle`] afterwards.
     pub(crate) fn member(&mut self) -> &mut Member {
         &mut self.member
     }
 
-    /// For the core; [`Process::settle`] must follow.
+    /// Queues an input for the core. Call [`Process::settle`] afterwards.
     pub(crate) fn input(&mut self, input: Input) {
         self.inputs.push_back(input);
     }
 
-    /// Whether something waits for [`Process::settle`].
+    /// Returns true if inputs are queued.
     pub(crate) fn has_inputs(&self) -> bool {
         !self.inputs.is_empty() && !self.removed
     }
 
-    /// Does what is asked, or begins to; [`Process::settle`] must follow.
-    pub(crate) fn ask(&mut self, ask: Ask) -> Result<(), String> {
+    /// Starts a membership request. Call [`Process::settle`] afterwards.
+    pub(crate) fn ask(&mut self, ask: MembershipRequest) -> Result<(), String> {
         match ask {
-            Ask::Join(newcomer) => {
+            MembershipRequest::Join(newcomer) => {
                 let id = newcomer.id;
                 let body = Body::PutMember(registry::PutMember { member: newcomer });
-                self.propose(body, Own::Join(id)).then_some(()).ok_or_else(not_now)
+                self.propose(body, DriverProposal::Join(id))
+                    .then_some(())
+                    .ok_or_else(not_now)
             }
-            Ask::Change(change) => self.change(change),
-            Ask::Transfer(to) => self.member.transfer_leadership(to).then_some(()).ok_or_else(not_now),
+            MembershipRequest::Change(change) => self.change(change),
+            MembershipRequest::Transfer(to) => self.member.transfer_leadership(to).then_some(()).ok_or_else(not_now),
         }
     }
 
-    /// Works until nothing is left to do but wait, as the driver does after every input.
+    /// Runs until idle, as the driver does after every input.
     pub(crate) fn settle(&mut self, clock: u64, outputs: &mut Vec<Output>) -> Result<(), String> {
         loop {
             while let Some(input) = self.inputs.pop_front() {
@@ -362,14 +364,14 @@ impl Process {
             proposal: of_core.map(ProposalId),
             change,
         };
-        // At once, and not with the inputs that wait: a snapshot may replace the registry in the next outcome.
+        // Applied at once rather than queued, because the next outcome may replace the registry with a snapshot.
         self.step(clock, input, outputs);
         match proposal.and_then(|number| self.own.remove(&number)) {
-            Some(Own::Join(id)) => {
-                // Refused where it is a member already.
+            Some(DriverProposal::Join(id)) => {
+                // Fails if it is already a member.
                 let _ = self.change(GroupChange::AddLearner(id));
             }
-            Some(Own::Forget) | None => {}
+            Some(DriverProposal::Forget) | None => {}
         }
         Ok(())
     }
@@ -383,17 +385,20 @@ impl Process {
         Ok(())
     }
 
-    /// Whoever left is forgotten.
+    /// Deletes the records of removed members.
     fn changed(&mut self, number: u64) {
         let left = match self.changes.remove(&number) {
             Some(GroupChange::Remove(id)) => id,
             Some(GroupChange::Promote { replaces: Some(id), .. }) => id,
             _ => return,
         };
-        self.propose(Body::RemoveMember(registry::RemoveMember { id: left }), Own::Forget);
+        self.propose(
+            Body::RemoveMember(registry::RemoveMember { id: left }),
+            DriverProposal::Forget,
+        );
     }
 
-    fn propose(&mut self, body: Body, own: Own) -> bool {
+    fn propose(&mut self, body: Body, own: DriverProposal) -> bool {
         self.numbered += 1;
         let change = Change {
             body: Some(body),

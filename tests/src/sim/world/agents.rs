@@ -1,4 +1,4 @@
-//! What happens between the world and its agents.
+//! Event handling for simulated agents: connections, message delivery and their actions.
 
 use proffer_master_core::{ConnectionId, Input};
 use proffer_proto::link::{AgentMessage, MasterMessage, agent_message, master_message};

@@ -1,4 +1,4 @@
-//! What a master's core asks for is carried out: messages go on their way, answers to who waits.
+//! Performs the effects of a master's core: sends its messages and routes its responses.
 
 use proffer_master_core::{Answer, ConnectionId, Effect, RequestId, StreamId};
 use proffer_proto::link::{MasterMessage, master_message};
@@ -90,7 +90,7 @@ impl World {
 
     fn answer(&mut self, request: RequestId, answer: Answer) -> Step {
         self.report.granted += u64::from(self.grants.answered(request, &answer)?);
-        if let Some(call) = self.nonsense.remove(&request) {
+        if let Some(call) = self.invalid_calls.remove(&request) {
             if answer == Answer::Accepted {
                 return Err(Violation::new("nonsense_refused", format!("a master accepts {call:?}")));
             }

@@ -1,4 +1,4 @@
-//! Everything that can happen in the simulated world.
+//! The event types of the simulator.
 
 use proffer_master_core::{ConnectionId, Input, StreamId};
 use proffer_proto::link::MasterMessage;
@@ -7,10 +7,10 @@ use proffer_proto::v1::scheduler::{Call, Event as SchedulerEvent};
 
 use crate::sim::agent::AgentEvent;
 
-/// Something that will happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// To a running process: void if it ended, late if it stands still.
+    /// For a master process. It is dropped if the process has exited, and deferred while it is paused.
     Master {
         machine: usize,
         incarnation: u64,
@@ -23,9 +23,9 @@ pub(crate) enum Event {
     Crash {
         machine: usize,
     },
-    /// Most machines lose their power.
+    /// Most machines lose power.
     Outage,
-    /// The process goes on.
+    /// A paused process resumes.
     Resume {
         machine: usize,
         incarnation: u64,
@@ -38,7 +38,7 @@ pub(crate) enum Event {
     DiskMended {
         machine: usize,
     },
-    /// A member that left the group is switched off.
+    /// A removed member is shut down.
     Retire {
         machine: usize,
         member: u64,
@@ -66,7 +66,7 @@ pub(crate) enum Event {
         watcher: usize,
         stream: StreamId,
     },
-    /// A peer that says nothing any more is given up, if it still does not.
+    /// A connection times out if its peer is still silent.
     LinkTimesOut {
         link: u64,
     },
@@ -80,7 +80,7 @@ pub(crate) enum Event {
     AgentStart {
         agent: usize,
     },
-    /// Something happens on the machine of an agent.
+    /// An event on an agent's machine.
     Agent {
         agent: usize,
         event: AgentEvent,
@@ -98,11 +98,11 @@ pub(crate) enum Event {
     FrameworkStart {
         framework: usize,
     },
-    /// A client of the frameworks' state makes its next call, or tries one again that was not taken.
+    /// A state store client makes its next call, or retries one that no master accepted.
     StateNext {
         client: usize,
     },
-    /// There is no room for what a client wanted to write.
+    /// A write exceeded the store's size limit.
     StateRefused {
         client: usize,
         attempt: u64,
@@ -117,7 +117,7 @@ pub(crate) enum Event {
         client: usize,
         attempt: u64,
     },
-    /// The client waits no longer.
+    /// The client's call times out.
     StateGivenUp {
         client: usize,
         attempt: u64,
@@ -130,7 +130,7 @@ pub(crate) enum Event {
     Heal,
 }
 
-/// What happens to a running master.
+/// An event for a running master.
 #[derive(Debug)]
 pub(crate) enum ToMaster {
     RaftTick,
@@ -153,12 +153,12 @@ pub(crate) enum ToMaster {
     Written {
         number: Option<u64>,
     },
-    /// Over a link.
+    /// An input from an agent's or scheduler's connection.
     Input {
         link: u64,
         input: Box<Input>,
     },
-    /// The end of a link.
+    /// A connection has closed.
     LinkEnded {
         input: Box<Input>,
     },
@@ -167,8 +167,8 @@ pub(crate) enum ToMaster {
         stream: StreamId,
         call: Box<Call>,
     },
-    /// A scheduler's call that makes no sense.
-    Nonsense {
+    /// An invalid scheduler call.
+    InvalidCall {
         stream: StreamId,
         call: Box<Call>,
     },

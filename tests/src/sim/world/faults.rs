@@ -1,8 +1,9 @@
-//! What goes wrong: masters, agents and frameworks crash; masters stand still; disks are slow, full, damaged or lost; networks are cut.
+//! Fault injection: crashes of masters, agents and frameworks; paused masters; slow, full, corrupt and lost disks;
+//! network partitions.
 
 use super::masters::End;
 use super::*;
-use crate::sim::masters::Ask;
+use crate::sim::masters::MembershipRequest;
 use crate::sim::operator::Policy;
 
 impl World {
@@ -14,11 +15,11 @@ impl World {
         self.after(next, Event::Fault);
         self.report.faults += 1;
         match self.rng.range(0, 31) {
-            0..3 => self.stop_someone(End::Killed),
-            3 => self.stop_in_order()?,
-            4..7 => self.stop_someone(End::PowerLost),
+            0..3 => self.stop_random_master(End::Killed),
+            3 => self.stop_gracefully()?,
+            4..7 => self.stop_random_master(End::PowerLost),
             7 => self.outage_begins(),
-            8..11 => self.pause_someone(),
+            8..11 => self.pause_random_master(),
             11..16 => self.cut_network(),
             16 | 17 => self.slow_disk(),
             18 => self.fill_disk(),
@@ -37,8 +38,8 @@ impl World {
         Ok(())
     }
 
-    /// A running master, often the one that leads.
-    fn someone(&mut self) -> Option<usize> {
+    /// Picks a running master, with a bias towards the leader.
+    fn pick_master(&mut self) -> Option<usize> {
         let leading = self.rng.one_in(2);
         let fits = |machine: &usize| {
             let host = &self.machines[*machine];
@@ -48,26 +49,26 @@ impl World {
         self.rng.pick(&machines)
     }
 
-    fn stop_someone(&mut self, end: End) {
-        if let Some(machine) = self.someone() {
+    fn stop_random_master(&mut self, end: End) {
+        if let Some(machine) = self.pick_master() {
             self.crash_master(machine, end);
         }
     }
 
-    /// A leader is told to stop, and hands over before.
-    fn stop_in_order(&mut self) -> Step {
+    /// Stops the leader gracefully, which first transfers leadership.
+    fn stop_gracefully(&mut self) -> Step {
         let leads = |machine: &usize| self.machines[*machine].leads() && self.machines[*machine].paused.is_none();
         let Some(machine) = (0..self.machines.len()).find(leads) else {
             return Ok(());
         };
         self.note(format_args!("machine {machine} is to stop in order"));
-        self.ask(machine, Ask::Transfer(None))?;
+        self.ask(machine, MembershipRequest::Transfer(None))?;
         let delay = self.rng.range(50, 1_000);
         self.after(delay, Event::Crash { machine });
         Ok(())
     }
 
-    /// The disks of a room get slow, and then it loses its power, with much that is not yet on them.
+    /// Slows all disks and then cuts the power, so that much unsynced data is lost.
     fn outage_begins(&mut self) {
         self.note(format_args!("fault: the disks of all machines are slow"));
         for machine in 0..self.machines.len() {
@@ -99,8 +100,8 @@ impl World {
         self.stop_master(machine, end);
     }
 
-    fn pause_someone(&mut self) {
-        let Some(machine) = self.someone() else { return };
+    fn pause_random_master(&mut self) {
+        let Some(machine) = self.pick_master() else { return };
         let host = &mut self.machines[machine];
         if host.paused.is_some() {
             return;
@@ -116,7 +117,7 @@ impl World {
     fn cut_network(&mut self) {
         self.report.partitions += 1;
         let all: Vec<usize> = (0..self.machines.len()).collect();
-        let side: Vec<usize> = match self.someone() {
+        let side: Vec<usize> = match self.pick_master() {
             Some(machine) if !self.rng.one_in(4) => vec![machine],
             _ => all.iter().copied().filter(|_| self.rng.one_in(2)).collect(),
         };
@@ -140,7 +141,7 @@ impl World {
     }
 
     fn slow_disk(&mut self) {
-        let Some(machine) = self.someone() else { return };
+        let Some(machine) = self.pick_master() else { return };
         self.note(format_args!("fault: the disk of machine {machine} is slow"));
         self.machines[machine].disk.slow = true;
         let duration = self.rng.range(500, 4_000);
@@ -148,15 +149,15 @@ impl World {
     }
 
     fn fill_disk(&mut self) {
-        let Some(machine) = self.someone() else { return };
+        let Some(machine) = self.pick_master() else { return };
         self.note(format_args!("fault: the disk of machine {machine} is full"));
         self.machines[machine].disk.full = true;
         let duration = self.rng.range(200, 3_000);
         self.after(duration, Event::DiskMended { machine });
     }
 
-    /// A voter's disk is lost for good. Only one at a time, so that a majority is left, and only where the operator repairs
-    /// and does nothing else.
+    /// Destroys a voter's disk. To keep a majority, this happens to one voter at a time, and only if the operator does
+    /// nothing but repairs.
     fn lose_disk(&mut self) {
         let latest = self.configurations.latest();
         let whole = !latest.is_joint() && !latest.voters.iter().any(|id| self.lost.contains(id));
@@ -166,7 +167,7 @@ impl World {
         let Some(member) = self.rng.pick(&latest.voters.clone()) else {
             return;
         };
-        let Some(machine) = self.seats.get(&member).copied() else {
+        let Some(machine) = self.member_machines.get(&member).copied() else {
             return;
         };
         self.note(format_args!(
@@ -178,7 +179,7 @@ impl World {
     }
 
     fn cut_from_clients(&mut self) {
-        let Some(machine) = self.someone() else { return };
+        let Some(machine) = self.pick_master() else { return };
         let duration = self.rng.range(500, 5_000);
         self.note(format_args!(
             "fault: nobody but masters reaches machine {machine} for {duration} ms"
@@ -187,7 +188,7 @@ impl World {
         self.silence(machine);
     }
 
-    /// One direction of a link stands still for a while.
+    /// Stalls one direction of a connection for a while.
     fn stall_a_link(&mut self) {
         let Some(id) = self.random_link() else { return };
         let until = self.now + self.rng.range(300, 5_000);
@@ -198,7 +199,7 @@ impl World {
         ));
         let link = self.links.get_mut(&id).expect("just chosen");
         if outward {
-            // What was held up before does not come after what is sent now.
+            // Delayed messages keep their order.
             link.from_master_free_at = link.from_master_free_at.max(until);
         } else {
             link.to_master_free_at = until;
@@ -229,7 +230,7 @@ impl World {
             }
             End::PowerLost => self.agents[agent].lose_power(&mut self.rng, &mut actions),
         }
-        // Sometimes it is away for so long that it is marked unreachable.
+        // Sometimes it stays down long enough to be marked unreachable.
         let delay = if self.rng.one_in(4) {
             self.rng.range(5_000, 10_000)
         } else {

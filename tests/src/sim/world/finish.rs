@@ -1,4 +1,4 @@
-//! The end of the faults, and what must hold at the end.
+//! The final phase of a run: heals all faults and runs the final checks.
 
 use proffer_proto::v1::FrameworkId;
 
@@ -11,7 +11,7 @@ impl World {
         self.note(format_args!("the faults are over"));
         self.healed = true;
         self.network.calm = true;
-        self.mend_network();
+        self.heal_network();
         for machine in 0..self.machines.len() {
             let host = &mut self.machines[machine];
             host.disk.slow = false;
@@ -24,7 +24,7 @@ impl World {
         }
     }
 
-    /// Whether everything that can run does, and all are done.
+    /// Checks that all tasks and clients have finished.
     pub(super) fn settled(&self) -> Step {
         let latest = self.configurations.latest();
         checkers::caught_up(&self.machines, latest, &self.committed)?;
@@ -57,7 +57,7 @@ impl World {
         self.check_watches()
     }
 
-    /// What must hold at the end.
+    /// Runs the final checks.
     pub(super) fn finish(&mut self) -> Step {
         self.settled()?;
         let replay = Process::hash(&self.replay);
@@ -65,7 +65,7 @@ impl World {
             let Some(process) = &machine.process else { continue };
             if self.configurations.latest().contains(process.id) {
                 let who = format!("member {}", process.id);
-                // An index that no entry has: all are compared with the replay.
+                // No entry has this index, so all masters are compared with the replay.
                 self.states.seen("the replay of all entries", u64::MAX, replay)?;
                 self.states.seen(&who, u64::MAX, Process::hash(&process.core))?;
             }

@@ -1,4 +1,4 @@
-//! What happens between the world and its model frameworks.
+//! Event handling for model frameworks: subscriptions, calls and event delivery.
 
 use proffer_master_core::{Answer, Caller, Dialect, Input, RequestId, StreamId};
 use proffer_proto::v1::TaskStatus;
@@ -8,7 +8,7 @@ use proffer_proto::v1::task_status::Reason;
 use super::links::{LinkEnd, Phase};
 use super::*;
 use crate::sim::framework::FrameworkAction;
-use crate::sim::nonsense;
+use crate::sim::invalid_calls;
 use crate::sim::trace_text::brief_event;
 
 impl World {
@@ -55,7 +55,7 @@ impl World {
             Answer::Rejected(rejection) | Answer::Removed(rejection) => {
                 let model = &mut self.frameworks[framework];
                 self.kept.refused(model.id.as_ref(), &rejection.to_string())?;
-                // Its failover timeout ran out while it was away: it starts again as a new framework.
+                // Its failover timeout expired while it was down, so it restarts as a new framework.
                 model.id = None;
                 model.tasks.clear();
                 model.operations.open.clear();
@@ -135,7 +135,7 @@ impl World {
         self.updates.saw(&key, status)
     }
 
-    /// Calls go over connections of their own to the master that the stream comes from.
+    /// Sends a call on a separate connection to the master of the event stream.
     fn send_call(&mut self, framework: usize, call: Box<Call>) {
         let Some(stream) = self.frameworks[framework].stream else {
             return;
@@ -164,7 +164,7 @@ impl World {
         );
     }
 
-    /// Only the master's end of the stream counts.
+    /// Delivers a call. Only the master's view of the stream matters.
     pub(super) fn call_arrives(&mut self, machine: usize, framework: usize, stream: StreamId, call: Box<Call>) {
         let open = self.open_streams.contains(&stream).then_some(stream);
         if open.is_some() {
@@ -181,7 +181,7 @@ impl World {
         if let (Some(id), Some(gang)) = (&call.framework_id, gang) {
             self.gangs.asked(id, gang);
             for info in gang.members.iter().filter(|_| gang.together()) {
-                // The end of one may end the others.
+                // The termination of one task may terminate the others.
                 self.no_task_lost.lent((id.clone(), info.task_id.clone()));
             }
         }
@@ -198,21 +198,21 @@ impl World {
         self.process(machine).input(input);
     }
 
-    /// A call that makes no sense goes the way of the others.
-    fn send_nonsense(&mut self, framework: usize) {
+    /// Sends an invalid call over the normal path.
+    fn send_invalid_call(&mut self, framework: usize) {
         let model = &self.frameworks[framework];
         let stream = model
             .stream
             .and_then(|stream| Some((stream, self.links.get(&stream.0)?.machine)));
         let Some((stream, machine)) = stream else { return };
-        let call = Box::new(nonsense::call(model.id.clone(), &mut self.rng));
+        let call = Box::new(invalid_calls::call(model.id.clone(), &mut self.rng));
         let delay = self.delay();
-        self.master_after(delay, machine, ToMaster::Nonsense { stream, call });
+        self.master_after(delay, machine, ToMaster::InvalidCall { stream, call });
     }
 
-    pub(super) fn nonsense_arrives(&mut self, machine: usize, stream: StreamId, call: Box<Call>) {
+    pub(super) fn invalid_call_arrives(&mut self, machine: usize, stream: StreamId, call: Box<Call>) {
         let request = self.request();
-        self.nonsense.insert(request, (*call).clone());
+        self.invalid_calls.insert(request, (*call).clone());
         let stream = self.open_streams.contains(&stream).then_some(stream);
         self.process(machine)
             .input(Input::SchedulerCall { request, stream, call });
@@ -228,10 +228,10 @@ impl World {
         let call = if self.healed || self.rng.one_in(2) {
             model.reconcile()
         } else {
-            Some(model.whim(&mut self.rng))
+            Some(model.random_call(&mut self.rng))
         };
-        if self.features.nonsense && !self.healed {
-            self.send_nonsense(framework);
+        if self.features.invalid_calls && !self.healed {
+            self.send_invalid_call(framework);
         }
         if let Some(call) = self.frameworks[framework].reconcile_operations() {
             self.send_call(framework, Box::new(call));

@@ -1,4 +1,4 @@
-//! A principal that sets weights, while the administrator gives and takes its rights.
+//! A guest principal that sets weights while the administrator grants and revokes its permissions.
 
 use proffer_master_core::{Caller, Input};
 use proffer_proto::access::call::Body;
@@ -10,7 +10,7 @@ use super::*;
 const GUEST: &str = "guest";
 
 impl World {
-    /// Its call comes while a change of its rights is under way.
+    /// Makes a call that races with a change of its permissions.
     pub(super) fn guest_calls(&mut self, leader: usize) -> Step {
         let request = self.request();
         let is_known = !self.process(leader).core.registry().principals.is_empty();

@@ -1,10 +1,11 @@
-//! Links of agents and frameworks to masters: delays in order, closed, broken and silent ones.
+//! Simulated TCP connections from agents and frameworks to masters: ordered delivery, delays, closes, resets and
+//! timeouts.
 
 use proffer_master_core::{ConnectionId, Input, StreamId};
 
 use super::masters::End;
 use super::*;
-use crate::sim::masters::{Door, Process};
+use crate::sim::masters::{LeaderHint, Process};
 
 /// One TCP connection: an agent's link or a scheduler's event stream.
 #[derive(Debug)]
@@ -20,9 +21,9 @@ pub(super) struct Link {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Open,
-    /// The master has closed it; what it sent before arrives.
+    /// The master has closed it. Messages sent earlier still arrive.
     Closed,
-    /// The network broke it; nothing arrives any more.
+    /// The network has broken it. Nothing more arrives.
     Broken,
 }
 
@@ -33,14 +34,14 @@ pub(super) enum LinkEnd {
     Watcher(usize),
 }
 
-/// What someone finds who knocks at a machine.
+/// The result of probing a machine for the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Knock {
+pub(super) enum ProbeResult {
     Leads,
-    /// That machine leads, it is said.
+    /// A redirect to that machine.
     Elsewhere(usize),
     Nobody,
-    /// No answer at all.
+    /// No response.
     Silence,
 }
 
@@ -51,30 +52,30 @@ impl Link {
 }
 
 impl World {
-    pub(super) fn knock(&self, machine: usize) -> Knock {
+    pub(super) fn probe(&self, machine: usize) -> ProbeResult {
         let host = &self.machines[machine];
         if host.paused.is_some() || host.cut_from_clients_until > self.now {
-            return Knock::Silence;
+            return ProbeResult::Silence;
         }
         match host.process.as_ref().map(Process::door) {
-            Some(Door::Leads) => Knock::Leads,
-            Some(Door::Elsewhere(member)) => {
-                let seat = self.seats.get(&member).copied();
+            Some(LeaderHint::Leads) => ProbeResult::Leads,
+            Some(LeaderHint::Elsewhere(member)) => {
+                let seat = self.member_machines.get(&member).copied();
                 seat.filter(|seat| *seat != machine)
-                    .map_or(Knock::Nobody, Knock::Elsewhere)
+                    .map_or(ProbeResult::Nobody, ProbeResult::Elsewhere)
             }
-            Some(Door::Nobody) | None => Knock::Nobody,
+            Some(LeaderHint::Nobody) | None => ProbeResult::Nobody,
         }
     }
 
-    /// Where to look next after knocking at `target`, and when; none where the leader is found.
+    /// Probes `target`, and returns the next machine to try and the delay. Returns `None` if `target` leads.
     pub(super) fn look_on(&mut self, target: usize) -> Option<(usize, u64)> {
         let next = (target + 1) % self.machines.len();
-        match self.knock(target) {
-            Knock::Leads => None,
-            Knock::Elsewhere(machine) => Some((machine, self.rng.range(1, 20))),
-            Knock::Nobody => Some((next, self.rng.range(20, 200))),
-            Knock::Silence => Some((next, 1_000)),
+        match self.probe(target) {
+            ProbeResult::Leads => None,
+            ProbeResult::Elsewhere(machine) => Some((machine, self.rng.range(1, 20))),
+            ProbeResult::Nobody => Some((next, self.rng.range(20, 200))),
+            ProbeResult::Silence => Some((next, 1_000)),
         }
     }
 
@@ -92,7 +93,7 @@ impl World {
         self.next_link
     }
 
-    /// When a message of the master arrives at the other end, if the link holds.
+    /// The arrival time of a master's message, if the connection is open.
     pub(super) fn arrival(&mut self, link: u64) -> Option<(u64, LinkEnd)> {
         let delay = self.delay();
         let link = self.links.get_mut(&link).filter(|link| link.is_open())?;
@@ -128,7 +129,7 @@ impl World {
         }
     }
 
-    /// The master closes a link after what it sent before.
+    /// Closes a connection from the master's side, after the messages in flight.
     pub(super) fn close(&mut self, link_id: u64) {
         let Some((at, end)) = self.arrival(link_id) else {
             return;
@@ -155,7 +156,7 @@ impl World {
         self.at(at, event);
     }
 
-    /// The network breaks a link: what is in flight is lost, and each end notices in its own time.
+    /// Breaks a connection. Messages in flight are lost, and each side notices after its own delay.
     pub(super) fn break_link(&mut self, link_id: u64) {
         let (first, second) = (self.rng.range(0, 1_500), self.rng.range(0, 1_500));
         let Some(link) = self.links.get_mut(&link_id).filter(|link| link.is_open()) else {
@@ -179,7 +180,7 @@ impl World {
         self.master_after(second, machine, ToMaster::LinkEnded { input });
     }
 
-    /// The process is gone: its kernel resets its links, or nothing does where the machine has no power.
+    /// Ends the connections of an exited process. The kernel resets them, unless the machine lost power.
     pub(super) fn end_links(&mut self, machine: usize, end: End) {
         let of_it = self.links.iter().filter(|(_, link)| link.machine == machine);
         let of_it: Vec<(u64, LinkEnd, Phase)> = of_it.map(|(id, link)| (*id, link.end, link.phase)).collect();
@@ -200,7 +201,7 @@ impl World {
         self.subscribing.retain(|_, (_, stream)| links.contains_key(&stream.0));
     }
 
-    /// Whoever is linked to a machine that says nothing gives it up after a while.
+    /// Schedules timeouts for all connections to a silent machine.
     pub(super) fn silence(&mut self, machine: usize) {
         let of_it = self
             .links
@@ -217,7 +218,7 @@ impl World {
         let Some(machine) = self.links.get(&link).map(|link| link.machine) else {
             return;
         };
-        if self.knock(machine) == Knock::Silence {
+        if self.probe(machine) == ProbeResult::Silence {
             self.break_link(link);
         }
     }

@@ -1,4 +1,4 @@
-//! Masters start, work, stand still and stop.
+//! The life cycle of simulated masters: start, run, pause and stop.
 
 use proffer_master_core::{Input, Timestamp};
 use proffer_replication::Settings;
@@ -10,7 +10,7 @@ use crate::sim::masters::{Process, decode};
 use crate::sim::options::Planted;
 use crate::sim::trace_text::brief_input;
 
-/// How a master's process ends.
+/// The cause of a master's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Killed,
@@ -24,7 +24,7 @@ impl World {
             return Ok(());
         };
         let seed = self.rng.next();
-        // A clock is set at the start of a process; from then on it runs.
+        // The clock skew is fixed for the life of a process.
         host.clock_ahead = self.rng.range(0, 1_000) as i64 - 500;
         if self.rng.one_in(8) {
             host.clock_ahead *= 4;
@@ -50,7 +50,7 @@ impl World {
         self.drive(machine)
     }
 
-    /// Ends a process. It is started again by itself where the machine is in service.
+    /// Stops a process. It restarts automatically if the machine is in service.
     pub(super) fn stop_master(&mut self, machine: usize, end: End) {
         let now = self.now;
         let host = &mut self.machines[machine];
@@ -58,7 +58,7 @@ impl World {
         host.incarnation += 1;
         host.paused = None;
         host.wake = None;
-        // The applied registry is written without syncs: what it holds after a crash is of some earlier time.
+        // The applied registry is not synced, so after a crash it may be stale.
         if self.rng.one_in(2) {
             let (index, registry) = process.applied();
             host.disk.keep_applied(index, registry);
@@ -129,13 +129,13 @@ impl World {
                 stream,
                 call,
             } => self.call_arrives(machine, framework, stream, call),
-            ToMaster::Nonsense { stream, call } => self.nonsense_arrives(machine, stream, call),
+            ToMaster::InvalidCall { stream, call } => self.invalid_call_arrives(machine, stream, call),
             ToMaster::State { client, attempt, call } => self.state_arrives(machine, client, attempt, call),
         }
         Ok(())
     }
 
-    /// The process that was just found to run.
+    /// The machine's process, which must be running.
     pub(super) fn process(&mut self, machine: usize) -> &mut Process {
         self.machines[machine].process.as_mut().expect("it runs")
     }
@@ -149,7 +149,7 @@ impl World {
         self.process(machine).input(input);
     }
 
-    /// Lets a process work, and carries out what it asks for.
+    /// Runs a process until it is idle, and handles its outputs.
     pub(super) fn drive(&mut self, machine: usize) -> Step {
         let host = &mut self.machines[machine];
         let clock = host.clock(self.now);
@@ -188,7 +188,7 @@ impl World {
             Output::Committed { index, data } => {
                 self.trace.mix(&data);
                 if self.committed.applied(member, index, &data)? {
-                    self.first_told(member, index, &data)?;
+                    self.first_applied(member, index, &data)?;
                 }
             }
             Output::State { index, hash } => self.states.seen(&format!("member {member}"), index, hash)?,
@@ -215,8 +215,8 @@ impl World {
         Ok(())
     }
 
-    /// A change is told for the first time: from now on it must never be lost.
-    fn first_told(&mut self, member: u64, index: u64, data: &[u8]) -> Step {
+    /// Records the first application of a change, which must never be lost afterwards.
+    fn first_applied(&mut self, member: u64, index: u64, data: &[u8]) -> Step {
         let change = decode(index, data).map_err(|why| Violation::new("committed_never_lost", why))?;
         self.note(format_args!(
             "member {member} tells entry {index} {}",
@@ -253,12 +253,12 @@ impl World {
         }
         self.configurations.changed(member, index, configuration)?;
         if is_new {
-            self.retire_those_who_left();
+            self.retire_removed_members();
         }
         Ok(())
     }
 
-    /// The log writer takes up what waits.
+    /// Starts writing the queued log changes.
     fn begin_writing(&mut self, machine: usize) {
         let Some(duration) = self.machines[machine].disk.begin(&mut self.rng) else {
             return;
@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// What waited while the process stood still is taken up in the order in which it came, each kind by itself.
+    /// Resumes a paused process. Queued events keep their order within each kind.
     pub(super) fn resume(&mut self, machine: usize, incarnation: u64) {
         let host = &mut self.machines[machine];
         if host.incarnation != incarnation {

@@ -1,18 +1,18 @@
-//! The queue of events, and who hears what.
+//! The simulator's event loop and global state.
 
 mod agents;
+mod backpressure;
 mod effects;
 mod event;
 mod faults;
 mod finish;
 mod frameworks;
-mod group;
 mod guest;
 mod links;
 mod masters;
-mod orders;
+mod membership;
+mod operator_calls;
 mod peers;
-mod readers;
 mod setup;
 mod state;
 mod watch;
@@ -27,7 +27,7 @@ use proffer_proto::v1::scheduler::Call;
 
 use super::agent::{Agent, AgentEvent};
 use super::checkers::{
-    CommittedNeverLost, ConfigurationsEqual, DurableBeforeVisible, FrameworksKept, GangsWhole, GrantsHeeded,
+    CommittedNeverLost, ConfigurationsEqual, DurableBeforeVisible, FrameworksKept, GangsAtomic, GrantsHeeded,
     NoRemovedLeader, NoTaskLost, NoTaskTwice, OffersExclusive, OneLeaderATerm, Operation, StatesEqual, UpdatesNotLost,
     Violation, VolumesKept,
 };
@@ -42,22 +42,22 @@ use super::rng::Rng;
 use super::state_client::StateClient;
 use super::trace::Trace;
 use super::watcher::Watcher;
+use backpressure::Reader;
 pub(crate) use event::Event;
 use event::ToMaster;
 use links::Link;
-use readers::Reader;
 
-/// Virtual time begins here, so that timestamps look like those of a real clock.
+/// The start of virtual time, chosen so that timestamps look real.
 const START: u64 = 1_700_000_000_000;
-/// Whether everything is done is looked at after so many events.
-const POLL_INTERVAL: u64 = 64;
+/// The number of events between checks for completion.
+const EVENTS_PER_CHECK: u64 = 64;
 
 type Step = Result<(), Violation>;
 
 /// Runs one seed to its end.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<SimFailure>> {
     let mut world = World::new(seed, options.clone());
-    // A panic of what is simulated ends a master in reality, and the run here.
+    // A panic would crash a real master. Here it fails the run.
     let result = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -80,34 +80,34 @@ struct World {
     rng: Rng,
     trace: Trace,
     queue: Queue<Event>,
-    /// How much the frameworks' state may hold, where that is little.
+    /// A small size limit of the framework state store, if the run has one.
     state_bytes_max: Option<u64>,
     report: Report,
     healed: bool,
     features: Features,
-    /// How often a master worked until nothing was left to do.
+    /// Counts driver iterations.
     turns: u64,
 
     // The masters.
     config: Config,
     snapshot_entries: u64,
-    /// How many entries before a snapshot a member keeps for followers that lag.
+    /// The number of entries before a snapshot that a member keeps for lagging followers.
     tail_entries_max: usize,
     machines: Vec<Machine>,
-    /// Where a member lives, or lived.
-    seats: BTreeMap<u64, usize>,
+    /// The machine of each current or former member.
+    member_machines: BTreeMap<u64, usize>,
     network: Network,
     operator: Operator,
     /// Members that never come back.
     lost: Vec<u64>,
     outputs: Vec<Output>,
 
-    // Around them.
+    // Their clients.
     agents: Vec<Agent>,
     frameworks: Vec<ModelFramework>,
     clients: Vec<StateClient>,
     watchers: Vec<Watcher>,
-    /// By the number of the connection or stream, which share one counter.
+    /// Indexed by connection or stream number, which share one counter.
     links: BTreeMap<u64, Link>,
     next_link: u64,
     next_request: u64,
@@ -115,15 +115,15 @@ struct World {
     watching: BTreeMap<RequestId, StreamId>,
     open_streams: BTreeSet<StreamId>,
     readers: BTreeMap<StreamId, Reader>,
-    /// Calls that make no sense and are not answered yet.
-    nonsense: BTreeMap<RequestId, Call>,
+    /// Invalid calls without a response yet.
+    invalid_calls: BTreeMap<RequestId, Call>,
     call_free_at: Vec<u64>,
-    /// Calls about the frameworks' state that a master has: whose, and which attempt.
+    /// State store calls in flight: the client and the attempt.
     asking: BTreeMap<RequestId, (usize, u64)>,
     operations: Vec<Operation>,
     next_moment: u64,
 
-    // What was committed, and what follows from it.
+    // The committed log, and the state derived from it.
     log: Vec<(u64, Change)>,
     replay: Master,
 
@@ -133,7 +133,7 @@ struct World {
     states: StatesEqual,
     grants: GrantsHeeded,
     durable: DurableBeforeVisible,
-    gangs: GangsWhole,
+    gangs: GangsAtomic,
     kept: FrameworksKept,
     no_removed_leader: NoRemovedLeader,
     no_task_lost: NoTaskLost,
@@ -154,7 +154,7 @@ impl World {
             self.now = at;
             self.report.events += 1;
             self.handle(event)?;
-            if self.healed && self.report.events.is_multiple_of(POLL_INTERVAL) && self.settled().is_ok() {
+            if self.healed && self.report.events.is_multiple_of(EVENTS_PER_CHECK) && self.settled().is_ok() {
                 return self.finish();
             }
         }
@@ -185,7 +185,7 @@ impl World {
         self.queue.add(at, event);
     }
 
-    /// For a running master, after a while; void if it ends before.
+    /// Schedules an event for a running master. It is dropped if the process exits first.
     fn master_after(&mut self, delay: u64, machine: usize, what: ToMaster) {
         let incarnation = self.machines[machine].incarnation;
         let event = Event::Master {
@@ -225,7 +225,7 @@ impl World {
                 self.machines[machine].disk.full = false;
             }
             Event::Retire { machine, member } => self.retire(machine, member),
-            Event::NetworkMended => self.mend_network(),
+            Event::NetworkMended => self.heal_network(),
             Event::ToAgent {
                 agent,
                 connection,

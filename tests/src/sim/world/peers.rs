@@ -1,4 +1,4 @@
-//! Messages between masters: encoded, carried, decoded.
+//! Delivery of Raft messages between simulated masters, through the real encoding.
 
 use proffer_replication::eraftpb::{Message, MessageType};
 use proffer_replication::{Refusal, decode, encode};
@@ -10,7 +10,7 @@ impl World {
         self.leaders.sent(message)?;
         self.no_removed_leader.sent(message)?;
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-        let receiver = self.seats.get(&message.to).copied();
+        let receiver = self.member_machines.get(&message.to).copied();
         let receiver = receiver.filter(|machine| self.machines[*machine].member == Some(message.to));
         let fate = match receiver {
             Some(to) => self.network.fate(from, to, &mut self.rng),
@@ -35,7 +35,7 @@ impl World {
         Ok(())
     }
 
-    /// Snapshots go by themselves, and their sender hears how that ended.
+    /// Snapshots are sent separately, and their sender learns the result.
     fn send_snapshot(&mut self, from: usize, to: Option<usize>, message: &Message, delay: Option<u64>) {
         let id = message.to;
         let runs = to.filter(|to| self.machines[*to].process.is_some());
@@ -59,14 +59,14 @@ impl World {
         let text = brief(&message);
         match self.process(machine).member().receive(message) {
             Ok(()) => Ok(()),
-            // It was for a member that lived here before, or this one has left.
+            // It was addressed to an earlier member on this machine, or this member was removed.
             Err(Refusal::NotMine(_) | Refusal::Removed) => Ok(()),
             Err(refusal) => Err(refused(&refusal, &text)),
         }
     }
 
-    /// Every way between masters is open again.
-    pub(super) fn mend_network(&mut self) {
+    /// Removes all partitions between masters.
+    pub(super) fn heal_network(&mut self) {
         self.note(format_args!("the network between masters is whole again"));
         self.network.heal();
     }

@@ -1,4 +1,4 @@
-//! How a world begins: who is there, and what is on the disks.
+//! The initial state of a simulation: its machines, clients and disks.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::sim::masters::disk::Disk;
 use crate::sim::operator::Policy;
 use crate::sim::options::Planted;
 
-/// Watchers of the frameworks' state; not more than the masters of the smallest group.
+/// The number of state store watchers. It must not exceed the size of the smallest Raft group.
 const WATCHERS: usize = 1;
-/// Machines that stand idle at first, where the group is changed.
+/// Idle machines for runs with membership changes.
 const SPARES: usize = 2;
 
 impl World {
@@ -27,12 +27,12 @@ impl World {
             1 => Policy::Repairs,
             _ => Policy::Restless,
         };
-        // In every second run not all that frameworks would keep has room.
+        // In half of the runs, the state store is too small for all writes.
         let state_bytes_max = rng.one_in(2).then(|| rng.range(300, 700));
         let features = Features::draw(&mut rng);
         let config = config(&mut rng, state_bytes_max, options.planted);
         let frameworks = (0..options.frameworks)
-            // One framework in four is removed when it stays away for long.
+            // One framework in four has a failover timeout that can expire.
             .map(|index| {
                 let failover_seconds = if rng.one_in(4) { 3.0 } else { 3600.0 };
                 ModelFramework::new(index, options.tasks, failover_seconds, features)
@@ -53,7 +53,7 @@ impl World {
             snapshot_entries: rng.range(4, 60),
             tail_entries_max: rng.range(0, 12) as usize,
             machines: (0..size + spares).map(machine).collect(),
-            seats: BTreeMap::new(),
+            member_machines: BTreeMap::new(),
             network: Network::default(),
             operator: Operator::new(policy, size),
             lost: Vec::new(),
@@ -73,7 +73,7 @@ impl World {
             watching: BTreeMap::new(),
             open_streams: BTreeSet::new(),
             readers: BTreeMap::new(),
-            nonsense: BTreeMap::new(),
+            invalid_calls: BTreeMap::new(),
             call_free_at: vec![0; options.frameworks],
             asking: BTreeMap::new(),
             operations: Vec::new(),
@@ -87,7 +87,7 @@ impl World {
             states: StatesEqual::default(),
             grants: GrantsHeeded::default(),
             durable: DurableBeforeVisible::default(),
-            gangs: GangsWhole::default(),
+            gangs: GangsAtomic::default(),
             kept: FrameworksKept::default(),
             no_removed_leader: NoRemovedLeader::default(),
             no_task_lost: NoTaskLost::default(),
@@ -108,7 +108,7 @@ impl World {
         world
     }
 
-    /// The group is founded: every initial member has the first snapshot on its disk.
+    /// Bootstraps the Raft group by writing the first snapshot to every initial member's disk.
     fn found(&mut self, size: usize) {
         let members: Vec<registry::Member> = (0..size).map(|machine| self.new_member(machine)).collect();
         let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
@@ -130,13 +130,13 @@ impl World {
         self.configurations.begin(1, configuration);
     }
 
-    /// A work directory is made on the machine, and with it the id of a member that never was before.
+    /// Creates a work directory on the machine, with a new member id.
     pub(super) fn new_member(&mut self, machine: usize) -> registry::Member {
         let mut id = (machine as u64 + 1) * 100;
-        while self.seats.contains_key(&id) {
+        while self.member_machines.contains_key(&id) {
             id += 1;
         }
-        self.seats.insert(id, machine);
+        self.member_machines.insert(id, machine);
         self.machines[machine].member = Some(id);
         registry::Member {
             id,
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Everything that happens by itself begins.
+    /// Schedules the initial events.
     pub(super) fn begin(&mut self) {
         for machine in 0..self.machines.len() {
             let delay = self.rng.range(0, 100);

@@ -1,17 +1,17 @@
-//! What happens between the world and the clients of the frameworks' state.
+//! Event handling for the clients of the framework state store.
 //!
-//! A call that was not taken (nobody listens, or the master does not lead) is made again, and is still the same call. One that was
-//! taken and has no answer in time may have had its effect or not: the client gives it up and makes others.
+//! A call that no leader accepted is retried as the same call. An accepted call that times out may or may not have
+//! taken effect; the client abandons it and continues.
 
 use proffer_master_core::{Answer, Caller, Input};
 use proffer_proto::state;
 
-use super::links::Knock;
+use super::links::ProbeResult;
 use super::*;
 use crate::sim::state_client::{Open, only_reads};
 
-/// How long a client waits for an answer at most.
-const PATIENCE_MAX_MS: u64 = 2_000;
+/// The maximum timeout of a client's call.
+const TIMEOUT_MAX_MS: u64 = 2_000;
 
 impl World {
     fn moment(&mut self) -> u64 {
@@ -21,8 +21,8 @@ impl World {
 
     pub(super) fn state_next(&mut self, client: usize) {
         let target = self.clients[client].target;
-        // The kernel of a machine whose master stands still takes a call all the same.
-        let hangs = self.machines[target].paused.is_some() && self.knock(target) == Knock::Silence;
+        // The kernel of a paused master still accepts the connection.
+        let hangs = self.machines[target].paused.is_some() && self.probe(target) == ProbeResult::Silence;
         if !hangs && let Some((next, delay)) = self.look_on(target) {
             self.clients[client].target = next;
             self.after(delay, Event::StateNext { client });
@@ -50,7 +50,7 @@ impl World {
         let delay = self.delay();
         let call = Box::new(call);
         self.master_after(delay, target, ToMaster::State { client, attempt, call });
-        let patience = self.rng.range(PATIENCE_MAX_MS / 8, PATIENCE_MAX_MS);
+        let patience = self.rng.range(TIMEOUT_MAX_MS / 8, TIMEOUT_MAX_MS);
         self.after(patience, Event::StateGivenUp { client, attempt });
     }
 
@@ -71,7 +71,7 @@ impl World {
         let delay = self.delay();
         match answer {
             Answer::State(answer) => {
-                // Some answers are lost on their way.
+                // Some responses are lost.
                 if self.healed || !self.rng.one_in(20) {
                     self.after(
                         delay,
@@ -83,7 +83,7 @@ impl World {
                     );
                 }
             }
-            // What the call wanted may have happened or not. Of a read nothing can have.
+            // The outcome of a write is unknown. A read has no effect.
             Answer::NotLeader => {
                 let open = self.clients[client]
                     .open
@@ -123,7 +123,7 @@ impl World {
         self.next_call_later(client);
     }
 
-    /// There was no room for what it wanted to write, which had no effect.
+    /// Handles a write that exceeded the size limit and had no effect.
     pub(super) fn state_refused(&mut self, client: usize, attempt: u64) {
         let Some(operation) = self.close_call(client, attempt) else {
             return;
@@ -139,7 +139,7 @@ impl World {
     pub(super) fn state_not_taken(&mut self, client: usize, attempt: u64) {
         let open = self.clients[client].open.as_mut();
         if let Some(open) = open.filter(|open| open.attempt == attempt) {
-            // Nothing that is said of this attempt counts any more.
+            // Later responses to this attempt are ignored.
             open.attempt = 0;
             let delay = self.rng.range(10, 100);
             self.after(delay, Event::StateNext { client });
@@ -162,7 +162,7 @@ impl World {
 
     fn next_call_later(&mut self, client: usize) {
         if !self.clients[client].is_done() {
-            // Some look for the leader anew, others stay where they were answered, or were not.
+            // Some clients search for the leader again, and others keep their last target.
             if self.rng.one_in(3) {
                 self.clients[client].target = self.rng.index(self.machines.len());
             }

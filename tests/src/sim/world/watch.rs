@@ -1,4 +1,4 @@
-//! What happens between the world and the watchers of the frameworks' state.
+//! Event handling for the watchers of the framework state store.
 
 use proffer_master_core::{Caller, Input, StreamId};
 use proffer_proto::state;
@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    /// Every watch saw all there was to see; those that are open have seen everything.
+    /// Checks that no watch missed a change, and that open watches are up to date.
     pub(super) fn check_watches(&self) -> Step {
         for (index, watcher) in self.watchers.iter().enumerate() {
             let mut is_current = false;

@@ -178,11 +178,11 @@ async fn a_streaming_job_goes_on_with_another_attempt() -> anyhow::Result<()> {
     let sql = streams::totals(&streams::generator(None, 1_000), &directory.path().join("out"));
     let spec = json!({ "name": "bids", "sql": sql, "workers": 2, "epoch_ms": 200, "cpus": 0.1, "mem": 256 });
     streams.ask("PUT", "/v1/jobs/bids?new=true", &spec.to_string()).await?;
-    let attempt = streams.running_behind("bids", 0).await?.attempt;
+    let attempt = streams.running_after("bids", 0).await?.attempt;
     let attempt = attempt.context("it runs")?.number;
 
     succeed(&streams.cluster.addresses(), &["access", "rotate-key"]).await?;
-    streams.running_behind("bids", attempt).await?;
+    streams.running_after("bids", attempt).await?;
     streams.ask("POST", "/v1/jobs/bids/drain", "").await?;
     let job = streams.until("bids", "its end", |job| job.outcome.is_some()).await?;
     ensure!(matches!(job.outcome, Some(Outcome::Finished)), "{job:?}");

@@ -1,4 +1,4 @@
-//! The frameworks' state as it was after every entry of the log: a model with nothing of the core in it.
+//! A reference model of the framework state store at every log index. It shares no code with the core.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proffer_proto::state::Entry;
 
 type Key = (String, String);
 
-/// What an entry counts for, besides its names and its value.
+/// The overhead that each entry counts for, in addition to its names and value.
 const ENTRY_BYTES: u64 = 64;
 
 fn cost((namespace, key): &Key, entry: &Entry) -> u64 {
@@ -17,7 +17,7 @@ fn cost((namespace, key): &Key, entry: &Entry) -> u64 {
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    /// The writes of each key that took effect: where, and what was there from then on.
+    /// The effective writes of each key: the log index and the resulting entry.
     keys: BTreeMap<Key, Vec<(u64, Option<Entry>)>>,
     writes: BTreeMap<u64, WriteState>,
     effective: Vec<u64>,
@@ -65,7 +65,7 @@ impl Model {
         self.effective.push(index);
     }
 
-    /// The first entry after which there is more than so much, and how much.
+    /// The first index at which the store exceeds `bytes_max`, and its size there.
     pub(super) fn beyond(&self, bytes_max: u64) -> Option<(u64, u64)> {
         let mut changes: Vec<(u64, &Key, u64)> = Vec::new();
         for (key, history) in &self.keys {
@@ -89,12 +89,12 @@ impl Model {
         self.effective.binary_search(&index).is_ok()
     }
 
-    /// The first place, in the gap after entry `gap` or in a later one, where the key holds this.
+    /// The first position, after entry `gap` or later, at which the key has this value.
     pub(super) fn read(&self, namespace: &str, key: &str, seen: Option<&Entry>, gap: u64) -> Option<u64> {
         self.first(namespace, key, gap, |entry| entry == seen)
     }
 
-    /// The first place where the key holds this, and so has not the expected version.
+    /// The first position at which the key has this value, which conflicts with the expected version.
     pub(super) fn conflict(
         &self,
         namespace: &str,
@@ -110,7 +110,7 @@ impl Model {
         self.first(namespace, key, gap, |entry| entry == seen)
     }
 
-    /// The first place where the namespace holds exactly these.
+    /// The first position at which the namespace has exactly these entries.
     pub(super) fn list(&self, namespace: &str, prefix: &str, seen: &[Entry], gap: u64) -> Option<u64> {
         let later = self.effective.iter().copied().filter(|index| *index > gap);
         let found = std::iter::once(gap).chain(later).find(|gap| {

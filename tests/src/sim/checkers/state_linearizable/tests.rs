@@ -1,4 +1,4 @@
-//! Histories that can and cannot be explained.
+//! Linearizable and non-linearizable histories.
 
 use proffer_proto::registry::WriteState;
 use proffer_proto::state::{Conflict, Delete, Done, Entry, Get, Got, List, Listed, Put};

@@ -1,4 +1,5 @@
-//! A principal's call is carried out only if the log granted it, somewhere between the call and its answer. The same holds for a refusal.
+//! Authorization checker: a principal's call is allowed or denied according to the permissions in the log at some point
+//! between request and response.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use proffer_proto::registry::change::Body;
 
 use super::Violation;
 
-/// There is one principal, which has all the rights that it needs, or none.
+/// Tracks one principal, which has either all the permissions that it needs or none.
 #[derive(Debug, Default)]
 pub(crate) struct GrantsHeeded {
-    /// Whether it has them, from each of these entries on.
+    /// The log indexes at which it gained or lost them.
     granted: BTreeMap<u64, bool>,
-    /// Its open calls, each with the last entry that its master had applied.
+    /// Its calls in flight, each with the applied index of its master.
     open: BTreeMap<RequestId, u64>,
 }
 
@@ -32,7 +33,7 @@ impl GrantsHeeded {
         self.open.insert(request, applied);
     }
 
-    /// A master answers anybody. True if it has carried out a call of the principal.
+    /// Checks a response. Returns true if it completes an allowed call of the principal.
     pub(crate) fn answered(&mut self, request: RequestId, answer: &Answer) -> Result<bool, Violation> {
         let Some(applied) = self.open.remove(&request) else {
             return Ok(false);

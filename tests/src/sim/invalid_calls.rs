@@ -1,4 +1,4 @@
-//! Calls that make no sense: whoever makes one is told what is wrong with it, and nothing else happens.
+//! Generators of invalid calls. Each must be rejected with a reason, and have no other effect.
 
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_proto::v1::{FrameworkId, Offer, TaskId, TaskInfo, offer};
@@ -6,7 +6,7 @@ use proffer_proto::v1::{FrameworkId, Offer, TaskId, TaskInfo, offer};
 use super::rng::Rng;
 use super::wire;
 
-/// A call that is to be refused.
+/// A call that must be rejected.
 pub(crate) fn call(framework_id: Option<FrameworkId>, rng: &mut Rng) -> Call {
     use call::Type;
     let accept = |operation: i32| call::Accept {

@@ -1,4 +1,5 @@
-//! A gang is launched whole: all members that are ever launched are launched in one turn of one master, and they are enough.
+//! Checker for gang scheduling: all launched members of a gang are launched in one driver iteration of one master, and
+//! they reach the gang's minimum.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +12,24 @@ use crate::sim::wire::TaskKey;
 const NAME: &str = "gangs_whole";
 
 #[derive(Debug)]
-struct Seen {
+struct GangLaunches {
     name: String,
     minimum: usize,
-    /// So many were launched in this turn.
+    /// Members launched in this iteration.
     now: usize,
     is_launched: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct GangsWhole {
-    gangs: Vec<Seen>,
+pub(crate) struct GangsAtomic {
+    gangs: Vec<GangLaunches>,
     members: BTreeMap<TaskKey, usize>,
-    /// Of which members were launched in this turn.
+    /// The gangs with launches in this iteration.
     touched: Vec<usize>,
 }
 
-impl GangsWhole {
-    /// A framework sends a gang.
+impl GangsAtomic {
+    /// Records a gang that a framework submits.
     pub(crate) fn asked(&mut self, framework: &FrameworkId, gang: &Gang) {
         let members = gang
             .members
@@ -36,7 +37,7 @@ impl GangsWhole {
             .map(|info| (framework.clone(), info.task_id.clone()));
         let number = self.gangs.len();
         self.members.extend(members.map(|key| (key, number)));
-        self.gangs.push(Seen {
+        self.gangs.push(GangLaunches {
             name: gang.id.clone(),
             minimum: gang.minimum.map_or(gang.members.len(), |minimum| minimum as usize),
             now: 0,
@@ -44,7 +45,7 @@ impl GangsWhole {
         });
     }
 
-    /// A master launches a task.
+    /// Records a task launch.
     pub(crate) fn launched(&mut self, key: &TaskKey) {
         if let Some(number) = self.members.get(key) {
             self.gangs[*number].now += 1;
@@ -52,7 +53,7 @@ impl GangsWhole {
         }
     }
 
-    /// The master's turn is over: it has sent all that it decided in it.
+    /// Checks the launches of a finished driver iteration.
     pub(crate) fn turn_ended(&mut self) -> Result<(), Violation> {
         for number in std::mem::take(&mut self.touched) {
             let gang = &mut self.gangs[number];
@@ -72,7 +73,7 @@ impl GangsWhole {
         Ok(())
     }
 
-    /// How many were launched.
+    /// The number of launched gangs.
     pub(crate) fn count(&self) -> u64 {
         self.gangs.iter().filter(|gang| gang.is_launched).count() as u64
     }

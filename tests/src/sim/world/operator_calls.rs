@@ -1,4 +1,4 @@
-//! The operator's orders: agents are drained, perhaps for good, deactivated, and reactivated; roles get quotas.
+//! Random operator calls: drain, deactivate and reactivate agents, and set quotas.
 
 use proffer_master_core::{Caller, Input};
 use proffer_proto::registry;
@@ -8,7 +8,7 @@ use proffer_proto::v1::{AgentId, master, value};
 use super::*;
 
 impl World {
-    /// By whim, until the faults are over; then every agent is to be offered again.
+    /// Makes a random call during the fault phase. Afterwards it reactivates all agents.
     pub(super) fn order(&mut self) -> Step {
         let delay = if self.healed { 500 } else { self.rng.range(500, 5_000) };
         self.after(delay, Event::Order);
@@ -60,7 +60,7 @@ impl World {
         self.give(leader, call)
     }
 
-    /// Whether it is carried out does not matter: the answer may be a refusal, or be lost with the leader.
+    /// The outcome does not matter: the call may be rejected, or lost with the leader.
     fn give(&mut self, leader: usize, call: master::Call) -> Step {
         self.note(format_args!("the operator tells machine {leader} {:?}", call.r#type()));
         let request = self.request();
@@ -71,7 +71,7 @@ impl World {
     }
 }
 
-/// What a role is guaranteed of processors, and its limit; no quota if unset.
+/// Sets the CPU guarantee and limit of a role. `None` removes the quota.
 fn quota(role: String, cpus: Option<(f64, f64)>) -> master::Call {
     let cpus_of = |value: f64| BTreeMap::from([("cpus".to_owned(), value::Scalar { value })]);
     let config = QuotaConfig {

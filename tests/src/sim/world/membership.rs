@@ -1,13 +1,13 @@
-//! The operator's deeds, newcomers, and those who leave.
+//! Raft membership changes in the simulation: operator actions, joining masters and removed masters.
 
 use proffer_proto::registry;
 use proffer_replication::GroupChange;
 
 use super::masters::End;
 use super::*;
-use crate::sim::masters::Ask;
+use crate::sim::masters::MembershipRequest;
 use crate::sim::masters::disk::Disk;
-use crate::sim::operator::Deed;
+use crate::sim::operator::OperatorAction;
 use crate::sim::options::Planted;
 
 impl World {
@@ -23,21 +23,21 @@ impl World {
         if self.features.guest && !self.healed && self.rng.one_in(2) {
             return self.guest_calls(leader);
         }
-        self.newcomers_ask(leader)?;
+        self.send_join_requests(leader)?;
         let status = self.process(leader).status();
-        let joining = self.newcomers().next().is_some();
+        let joining = self.joining_masters().next().is_some();
         let deed = self
             .operator
             .decide(&status, &self.lost, joining, self.healed, &mut self.rng);
         match deed {
-            Deed::Nothing => {}
-            Deed::StartNewcomer => self.start_newcomer(),
-            Deed::Change(change) => self.ask(leader, Ask::Change(change))?,
-            Deed::Transfer(to) => self.ask(leader, Ask::Transfer(to))?,
-            Deed::RemoveAtABadTime(id) => {
-                self.ask(leader, Ask::Change(GroupChange::Remove(id)))?;
+            OperatorAction::Nothing => {}
+            OperatorAction::StartJoiningMaster => self.start_joining_master(),
+            OperatorAction::Change(change) => self.ask(leader, MembershipRequest::Change(change))?,
+            OperatorAction::Transfer(to) => self.ask(leader, MembershipRequest::Transfer(to))?,
+            OperatorAction::RemoveAtABadTime(id) => {
+                self.ask(leader, MembershipRequest::Change(GroupChange::Remove(id)))?;
                 if self.rng.one_in(2) {
-                    self.ask(leader, Ask::Transfer(Some(id)))?;
+                    self.ask(leader, MembershipRequest::Transfer(Some(id)))?;
                 } else {
                     let delay = self.rng.range(1, 8);
                     self.after(delay, Event::Crash { machine: leader });
@@ -47,7 +47,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn ask(&mut self, leader: usize, ask: Ask) -> Step {
+    pub(super) fn ask(&mut self, leader: usize, ask: MembershipRequest) -> Step {
         if self.machines[leader].process.is_none() {
             return Ok(());
         }
@@ -58,15 +58,15 @@ impl World {
         self.drive(leader)
     }
 
-    /// Machines whose masters run and are in no configuration yet.
-    fn newcomers(&self) -> impl Iterator<Item = usize> {
+    /// Machines whose master runs but is not a member yet.
+    fn joining_masters(&self) -> impl Iterator<Item = usize> {
         (0..self.machines.len()).filter(|machine| {
             let host = &self.machines[*machine];
             host.in_service && host.member.is_some_and(|member| !self.configurations.ever_had(member))
         })
     }
 
-    fn start_newcomer(&mut self) {
+    fn start_joining_master(&mut self) {
         let idle = |machine: &usize| !self.machines[*machine].in_service;
         let spares: Vec<usize> = (0..self.machines.len()).filter(idle).collect();
         let Some(machine) = self.rng.pick(&spares) else { return };
@@ -79,10 +79,10 @@ impl World {
         self.after(0, Event::MasterStart { machine });
     }
 
-    /// A newcomer asks the leader to be let in, until it is.
-    fn newcomers_ask(&mut self, leader: usize) -> Step {
-        let newcomers: Vec<usize> = self.newcomers().collect();
-        for machine in newcomers {
+    /// Repeats the join requests of new masters until they are admitted.
+    fn send_join_requests(&mut self, leader: usize) -> Step {
+        let joining_masters: Vec<usize> = self.joining_masters().collect();
+        for machine in joining_masters {
             let Some(id) = self.machines[machine].member else {
                 continue;
             };
@@ -92,13 +92,13 @@ impl World {
                 level: proffer_master_core::LEVEL,
                 version: "0.1.0".to_owned(),
             };
-            self.ask(leader, Ask::Join(newcomer))?;
+            self.ask(leader, MembershipRequest::Join(newcomer))?;
         }
         Ok(())
     }
 
-    /// Members that were in the group and are not any more are switched off, sooner or later.
-    pub(super) fn retire_those_who_left(&mut self) {
+    /// Schedules the shutdown of removed members.
+    pub(super) fn retire_removed_members(&mut self) {
         for machine in 0..self.machines.len() {
             let Some(member) = self.machines[machine].member else {
                 continue;
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    /// The machine's process ends, and its work directory is removed.
+    /// Stops the machine's process and removes its work directory.
     pub(super) fn empty(&mut self, machine: usize, end: End) {
         self.machines[machine].in_service = false;
         self.stop_master(machine, end);

@@ -1,28 +1,28 @@
-//! Schedulers that read more slowly than events come: the core hears of them, as from the real driver.
+//! Backpressure for slow schedulers, which the core is notified of as by the real driver.
 
 use proffer_master_core::{Input, StreamId};
 use proffer_proto::v1::scheduler::Event as SchedulerEvent;
 
 use super::*;
 
-/// A scheduler that has so many events to read is behind; few, so that it happens.
+/// The high-water mark of unread events. It is small, so that runs reach it.
 const BEHIND: u64 = 6;
-/// There is room when no more events wait than these.
+/// The low-water mark of unread events.
 const LOW: u64 = 1;
 
-/// How a scheduler keeps up with its stream.
+/// The backpressure state of a scheduler's stream.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// Events that it has not read.
+    /// Unread events.
     waiting: u64,
-    /// Since this turn the core knows that it is behind.
+    /// The driver iteration in which the core learned of the backpressure.
     behind_since: Option<u64>,
-    /// The core hears when there is room.
+    /// True if the core waits for the queue to drain.
     is_awaited: bool,
 }
 
 impl World {
-    /// An event is on its way to a scheduler. One that is behind is offered nothing.
+    /// Queues an event for a scheduler, and checks that one under backpressure gets no offers.
     pub(super) fn reader_gets(&mut self, machine: usize, stream: StreamId, event: &SchedulerEvent) -> Step {
         let (turn, is_slow) = (self.turns, self.features.slow_readers);
         let reader = self.readers.entry(stream).or_default();
@@ -51,12 +51,12 @@ impl World {
         }
     }
 
-    /// The core hears that a stream has room. From then on it may be offered something, until it is behind again.
+    /// Notifies the core that a stream has drained, so that offers resume.
     pub(super) fn reader_has_room(&mut self, stream: StreamId) {
         self.readers.entry(stream).or_default().behind_since = None;
     }
 
-    /// The core has more to say on a stream, when there is room.
+    /// Lets the core continue a stream once its queue has drained.
     pub(super) fn go_on_when_read(&mut self, stream: StreamId, is_asked: bool) {
         let reader = self.readers.entry(stream).or_default();
         reader.is_awaited |= is_asked;
