@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use proffer_master_core::Answer;
 use proffer_proto::state::answer::Body;
 use tokio::sync::Semaphore;
@@ -84,7 +85,7 @@ impl Intake {
 
     /// Tickets for calls that have their places.
     pub fn tickets(&self, numbers: impl ExactSizeIterator<Item = u64>) -> Vec<Ticket> {
-        self.0.lock().waiting += numbers.len();
+        self.0.state.lock().waiting += numbers.len();
         let ticket = |number| Ticket {
             stream: self.0.clone(),
             number,
@@ -104,7 +105,7 @@ impl Intake {
     }
 
     fn end(&self, end: Result<(), Status>) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.end.get_or_insert(end);
         state.wake();
     }
@@ -144,21 +145,16 @@ impl Bell {
 impl Shared {
     /// True for the first answer that nobody has a bell for.
     fn push(&self, answered: Answered) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.waiting -= 1;
         state.answers.push_back(answered);
         !std::mem::replace(&mut state.is_rung_for, true)
     }
 
     fn ring(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_rung_for = false;
         state.wake();
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -174,7 +170,7 @@ impl Stream for Output {
     type Item = Result<Vec<Answered>, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if let Some(Err(status)) = &state.end {
             let status = status.clone();
             state.end = Some(Ok(()));
@@ -206,7 +202,7 @@ impl Stream for Output {
 impl Drop for Output {
     fn drop(&mut self) {
         self.0.places.close();
-        self.0.lock().answers = VecDeque::new();
+        self.0.state.lock().answers = VecDeque::new();
     }
 }
 

@@ -3,9 +3,10 @@
 //! Level 0 is what the settings say. Level 1 adds what developers log of Proffer's own parts (`debug`), level 2 everything (`trace`).
 
 use std::io;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt;
 
@@ -63,7 +64,7 @@ pub(crate) fn start(config: &Config) {
 
 /// The level at which this process logs now.
 pub(crate) fn level() -> u32 {
-    LOG.get().map_or(0, |log| log.lock().level)
+    LOG.get().map_or(0, |log| log.now.lock().level)
 }
 
 /// The log of this process was not set up by the master.
@@ -86,7 +87,7 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), Foreign> {
     if level > 0 {
         tokio::spawn(async move {
             tokio::time::sleep(duration).await;
-            if log.lock().changes == change {
+            if log.now.lock().changes == change {
                 log.change(0);
                 tracing::info!("the logging level is that of the settings again");
             }
@@ -96,13 +97,9 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), Foreign> {
 }
 
 impl Log {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Now> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Says how many changes there were then.
     fn change(&self, level: u32) -> Option<u64> {
-        let mut now = self.lock();
+        let mut now = self.now.lock();
         if !(self.filter)(EnvFilter::new(directives(&self.configured, level))) {
             return None;
         }

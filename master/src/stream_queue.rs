@@ -3,9 +3,10 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use prost::Message;
 use tokio_stream::Stream;
 use tonic::Status;
@@ -124,7 +125,7 @@ impl<T: Weigh + Send + 'static> Outbox<T> {
     /// The reader left or was too slow.
     pub fn send(&self, message: impl Into<Box<T>>) -> Result<Sent, Gone> {
         let message = message.into();
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.reader_left || state.end.is_some() {
             return Err(Gone::Left);
         }
@@ -155,7 +156,7 @@ impl<T: Weigh + Send + 'static> Outbox<T> {
 impl<T> Outbox<T> {
     /// Ends the stream after what was sent.
     pub fn close(&self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.end.is_none() {
             finish(&mut state, End::Closed);
         }
@@ -163,7 +164,7 @@ impl<T> Outbox<T> {
 
     /// Ends the stream with an error after what was sent.
     pub fn fail(&self, status: Status) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.end.is_none() {
             finish(&mut state, End::Failed(status));
         }
@@ -172,7 +173,7 @@ impl<T> Outbox<T> {
     /// Calls `then` once no more than `low` messages wait for the reader; never where the stream ends before.
     pub fn when_low(&self, low: usize, then: impl FnOnce() + Send + 'static) {
         {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             if state.queue.len() > low {
                 state.when_low = Some((low, Box::new(then)));
                 return;
@@ -183,17 +184,17 @@ impl<T> Outbox<T> {
 
     /// Calls `then` if the reader is cut off because it is too slow: it may never ask for the end of its stream.
     pub fn when_cut_off(&self, then: impl FnOnce() + Send + 'static) {
-        lock(&self.0).when_cut_off = Some(Box::new(then));
+        self.0.lock().when_cut_off = Some(Box::new(then));
     }
 
     /// How many messages wait for the reader.
     pub fn waiting(&self) -> usize {
-        lock(&self.0).queue.len()
+        self.0.lock().queue.len()
     }
 
     /// True once the reader has been dropped.
     pub fn reader_left(&self) -> bool {
-        lock(&self.0).reader_left
+        self.0.lock().reader_left
     }
 }
 
@@ -207,7 +208,7 @@ impl<T> Stream for Reader<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some((size, message)) = state.queue.pop_front() {
             state.bytes -= size;
             if state.queue.is_empty() {
@@ -241,7 +242,7 @@ impl<T> Stream for Reader<T> {
 impl<T> Drop for Reader<T> {
     fn drop(&mut self) {
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.reader_left = true;
             state.queue = VecDeque::new();
             state.when_low = None;
@@ -275,11 +276,6 @@ fn wake<T>(state: &mut State<T>) {
     if let Some(waker) = state.waker.take() {
         waker.wake();
     }
-}
-
-/// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-fn lock<T>(state: &Mutex<State<T>>) -> MutexGuard<'_, State<T>> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -317,7 +313,7 @@ mod tests {
             outbox.send(message.clone()).unwrap();
             outbox.send(message.clone()).unwrap();
             assert_eq!(outbox.send(message).unwrap_err(), Gone::TooSlow);
-            assert_eq!(lock(&outbox.0).queue.capacity(), 0);
+            assert_eq!(outbox.0.lock().queue.capacity(), 0);
             let first = reader.next().await.unwrap();
             assert_eq!(first.unwrap_err().code(), tonic::Code::ResourceExhausted);
             assert!(reader.next().await.is_none());

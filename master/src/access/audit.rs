@@ -8,11 +8,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use http::StatusCode;
+use parking_lot::Mutex;
 use proffer_master_core::Caller;
 use proffer_units::{format_timestamp, unix_time};
 use serde::Serialize;
@@ -108,7 +109,7 @@ impl Audit {
 
     /// The log for the driver's lines, which have no address. It takes launches only if the lines go to a file.
     pub fn for_driver(&self) -> DriverLog {
-        let (audit, has_file) = (self.clone(), self.lock().file.is_some());
+        let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
         DriverLog::new(has_file, move |name, deed, answer| {
             audit.write(name, String::new(), &deed.call, Some(&deed.object), answer);
         })
@@ -116,7 +117,7 @@ impl Audit {
 
     /// Counts a call of somebody without a valid credential.
     pub fn count_stranger(&self) {
-        let mut book = self.lock();
+        let mut book = self.0.lock();
         book.strangers += 1;
         if book.told.is_some_and(|told| told.elapsed() < STRANGERS_EVERY) {
             return;
@@ -141,7 +142,7 @@ impl Audit {
             answer,
         };
         let line = serde_json::to_string(&line).unwrap_or_default();
-        match &mut self.lock().file {
+        match &mut self.0.lock().file {
             None => tracing::info!(target: "audit", "{line}"),
             Some(records) => {
                 if let Err(error) = records.append(&line) {
@@ -150,11 +151,6 @@ impl Audit {
                 }
             }
         }
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn lock(&self) -> MutexGuard<'_, Book> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

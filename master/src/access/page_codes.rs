@@ -1,11 +1,12 @@
 //! Codes with which browsers log in to the web pages where nobody types a token: `proffer open` gets one for a single use.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use proffer_identity::{random, sha256};
 use proffer_master_core::Caller;
 
@@ -56,7 +57,7 @@ impl PageCodes {
     pub fn issue(&self, visitor: Visitor, now: Instant) -> String {
         let code = URL_SAFE_NO_PAD.encode(random::<CODE_BYTES>());
         let ends = now + LASTS;
-        let mut issued = self.issued();
+        let mut issued = self.0.issued.lock();
         issued.retain(|_, issued| issued.ends > now);
         issued.insert(hash(&code), Issued { visitor, ends });
         code
@@ -72,13 +73,8 @@ impl PageCodes {
                 token: Vec::new(),
             });
         }
-        let issued = self.issued().remove(&hash)?;
+        let issued = self.0.issued.lock().remove(&hash)?;
         (issued.ends > now).then_some(issued.visitor)
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn issued(&self) -> MutexGuard<'_, HashMap<Hash, Issued>> {
-        self.0.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

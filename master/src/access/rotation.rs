@@ -8,11 +8,12 @@
 //! that the earlier key has signed counts then, as that key may be stolen.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
 use proffer_errors::with_causes;
+use parking_lot::Mutex;
 use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
@@ -146,7 +147,7 @@ impl Rotation {
         self.keep(next.clone()).await?;
         self.stage_at(&others, Some(next.to_pem())).await?;
         let certified = self.certify_agents(next.pin()).await;
-        self.uncertified().clear();
+        self.uncertified.lock().clear();
         let (certified, missed) = certified?;
         self.check_leading()?;
         if self.others().await? != others {
@@ -191,11 +192,14 @@ impl Rotation {
     /// Why it gets none.
     pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, Refusal> {
         let next = self.next.borrow().clone().ok_or(Refusal::NoCertificate)?;
-        if !self.uncertified().contains_key(credential) {
+        if !self.uncertified.lock().contains_key(credential) {
             return Err(Refusal::NoCertificate);
         }
         let answer = join::certify_agent(&next, public_key)?;
-        self.uncertified().remove(credential).ok_or(Refusal::NoCertificate)?;
+        self.uncertified
+            .lock()
+            .remove(credential)
+            .ok_or(Refusal::NoCertificate)?;
         Ok(answer)
     }
 
@@ -284,7 +288,7 @@ impl Rotation {
         let agents: HashMap<String, bool> = agents.collect();
         drop(view);
         let all = agents.len();
-        *self.uncertified() = agents;
+        *self.uncertified.lock() = agents;
         let body = Some(master_message::Body::NextKey(NextKey { pin: pin.to_string() }));
         let (mut left, mut idle_rounds) = (all, 0);
         loop {
@@ -293,7 +297,7 @@ impl Rotation {
             told.map_err(|_| Refusal::NotLeading)?;
             sleep(TELL_EVERY).await;
             self.check_leading()?;
-            let uncertified = self.uncertified();
+            let uncertified = self.uncertified.lock();
             idle_rounds += 1;
             if uncertified.len() < left {
                 (left, idle_rounds) = (uncertified.len(), 0);
@@ -333,10 +337,5 @@ impl Rotation {
                 (pin, staged) = (other, Instant::now());
             }
         }
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn uncertified(&self) -> MutexGuard<'_, HashMap<String, bool>> {
-        self.uncertified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

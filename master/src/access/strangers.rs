@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_proto::access::UnknownCaller;
 use proffer_units::unix_time;
 
@@ -20,7 +21,7 @@ impl Strangers {
     /// Remembers a call.
     pub fn note(&self, what: &'static str, address: IpAddr) {
         let now = now_ms();
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         if seen.len() >= CALLERS_MAX && !seen.contains_key(&(what, address)) {
             let oldest = seen.iter().min_by_key(|(_, last)| **last).map(|(key, _)| *key);
             if let Some(oldest) = oldest {
@@ -33,7 +34,7 @@ impl Strangers {
     /// Those of the last day.
     pub fn list(&self) -> Vec<UnknownCaller> {
         let since = now_ms() - REMEMBERED_MS;
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.0.lock();
         let recent = seen.iter().filter(|(_, last)| **last > since);
         recent
             .map(|((what, address), last)| UnknownCaller {

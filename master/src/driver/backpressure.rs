@@ -1,8 +1,9 @@
 //! How schedulers keep up with their streams: whose reader is behind is offered nothing, and who has taken most of what was sent
 //! has room for more.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_master_core::{Input, StreamId};
 use tokio::sync::Notify;
 
@@ -30,12 +31,12 @@ impl Room {
     }
 
     fn put(&self, stream: StreamId) {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).push(stream);
+        self.streams.lock().push(stream);
         self.bell.notify_one();
     }
 
     fn take(&self) -> Vec<StreamId> {
-        std::mem::take(&mut *self.streams.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.streams.lock())
     }
 }
 

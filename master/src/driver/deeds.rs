@@ -4,8 +4,9 @@
 //! never holds a request body, a secret or the value of a query parameter.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_master_core::Answer;
 use proffer_master_core::access::right_name;
 use proffer_proto::access::{Grants, PassRequest, call as access};
@@ -79,12 +80,12 @@ impl Recorder {
 
     /// Takes the event, if there is one.
     pub fn take(&self) -> Option<Recorded> {
-        self.lock().take()
+        self.0.lock().take()
     }
 
     /// Keeps the first change of a request, or else its first denied read.
     fn put(&self, deed: Deed, status: Option<u32>, is_read: bool) {
-        let mut recorded = self.lock();
+        let mut recorded = self.0.lock();
         if recorded.as_ref().is_none_or(|first| first.is_read && !is_read) {
             *recorded = Some(Recorded { deed, status, is_read });
         }
@@ -106,16 +107,12 @@ impl Recorder {
             };
             if is_read && (matches!(status, Some(401 | 403)) || matches!(answer, Answer::Forbidden(_))) {
                 recorder.put(deed, status, true);
-            } else if let Some(recorded) = recorder.lock().as_mut().filter(|recorded| recorded.deed == deed) {
+            } else if let Some(recorded) = recorder.0.lock().as_mut().filter(|recorded| recorded.deed == deed) {
                 recorded.status = status;
             }
             // The caller may have disconnected.
             let _ = reply.send(answer);
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Recorded>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,13 +4,14 @@
 //! nothing waits for is kept back for the next one, but not for long. Snapshots of this master's own state are saved by a
 //! thread each, so that the log goes on meanwhile; only then does the log's marker name them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use parking_lot::Mutex;
 use proffer_http::metrics::Histogram;
 use proffer_replication::eraftpb::Snapshot;
 use proffer_replication::{Position, Write, position};
@@ -76,7 +77,7 @@ impl Written {
     /// The writer has failed. Told once.
     pub fn number(&self) -> Result<u64, Failure> {
         let number = self.number.load(Ordering::Acquire);
-        let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let failure = self.failure.lock().take();
         failure.map_or(Ok(number), Err)
     }
 
@@ -105,7 +106,7 @@ impl Written {
     }
 
     fn fail(&self, failure: Failure) {
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
+        *self.failure.lock() = Some(failure);
         self.bell.notify_one();
     }
 }

@@ -4,8 +4,9 @@
 //! registry is still empty, answers the leader by the latter, and so does a member that came back elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Members that nobody but themselves told of.
@@ -35,7 +36,7 @@ pub(super) struct Book(Mutex<Members>);
 impl Book {
     /// Takes over what the registry says. Returns who is known now.
     pub(super) fn set(&self, registered: BTreeMap<u64, String>) -> BTreeSet<u64> {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         members
             .entries
             .retain(|id, entry| entry.registered.is_none() || registered.contains_key(id));
@@ -50,18 +51,18 @@ impl Book {
     }
 
     pub(super) fn set_removed(&self, removed: BTreeSet<u64>) {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         members.entries.retain(|id, _| !removed.contains(id));
         members.removed = removed;
     }
 
     pub(super) fn is_removed(&self, id: u64) -> bool {
-        self.lock().removed.contains(&id)
+        self.0.lock().removed.contains(&id)
     }
 
     /// A member said where it is. False if there are too many that nobody else told of.
     pub(super) fn heard(&self, id: u64, address: &str) -> bool {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         let unregistered = members.entries.values().filter(|entry| entry.registered.is_none());
         if !members.entries.contains_key(&id) && unregistered.count() >= UNREGISTERED_MAX {
             return false;
@@ -75,12 +76,12 @@ impl Book {
     }
 
     pub(super) fn address(&self, id: u64) -> Option<String> {
-        self.lock().entries.get(&id).map(|entry| entry.address.clone())
+        self.0.lock().entries.get(&id).map(|entry| entry.address.clone())
     }
 
     /// Told when the member was heard of, or its address changed.
     pub(super) fn stirred(&self, id: u64) -> Arc<Notify> {
-        let members = self.lock();
+        let members = self.0.lock();
         members
             .entries
             .get(&id)
@@ -90,13 +91,8 @@ impl Book {
 
     /// Whether this is the first time that there is something to log about a stranger.
     pub(super) fn is_news(&self, stranger: &str) -> bool {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         members.strangers.len() < 1024 && members.strangers.insert(stranger.to_owned())
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn lock(&self) -> MutexGuard<'_, Members> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

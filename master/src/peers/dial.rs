@@ -5,12 +5,13 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use proffer_errors::{append_causes, with_causes};
+use parking_lot::Mutex;
 use proffer_http::channel::{Duplex, open_by};
 use proffer_http::tls::Connector;
 use proffer_identity::client;
@@ -25,12 +26,43 @@ use tonic::transport::{Channel, Endpoint};
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const CONNECT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Why nothing is said to a master whose certificate is not of this cluster.
-pub(super) const OTHER_CLUSTER: &str =
-    "it has another `cluster.key`, or another server answers there: all masters of a cluster need the same file";
-/// The same for a master whose key is being replaced, and how long after a step of that it is said.
-const KEY_CHANGES: &str = "one of the two has not taken the new key of the cluster yet";
+/// After a key rotation step, a peer with a different key is expected for this long.
 const KEY_CHANGES_WITHIN: Duration = Duration::from_secs(120);
+
+/// A failure to connect to another master.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The peer's certificate was not issued by this cluster.
+    #[error(
+        "the peer has a different `cluster.key`, or is not a master: all masters of a cluster need the same key file"
+    )]
+    OtherCluster,
+    /// The keys differ, shortly after a key rotation step.
+    #[error("one of the two masters has not installed the new cluster key yet")]
+    KeyRotating,
+    /// The connection attempt timed out.
+    #[error("connection timed out")]
+    Timeout,
+    /// Any other failure, with its causes.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl ConnectError {
+    fn new(error: &(dyn std::error::Error + 'static)) -> Self {
+        match client::is_other_cluster(error) {
+            true => Self::OtherCluster,
+            false => Self::Other(with_causes(error)),
+        }
+    }
+}
+
+/// For callers that only report the failure.
+impl From<ConnectError> for String {
+    fn from(error: ConnectError) -> Self {
+        error.to_string()
+    }
+}
 
 type Stream = Box<dyn Duplex>;
 type Opening = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
@@ -97,15 +129,13 @@ impl Dial {
 
     /// The key of the cluster is being replaced: for a while, a master with another one is no stranger.
     pub fn expect_other_key(&self) {
-        *self.key_changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.key_changed.lock() = Some(Instant::now());
     }
 
-    fn excused(&self, reason: String) -> String {
-        let changed = *self.key_changed.lock().unwrap_or_else(PoisonError::into_inner);
-        match reason == OTHER_CLUSTER && changed.is_some_and(|at| at.elapsed() < KEY_CHANGES_WITHIN) {
-            true => KEY_CHANGES.to_owned(),
-            false => reason,
-        }
+    fn is_rotating_key(&self) -> bool {
+        self.key_changed
+            .lock()
+            .is_some_and(|at| at.elapsed() < KEY_CHANGES_WITHIN)
     }
 
     async fn stream(&self, uri: Uri) -> io::Result<Stream> {
@@ -127,21 +157,23 @@ impl Dial {
     pub async fn open(&self, address: &str) -> Result<Stream, String> {
         let uri = format!("http://{address}").parse::<Uri>();
         let uri = uri.map_err(|error| with_causes(&error))?;
-        self.stream(uri).await.map_err(|error| reason(&error))
+        self.stream(uri).await.map_err(|error| ConnectError::new(&error).into())
     }
 
     /// Connects to the master at `host:port`.
     ///
     /// # Errors
     /// What is wrong with the address, or why the master cannot be reached, for people.
-    pub async fn connect(&self, address: &str) -> Result<RaftClient<Channel>, String> {
+    pub async fn connect(&self, address: &str) -> Result<RaftClient<Channel>, ConnectError> {
         let dial = self.clone();
         let connector = move |uri| {
             let dial = dial.clone();
             async move { dial.stream(uri).await }
         };
-        let channel = channel(address, connector).await;
-        channel.map(RaftClient::new).map_err(|reason| self.excused(reason))
+        match channel(address, connector).await {
+            Err(ConnectError::OtherCluster) if self.is_rotating_key() => Err(ConnectError::KeyRotating),
+            channel => channel.map(RaftClient::new),
+        }
     }
 
     /// Connects to the master at `host:port` with what a token says of its cluster. Nothing is said to a master of another one, and nothing
@@ -170,16 +202,16 @@ impl Dial {
                 shake_hands((dial.open)(uri).await?, &connector).await
             }
         };
-        channel(address, connector).await
+        Ok(channel(address, connector).await?)
     }
 }
 
-async fn channel<F>(address: &str, connector: impl FnMut(Uri) -> F + Send + 'static) -> Result<Channel, String>
+async fn channel<F>(address: &str, connector: impl FnMut(Uri) -> F + Send + 'static) -> Result<Channel, ConnectError>
 where
     F: Future<Output = io::Result<Stream>> + Send + 'static,
 {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| with_causes(&error))?
+        .map_err(|error| ConnectError::new(&error))?
         .connect_timeout(CONNECT_WITHIN)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
@@ -188,22 +220,14 @@ where
     let connecting = tokio::time::timeout(2 * CONNECT_WITHIN, open_by(endpoint, connector));
     match connecting.await {
         Ok(Ok(channel)) => Ok(channel),
-        Ok(Err(error)) => Err(reason(&error)),
-        Err(_) => Err("it does not answer".to_owned()),
+        Ok(Err(error)) => Err(ConnectError::new(&error)),
+        Err(_) => Err(ConnectError::Timeout),
     }
 }
 
 async fn shake_hands(stream: Stream, connector: &Connector) -> io::Result<Stream> {
     let stream = connector.shake_hands(TokioIo::new(stream)).await?;
     Ok(Box::new(TokioIo::new(stream)))
-}
-
-/// Why there is no connection, for people.
-fn reason(error: &(dyn std::error::Error + 'static)) -> String {
-    match client::is_other_cluster(error) {
-        true => OTHER_CLUSTER.to_owned(),
-        false => with_causes(error),
-    }
 }
 
 /// Why a call failed, for people.

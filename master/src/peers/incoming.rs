@@ -1,8 +1,9 @@
 //! What other masters send, checked before the driver hears of it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_proto::raft::snapshot_piece::Body;
 use proffer_proto::raft::{Envelope, SnapshotHead, SnapshotPiece, StreamEnd};
 use proffer_replication::eraftpb::{Message, MessageType};
@@ -278,17 +279,14 @@ struct Receiving {
 
 impl Receiving {
     fn begin(all: &Arc<Mutex<BTreeSet<u64>>>, from: u64) -> Option<Self> {
-        let is_first = all.lock().unwrap_or_else(PoisonError::into_inner).insert(from);
+        let is_first = all.lock().insert(from);
         is_first.then(|| Self { all: all.clone(), from })
     }
 }
 
 impl Drop for Receiving {
     fn drop(&mut self) {
-        self.all
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&self.from);
+        self.all.lock().remove(&self.from);
     }
 }
 

@@ -17,9 +17,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_replication::eraftpb::{Message, MessageType};
 use tokio::runtime;
 use tokio::sync::{mpsc, watch};
@@ -197,7 +198,7 @@ impl Peers {
     pub fn set(&self, mut members: BTreeMap<u64, String>) {
         members.remove(&self.shared.me.member);
         let known = self.shared.book.set(members);
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         peers.retain(|id, _| known.contains(id));
         for id in known {
             self.open(&mut peers, id);
@@ -206,7 +207,7 @@ impl Peers {
 
     /// Members that left: nothing is taken from them any more, and they are told so. To be called whenever they change.
     pub fn set_removed(&self, members: Vec<u64>) {
-        self.peers().retain(|id, _| !members.contains(id));
+        self.peers.lock().retain(|id, _| !members.contains(id));
         self.shared.book.set_removed(members.into_iter().collect());
     }
 
@@ -218,7 +219,7 @@ impl Peers {
     /// Queues a message for the member that it is for, or drops it. Never waits.
     pub fn send(&self, message: Message) {
         let id = message.to;
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         if !peers.contains_key(&id) && self.shared.book.address(id).is_some() {
             self.open(&mut peers, id);
         }
@@ -258,10 +259,6 @@ impl Peers {
         if let Some(runtime) = &self.runtime {
             runtime.spawn(async move { shared.tell(event).await });
         }
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

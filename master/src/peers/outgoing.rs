@@ -12,8 +12,9 @@ use tonic::Status;
 
 use super::PROTOCOL;
 use super::backoff::Pause;
+use super::dial::{self, ConnectError};
 use super::send_queue::Queue;
-use super::{Event, Shared, dial};
+use super::{Event, Shared};
 
 /// Messages of about so many bytes travel in one envelope.
 const ENVELOPE_BYTES: usize = 512 << 10;
@@ -80,8 +81,8 @@ impl Outgoing {
     async fn run(&mut self, address: &str) -> End {
         let mut client = match self.shared.dial.connect(address).await {
             Ok(client) => client,
-            Err(reason) if reason == dial::OTHER_CLUSTER => return End::Stranger,
-            Err(reason) => return End::Broken(reason),
+            Err(ConnectError::OtherCluster) => return End::Stranger,
+            Err(error) => return End::Broken(error.to_string()),
         };
         self.lost = false;
         let envelopes = Envelopes {
@@ -135,8 +136,13 @@ impl Outgoing {
                     "another master refuses the messages of this one"
                 );
             }
-            End::Stranger if self.shared.book.is_news(&format!("{address}: {}", dial::OTHER_CLUSTER)) => {
-                let reason = dial::OTHER_CLUSTER;
+            End::Stranger
+                if self
+                    .shared
+                    .book
+                    .is_news(&format!("{address}: {}", ConnectError::OtherCluster)) =>
+            {
+                let reason = ConnectError::OtherCluster.to_string();
                 tracing::error!(member, address, reason, "a master of another cluster answers there");
             }
             End::Stranger => tracing::debug!(member, address, "a master of another cluster still answers there"),

@@ -1,9 +1,9 @@
 //! What waits to be sent to one master: bounded in messages and bytes, filled by the driver, emptied as the connection takes it.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use proffer_replication::eraftpb::Message;
 use tokio::sync::Notify;
 
@@ -51,7 +51,7 @@ impl Queue {
     /// Queues a message, or drops it. Where it does not fit, everything is dropped: raft sends anew what is still needed.
     pub(super) fn push(&self, message: Message) {
         let size = size(&message);
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if !waiting.open {
             return;
         }
@@ -72,12 +72,12 @@ impl Queue {
 
     /// From now on messages are kept.
     pub(super) fn open(&self) {
-        self.lock().open = true;
+        self.waiting.lock().open = true;
     }
 
     /// Drops what waits, and what comes.
     pub(super) fn close(&self) {
-        *self.lock() = Waiting::default();
+        *self.waiting.lock() = Waiting::default();
     }
 
     /// Resolves after messages were dropped because the queue was full.
@@ -87,7 +87,7 @@ impl Queue {
 
     /// Takes the first messages, not many more than `bytes` of them; at least one.
     pub(super) fn poll_take(&self, context: &Context<'_>, bytes: usize) -> Poll<Vec<Message>> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let mut taken = Vec::new();
         let mut room = bytes;
         while let Some(&(size, _)) = waiting.messages.front()
@@ -107,11 +107,6 @@ impl Queue {
             waiting.messages.shrink_to(64);
         }
         Poll::Ready(taken)
-    }
-
-    /// Nothing panics while it holds this lock, so a poisoned one is as good as any.
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

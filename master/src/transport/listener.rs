@@ -10,7 +10,6 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt as _;
-use hyper::Version;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use proffer_http::first_byte;
@@ -28,7 +27,6 @@ use tower::Service as _;
 use super::caller::Caller;
 use super::gathered_writes::Gathered;
 use super::http::Cut;
-use super::lanes::{Lane, Large};
 use super::pages;
 use super::tls::{self, Certificates};
 
@@ -152,15 +150,10 @@ async fn connection(
         is_encrypted,
         machine,
     };
-    let lane = Lane::default();
     match opened {
-        Ok(Ok(Opened::Plain(stream))) => {
-            let talk = Box::pin(talk(stream, place, caller(false, None), port, lane.clone(), stopped));
-            lane.serve(talk).await;
-        }
+        Ok(Ok(Opened::Plain(stream))) => Box::pin(talk(stream, place, caller(false, None), port, stopped)).await,
         Ok(Ok(Opened::Encrypted(stream, machine))) => {
-            let talk = Box::pin(talk(stream, place, caller(true, machine), port, lane.clone(), stopped));
-            lane.serve(talk).await;
+            Box::pin(talk(stream, place, caller(true, machine), port, stopped)).await
         }
         Ok(Err(error)) => tracing::debug!(%error, %address, "a connection broke before the first request"),
         Err(_) => tracing::debug!(%address, "a connection that says nothing is closed"),
@@ -186,7 +179,7 @@ async fn open(stream: TcpStream, port: &Port) -> io::Result<Opened> {
     }
 }
 
-async fn talk<S>(stream: S, place: Place, caller: Caller, port: Port, lane: Lane, mut stopped: watch::Receiver<bool>)
+async fn talk<S>(stream: S, place: Place, caller: Caller, port: Port, mut stopped: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -199,18 +192,11 @@ where
         request.extensions_mut().insert(cut_by_handler.clone());
         let refused = guard::check(&request, &hosts).err();
         let router = routers.borrow().clone();
-        // A connection of HTTP/2 has other streams too.
-        let lane = (request.version() < Version::HTTP_2).then(|| lane.clone());
-        lane.iter().for_each(|lane| lane.set_slow(false));
         async move {
-            let response = match refused {
+            match refused {
                 Some(refusal) => pages::refused(&refusal),
                 None => respond(router, request).await,
-            };
-            if let Some((lane, Large)) = lane.zip(response.extensions().get()) {
-                lane.set_slow(true);
             }
-            response
         }
     };
     let mut builder = Builder::new(TokioExecutor::new());

@@ -21,7 +21,7 @@ use tower::ServiceExt as _;
 use super::operator::Service;
 use super::operator_http::Context;
 use super::{CALL_BYTES_MAX, identify, status};
-use crate::view::{Answer, is_long};
+use crate::view::{SharedResponse, is_long};
 
 /// The path of `Operator.Submit`.
 pub(super) const PATH: &str = "/proffer.api.v1.Operator/Submit";
@@ -81,7 +81,7 @@ fn kind(body: &Bytes) -> Option<Type> {
     Some(Call::decode_from(message).ok()?.r#type())
 }
 
-fn written(answer: std::sync::Arc<Answer>) -> Response {
+fn written(answer: std::sync::Arc<SharedResponse>) -> Response {
     let length = answer.length().and_then(|length| u32::try_from(length).ok());
     let Some(length) = length else {
         return Status::internal("the answer is longer than gRPC allows").into_http();

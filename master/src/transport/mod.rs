@@ -13,7 +13,6 @@ mod http;
 mod identify;
 mod joining;
 mod keys;
-mod lanes;
 mod link;
 mod listener;
 mod long_answers;

@@ -1,8 +1,9 @@
 //! What other masters ask of a master that is of a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proffer_identity::Machine;
 use proffer_proto::api::raft_server::Raft;
 use proffer_proto::raft::{
@@ -41,7 +42,7 @@ impl Founders {
 
     /// Tells a member at an address that the cluster is founded, unless that is under way.
     pub fn tell(&self, id: u64, address: String, cluster_id: String, cluster: String) {
-        let telling = || self.telling.lock().unwrap_or_else(PoisonError::into_inner);
+        let telling = || self.telling.lock();
         if !telling().insert(id) {
             return;
         }
@@ -63,7 +64,7 @@ impl Founders {
                     "a master does not take the founding of the group"
                 ),
             }
-            all.telling.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+            all.telling.lock().remove(&id);
         });
     }
 

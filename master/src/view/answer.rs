@@ -1,174 +1,137 @@
-//! An answer while it is read.
+//! Streaming of a response body that concurrent readers share.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 use proffer_http::Refusal;
 use proffer_master_core::view::View;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::outline::{Outline, Piece};
-use super::places::{PLACES, failed, in_background, place};
-use super::polls::{Reuse, lock};
+use super::places::{PLACES, failed, place};
 
-/// So many pieces are kept after they were written, for readers that come to them later. Who is slower has them written anew.
-const KEPT: usize = 32;
-/// So many pieces are asked for at a time: one waits for each place while another is written there.
-const AHEAD: usize = 2 * PLACES;
+/// Encoded chunks are cached for readers that lag by up to this many. For slower readers they are encoded again.
+const CACHED_CHUNKS: usize = 32;
+/// Chunks requested at a time: each thread of the pool encodes one and has one queued.
+const READ_AHEAD: usize = 2 * PLACES;
 
-/// An answer that is written as its readers take it.
+/// A response body that is encoded chunk by chunk, as its readers consume it.
 #[derive(Debug)]
-pub struct Answer {
+pub struct SharedResponse {
     view: Arc<View>,
     length: Option<usize>,
-    is_large: bool,
-    pieces: Vec<Piece>,
-    /// Those that were written lately, in the order of the pieces.
-    written: Vec<tokio::sync::Mutex<Option<Vec<Bytes>>>>,
-    /// Their numbers, the oldest first.
-    latest: Mutex<VecDeque<usize>>,
-    /// Each piece that is being written, or waits for a place, has a copy.
-    at_work: Arc<()>,
-    /// Others may begin an answer when this is given back.
-    turn: Mutex<Option<OwnedSemaphorePermit>>,
-    /// Where its question is polled.
-    reuse: Option<Reuse>,
+    chunks: Vec<Piece>,
+    /// One slot for each chunk, filled if the chunk was encoded recently.
+    cache: Vec<tokio::sync::Mutex<Option<Bytes>>>,
+    /// The indices of the filled slots, oldest first.
+    cached: Mutex<VecDeque<usize>>,
+    /// Cloned for each chunk that is being encoded or waits for the pool.
+    in_progress: Arc<()>,
+    /// Counts against the limit of concurrent responses until it is released.
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-impl Answer {
-    pub(super) fn new(
-        view: Arc<View>,
-        outline: Outline,
-        turn: Option<OwnedSemaphorePermit>,
-        reuse: Option<Reuse>,
-    ) -> Self {
-        let (length, is_large) = (outline.length, outline.is_large());
-        let pieces = outline.into_pieces();
-        let length = length.or_else(|| pieces.iter().map(Piece::length).sum());
-        Answer {
+impl SharedResponse {
+    pub(super) fn new(view: Arc<View>, outline: Outline, permit: Option<OwnedSemaphorePermit>) -> Self {
+        let length = outline.length;
+        let chunks = outline.into_pieces();
+        Self {
             view,
-            length,
-            is_large,
-            written: pieces.iter().map(|_| tokio::sync::Mutex::default()).collect(),
-            pieces,
-            latest: Mutex::default(),
-            at_work: Arc::default(),
-            turn: Mutex::new(turn),
-            reuse,
+            length: length.or_else(|| chunks.iter().map(Piece::length).sum()),
+            cache: chunks.iter().map(|_| tokio::sync::Mutex::default()).collect(),
+            chunks,
+            cached: Mutex::default(),
+            in_progress: Arc::default(),
+            permit: Mutex::new(permit),
         }
     }
 
-    /// An answer for one reader, which knows its length: where that takes it, everything is written twice.
-    pub fn measured(view: Arc<View>, outline: Outline) -> Self {
-        let mut answer = Answer::new(view, outline, None, None);
-        let mut written = Vec::new();
-        let length = |piece: &Piece| {
-            written.clear();
-            piece.write(&answer.view, &mut written);
-            written.len()
+    /// Creates a response for one reader, with a known length. Finding the length may take an extra encoding pass.
+    pub fn with_length(view: Arc<View>, outline: Outline) -> Self {
+        let mut response = Self::new(view, outline, None);
+        let mut encoded = Vec::new();
+        let length = |chunk: &Piece| {
+            encoded.clear();
+            chunk.write(&response.view, &mut encoded);
+            encoded.len()
         };
-        answer.length = answer.length.or_else(|| Some(answer.pieces.iter().map(length).sum()));
-        answer
+        response.length = response
+            .length
+            .or_else(|| Some(response.chunks.iter().map(length).sum()));
+        response
     }
 
-    /// Appends all of it.
+    /// Appends the whole body to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        for piece in &self.pieces {
-            piece.write(&self.view, out);
+        for chunk in &self.chunks {
+            chunk.write(&self.view, out);
         }
     }
 
-    /// How many bytes it has, where that is known before it is written.
+    /// Returns the length in bytes, if it is known before encoding.
     pub fn length(&self) -> Option<usize> {
         self.length
     }
 
-    /// Whether it takes long to send.
-    pub fn is_large(&self) -> bool {
-        self.is_large
-    }
-
-    /// Whether it waits for its readers, and not for a processor.
+    /// Returns true if the response waits for its readers rather than for the pool.
     pub(super) fn is_idle(&self) -> bool {
-        Arc::strong_count(&self.at_work) == 1
+        Arc::strong_count(&self.in_progress) == 1
     }
 
-    /// Its readers are slow: it holds up nobody any more.
-    pub(super) fn stand_back(&self) {
-        self.give_turn_back();
-        self.reuse.iter().for_each(Reuse::give_up);
+    /// Allows another response to start.
+    pub(super) fn release_permit(&self) {
+        drop(self.permit.lock().take());
     }
 
-    /// Lets others begin.
-    fn give_turn_back(&self) {
-        drop(lock(&self.turn).take());
-    }
-
-    /// Everything, in order.
+    /// Streams the body.
     pub fn read(self: Arc<Self>) -> Pin<Box<dyn Stream<Item = Result<Bytes, Refusal>> + Send>> {
-        let (count, answer) = (self.pieces.len(), self.clone());
-        let pieces = stream::iter(0..count).map(move |index| {
-            // Others may wait for the same piece: it goes on while this reader takes nothing.
-            let piece = answer.clone().piece(index);
-            let piece = match answer.is_large() {
-                true => in_background(piece),
-                false => tokio::spawn(piece),
-            };
-            async { piece.await.unwrap_or_else(|_| Err(failed())) }
+        let chunks = stream::iter(0..self.chunks.len()).map(move |index| {
+            // Spawned, because other readers may wait for this chunk while this one is stalled.
+            let chunk = tokio::spawn(self.clone().chunk(index));
+            async { chunk.await.unwrap_or_else(|_| Err(failed())) }
         });
-        let pieces = pieces.buffered(AHEAD).enumerate().map(move |(index, texts)| {
-            if index + 1 == count && texts.is_ok() {
-                self.reuse.iter().for_each(Reuse::finish);
-            }
-            texts.map(|texts| stream::iter(texts).map(Ok))
-        });
-        pieces.try_flatten().boxed()
+        chunks.buffered(READ_AHEAD).boxed()
     }
 
-    async fn piece(self: Arc<Self>, index: usize) -> Result<Vec<Bytes>, Refusal> {
-        if index + 1 == self.pieces.len() {
-            self.give_turn_back();
+    async fn chunk(self: Arc<Self>, index: usize) -> Result<Bytes, Refusal> {
+        if index + 1 == self.chunks.len() {
+            self.release_permit();
         }
-        if let Piece::Text(text) = &self.pieces[index] {
-            return Ok(vec![text.clone()]);
+        if let Piece::Text(text) = &self.chunks[index] {
+            return Ok(text.clone());
         }
-        let mut written = self.written[index].lock().await;
-        if let Some(written) = &*written {
-            return Ok(written.clone());
+        let mut slot = self.cache[index].lock().await;
+        if let Some(encoded) = &*slot {
+            return Ok(encoded.clone());
         }
-        let _at_work = self.at_work.clone();
-        let answer = self.clone();
-        let texts = place().await.work(move || answer.texts(index)).await?;
-        *written = Some(texts.clone());
-        drop(written);
-        self.forget_old(index);
-        Ok(texts)
+        let _in_progress = self.in_progress.clone();
+        let response = self.clone();
+        let encoded = place().await.work(move || response.encode(index)).await?;
+        *slot = Some(encoded.clone());
+        drop(slot);
+        self.note_cached(index);
+        Ok(encoded)
     }
 
-    fn texts(&self, index: usize) -> Vec<Bytes> {
-        let piece = &self.pieces[index];
-        if let (Piece::Entries(some), Some(reuse)) = (piece, &self.reuse)
-            && let Some(texts) = reuse.write(some)
-        {
-            return texts;
-        }
+    fn encode(&self, index: usize) -> Bytes {
         let mut out = Vec::new();
-        piece.write(&self.view, &mut out);
-        vec![out.into()]
+        self.chunks[index].write(&self.view, &mut out);
+        out.into()
     }
 
-    /// A piece was written: the oldest of too many is not kept any more.
-    fn forget_old(&self, index: usize) {
-        let mut latest = lock(&self.latest);
-        latest.push_back(index);
-        if latest.len() > KEPT
-            && let Some(oldest) = latest.pop_front()
-            && let Ok(mut written) = self.written[oldest].try_lock()
+    /// Records that a chunk is cached, and evicts the oldest if the cache is full.
+    fn note_cached(&self, index: usize) {
+        let mut cached = self.cached.lock();
+        cached.push_back(index);
+        if cached.len() > CACHED_CHUNKS
+            && let Some(oldest) = cached.pop_front()
+            && let Ok(mut slot) = self.cache[oldest].try_lock()
         {
-            *written = None;
+            *slot = None;
         }
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn answer(view: &View, kind: Type, encoding: Encoding) -> Outline {
             ..Response::default()
         }));
     }
-    write(view, parts, encoding).reusable()
+    write(view, parts, encoding)
 }
 
 /// The event with which an operator's stream begins.

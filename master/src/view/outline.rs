@@ -6,13 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proffer_master_core::view::{Entry, View};
 
-/// So many entries are written at once, and the rest of their last run, but no more than twice as many: some hundred kilobytes.
-const ENTRIES: usize = 256;
-
-/// An answer of so many bytes takes long to send.
-const LARGE_BYTES: usize = 1 << 20;
-/// About what an entry has.
-const ENTRY_BYTES: usize = 512;
+/// Entries in a chunk: a few hundred kilobytes.
+const CHUNK_ENTRIES: usize = 256;
 
 /// Appends entries, with what stands between them.
 pub type Write = Arc<dyn Fn(&View, &[Entry], &mut Vec<u8>) + Send + Sync>;
@@ -25,8 +20,6 @@ pub struct Outline {
     text: Vec<u8>,
     /// How many bytes it has, where that is known before it is written.
     pub(super) length: Option<usize>,
-    /// What is written of each entry depends on its message alone.
-    pub(super) is_reusable: bool,
 }
 
 /// What is written at once.
@@ -38,19 +31,9 @@ pub(super) enum Piece {
 /// Neighbours in a list.
 pub(super) struct Entries {
     entries: Vec<Entry>,
-    /// Others of the list are before them.
-    goes_on: bool,
-    /// What stands between entries.
-    separator: &'static str,
+    /// The separator from the previous chunk of the list, if any.
+    prefix: &'static str,
     write: Write,
-}
-
-/// Some of [`Entries`].
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Run<'a> {
-    pub(super) entries: &'a [Entry],
-    /// Others of the list are before them.
-    pub(super) goes_on: bool,
 }
 
 impl fmt::Debug for Piece {
@@ -74,36 +57,13 @@ impl Outline {
             return;
         }
         self.end_text();
-        let mut rest = entries;
-        while !rest.is_empty() {
-            let most = rest.len().min(2 * ENTRIES);
-            let end = (ENTRIES..most).find(|index| rest[*index].begins_run());
-            let (own, others) = rest.split_at(end.unwrap_or(most));
+        for (index, chunk) in entries.chunks(CHUNK_ENTRIES).enumerate() {
             self.pieces.push(Piece::Entries(Entries {
-                entries: own.to_vec(),
-                goes_on: rest.len() < entries.len(),
-                separator,
+                entries: chunk.to_vec(),
+                prefix: if index == 0 { "" } else { separator },
                 write: write.clone(),
             }));
-            rest = others;
         }
-    }
-
-    /// Says that what is written of each entry depends on its message alone. Later answers to the same question may then use it again.
-    pub fn reusable(self) -> Self {
-        Outline {
-            is_reusable: true,
-            ..self
-        }
-    }
-
-    /// Whether it takes long to send.
-    pub(super) fn is_large(&self) -> bool {
-        let bytes = self.pieces.iter().map(|piece| match piece {
-            Piece::Text(text) => text.len(),
-            Piece::Entries(some) => some.entries.len() * ENTRY_BYTES,
-        });
-        bytes.sum::<usize>() + self.text.len() >= LARGE_BYTES
     }
 
     /// Appends another.
@@ -146,30 +106,9 @@ impl Piece {
         match self {
             Piece::Text(text) => out.extend_from_slice(text),
             Piece::Entries(some) => {
-                let all = Run {
-                    entries: &some.entries,
-                    goes_on: some.goes_on,
-                };
-                some.write(view, all, out);
+                out.extend_from_slice(some.prefix.as_bytes());
+                (some.write)(view, &some.entries, out);
             }
         }
-    }
-}
-
-impl Entries {
-    /// All of them, divided where they are in other answers too.
-    pub(super) fn runs(&self) -> impl Iterator<Item = Run<'_>> {
-        let runs = self.entries.chunk_by(|_, next| !next.begins_run());
-        runs.enumerate().map(|(number, entries)| Run {
-            entries,
-            goes_on: self.goes_on || number > 0,
-        })
-    }
-
-    pub(super) fn write(&self, view: &View, run: Run<'_>, out: &mut Vec<u8>) {
-        if run.goes_on {
-            out.extend_from_slice(self.separator.as_bytes());
-        }
-        (self.write)(view, run.entries, out);
     }
 }

@@ -6,7 +6,6 @@ use http::StatusCode;
 use proffer_http::Refusal;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::JoinHandle;
 
 /// Two are enough to keep readers served; more would take processors from the cluster's own work.
 pub(super) const PLACES: usize = 2;
@@ -25,30 +24,11 @@ static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
     threads.expect("a runtime without drivers needs nothing of the system")
 });
 
-/// Sends large answers. It is there from the first of them on.
-static BACKGROUND: LazyLock<Runtime> = LazyLock::new(|| {
-    let thread = Builder::new_multi_thread()
-        .worker_threads(PLACES)
-        .thread_name("senders")
-        .on_thread_start(give_way)
-        .build();
-    thread.expect("a thread can be started")
-});
-
 fn give_way() {
+    // Relative to the process, not to the spawning thread, whose priority may be lowered already.
+    let niceness = rustix::process::getpriority_process(Some(rustix::process::getpid())).unwrap_or_default() + NICENESS;
     // On Linux this is the priority of one thread. Answers are written without it too.
-    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness());
-}
-
-/// Relative to the process, and not to the thread that starts another: that may have given way already.
-fn niceness() -> i32 {
-    let own = rustix::process::getpriority_process(Some(rustix::process::getpid()));
-    own.unwrap_or_default() + NICENESS
-}
-
-/// Runs a task on a thread that gives way. It has no timers and no sockets of its own there.
-pub fn in_background<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    BACKGROUND.spawn(task)
+    let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), niceness);
 }
 
 /// The right to do something that takes long.

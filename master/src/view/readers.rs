@@ -1,22 +1,21 @@
 //! Those who read at the same time.
 
-use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use proffer_http::{Encoding, Refusal};
 use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use super::answer::Answer;
+use super::answer::SharedResponse;
 use super::messages;
 use super::outline::Outline;
 use super::places::place;
-use super::polls::{Poll, lock};
 use crate::driver::Handle;
 
 /// So many answers are begun at a time. Who comes later waits, and shares the next with all who ask for the same.
@@ -52,15 +51,13 @@ struct State {
     beginning: tokio::sync::Mutex<()>,
     begun: Mutex<Vec<Begun>>,
     has_begun: Notify,
-    /// Those with large answers that were asked lately.
-    polls: Mutex<HashMap<Key, Arc<Poll>>>,
 }
 
 #[derive(Debug)]
 struct Begun {
     question: Key,
     at: Instant,
-    answer: Weak<Answer>,
+    answer: Weak<SharedResponse>,
 }
 
 impl Readers {
@@ -71,7 +68,6 @@ impl Readers {
             beginning: tokio::sync::Mutex::default(),
             begun: Mutex::default(),
             has_begun: Notify::new(),
-            polls: Mutex::default(),
         };
         Self {
             handle,
@@ -95,7 +91,12 @@ impl Readers {
     ///
     /// # Errors
     /// As [`Readers::view`].
-    pub async fn call(&self, kind: Type, encoding: Encoding, visibility: Visibility) -> Result<Arc<Answer>, Refusal> {
+    pub async fn call(
+        &self,
+        kind: Type,
+        encoding: Encoding,
+        visibility: Visibility,
+    ) -> Result<Arc<SharedResponse>, Refusal> {
         let outline = move |view: &View| messages::answer(view, kind, encoding);
         self.answer(Question::Call(kind, encoding), visibility, outline).await
     }
@@ -109,7 +110,7 @@ impl Readers {
         question: Question,
         visibility: Visibility,
         outline: impl FnOnce(&View) -> Outline + Send + 'static,
-    ) -> Result<Arc<Answer>, Refusal> {
+    ) -> Result<Arc<SharedResponse>, Refusal> {
         let asked = Instant::now();
         let question = (question, visibility);
         let state = &*self.state;
@@ -132,11 +133,9 @@ impl Readers {
         let at = Instant::now();
         let view = self.view(question.1.clone()).await?;
         let (outline, view) = place().await.work(move || (outline(&view), view)).await?;
-        let is_worth_it = outline.is_reusable && outline.is_large();
-        let reuse = is_worth_it.then(|| self.poll(&question).begin(&view)).flatten();
-        let answer = Arc::new(Answer::new(view, outline, turn, reuse));
+        let answer = Arc::new(SharedResponse::new(view, outline, turn));
         let is_there = |begun: &Begun| begun.answer.strong_count() > 0;
-        let mut all = lock(&state.begun);
+        let mut all = state.begun.lock();
         all.retain(is_there);
         all.push(Begun {
             question,
@@ -148,38 +147,24 @@ impl Readers {
         tokio::spawn(watch_over(Arc::downgrade(&answer)));
         Ok(answer)
     }
-
-    fn poll(&self, question: &Key) -> Arc<Poll> {
-        let mut polls = lock(&self.state.polls);
-        let poll = polls.entry(question.clone()).or_insert_with(|| {
-            let poll = Arc::<Poll>::default();
-            let (state, question, watched) = (self.state.clone(), question.clone(), poll.clone());
-            tokio::spawn(async move {
-                watched.over().await;
-                lock(&state.polls).remove(&question);
-            });
-            poll
-        });
-        poll.clone()
-    }
 }
 
 /// Gives the turn of an answer to others where its readers are slow.
-async fn watch_over(begun: Weak<Answer>) {
+async fn watch_over(begun: Weak<SharedResponse>) {
     let mut idle = Duration::ZERO;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(answer) = begun.upgrade() else { return };
         idle += LOOK_EVERY * u32::from(answer.is_idle());
         if idle >= HOLDS_UP {
-            return answer.stand_back();
+            return answer.release_permit();
         }
     }
 }
 
 impl State {
-    fn find(&self, question: &Key, asked: Instant) -> Option<Arc<Answer>> {
-        let all = lock(&self.begun);
+    fn find(&self, question: &Key, asked: Instant) -> Option<Arc<SharedResponse>> {
+        let all = self.begun.lock();
         let mut fitting = all
             .iter()
             .filter(|begun| begun.at >= asked && begun.question == *question);

@@ -88,7 +88,7 @@ impl Serialize for Listed<'_> {
 
 /// Writes each entry as `show` makes it of its message.
 pub fn shown<M: Compiled>(show: impl Fn(&M, &mut Vec<u8>) + Send + Sync + 'static) -> Write {
-    each(move |view, entry, out| show(&message(view, entry), out))
+    each(move |view, entry, out| show(&decode_entry(view, entry), out))
 }
 
 /// The same for agents, whose messages need not be encoded first.
@@ -108,7 +108,7 @@ fn each(write: impl Fn(&View, Entry, &mut Vec<u8>) + Send + Sync + 'static) -> W
 }
 
 /// The message of an entry.
-fn message<M: Compiled>(view: &View, entry: Entry) -> M {
+pub fn decode_entry<M: Compiled>(view: &View, entry: Entry) -> M {
     let mut encoded = Vec::with_capacity(512);
     view.write(entry, &mut encoded);
     M::decode_from(&encoded).unwrap_or_default()

@@ -1,9 +1,10 @@
 //! Open subscriptions: what waits for their schedulers, and in which form.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkInfo;
 use proffer_proto::v1::scheduler::{Event, event};
 
@@ -44,7 +45,7 @@ impl Subscriptions {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, Forms>) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.0.lock())
     }
 }
 

@@ -45,7 +45,7 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
             slaves: sketch.list(selected(List::Agents), &whole),
             recovered_slaves: sketch.list(selected(List::RecoveredAgents), &recovered()),
         };
-        sketch.write(&page).reusable()
+        sketch.write(&page)
     });
     page.await
 }

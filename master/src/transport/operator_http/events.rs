@@ -29,7 +29,7 @@ use crate::driver::{Ended, Request};
 use crate::encoded_event::{Encoded, WAITING_BYTES_MAX};
 use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
 use crate::transport::http::Cut;
-use crate::view::{Answer, place, subscribed};
+use crate::view::{SharedResponse, place, subscribed};
 
 /// How often a stream has a record at least; the core tells readers the same.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -134,7 +134,7 @@ pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) 
 /// The first record.
 fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes, String>> {
     let outline = subscribed(&view, encoding);
-    let state = Answer::measured(view, outline);
+    let state = SharedResponse::with_length(view, outline);
     let length = state.length().unwrap_or_default();
     if length <= WHOLE_BYTES_MAX {
         return once(ready(Ok(recordio::write(length, |out| state.write(out))))).boxed();

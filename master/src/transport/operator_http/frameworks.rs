@@ -30,9 +30,7 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
     let question = ("/frameworks", wanted.framework_id.clone());
     let page = context.page(question, move |view| {
         let sketch = Sketch::default();
-        sketch
-            .write(&Frameworks::of(&sketch, view, &Selection(wanted.framework_id)))
-            .reusable()
+        sketch.write(&Frameworks::of(&sketch, view, &Selection(wanted.framework_id)))
     });
     page.await
 }

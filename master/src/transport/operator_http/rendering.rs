@@ -7,8 +7,7 @@ use axum::response::Response;
 use http::header;
 use proffer_http::Encoding;
 
-use crate::transport::lanes::Large;
-use crate::view::Answer;
+use crate::view::SharedResponse;
 
 /// Messages that are no larger are written where they are.
 pub(super) const SMALL_BYTES: usize = 64 << 10;
@@ -22,12 +21,9 @@ pub(super) fn answer(media_type: &'static str, body: impl Into<Body>) -> Respons
 }
 
 /// A long answer, which is written as it is read.
-pub(super) fn long(encoding: Encoding, long: Arc<Answer>) -> Response {
-    let (length, is_large) = (long.length(), long.is_large());
+pub(super) fn long(encoding: Encoding, long: Arc<SharedResponse>) -> Response {
+    let length = long.length();
     let mut response = answer(encoding.media_type(), Body::from_stream(long.read()));
-    if is_large {
-        response.extensions_mut().insert(Large);
-    }
     if let Some(length) = length {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
     }

@@ -32,7 +32,7 @@ async fn write(context: &Context) -> Result<Response, Refusal> {
     let page = move |view: &View| {
         let info = view.master_info().cloned().unwrap_or_default();
         let sketch = Sketch::default();
-        sketch.write(&Page::of(&sketch, &about, &info, view)).reusable()
+        sketch.write(&Page::of(&sketch, &about, &info, view))
     };
     context.page(("/state", has_flags), page).await
 }

@@ -3,11 +3,12 @@
 use axum::response::Response;
 use proffer_http::Refusal;
 use proffer_master_core::view::{Entry, List, View};
+use proffer_proto::v1::Task;
 
 use super::Context;
 use super::query::{self, Asked, Selection, answered};
-use super::task_entries::{self, Task};
-use crate::view::{Listed, Sketch};
+use super::task_entries;
+use crate::view::{Listed, Sketch, decode_entry};
 
 /// How many are listed if the question does not say.
 const LISTED: usize = 100;
@@ -31,14 +32,11 @@ async fn list(context: &Context, asked: Asked<Wanted>) -> Result<Response, Refus
     let page = context.page(("/tasks", wanted.clone()), move |view| {
         let (framework, task) = (Selection(wanted.framework_id), Selection(wanted.task_id));
         let mut tasks: Vec<(f64, Entry)> = Vec::new();
-        let mut encoded = Vec::new();
         for entry in all(view) {
-            encoded.clear();
-            view.write(entry, &mut encoded);
-            let mut known = Task::default();
-            known.read(&encoded);
-            if framework.accepts(known.framework_id.text()) && task.accepts(known.id.text()) {
-                tasks.push((known.began(), entry));
+            let known: Task = decode_entry(view, entry);
+            if framework.accepts(&known.framework_id.value) && task.accepts(&known.task_id.value) {
+                let started = known.statuses.first().map_or(0.0, |status| status.timestamp());
+                tasks.push((started, entry));
             }
         }
         tasks.sort_by(|(one, _), (other, _)| one.total_cmp(other));
