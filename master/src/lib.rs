@@ -13,7 +13,6 @@
 //! `master/ARCHITECTURE.md` explains how they work together.
 
 pub mod access;
-pub mod answers;
 pub mod applied;
 pub mod backup;
 pub mod clock;
@@ -30,6 +29,7 @@ pub mod log;
 mod logging;
 pub mod peers;
 mod program;
+pub mod reply_queue;
 pub mod secrets;
 pub mod server;
 pub mod stream_queue;

@@ -26,8 +26,8 @@ use tokio::task::JoinHandle;
 
 use crate::access::audit::Audit;
 use crate::access::key_files::KeyFiles;
-use crate::access::page_codes::PageCodes;
-use crate::access::rotation::{Keys, Rotation};
+use crate::access::key_rotation::{Keys, Rotation};
+use crate::access::login_codes::LoginCodes;
 use crate::access::{administrator, keys, welcome};
 use crate::config::{self, Begin, Config};
 use crate::driver::{self, Request, Settings};
@@ -282,7 +282,7 @@ impl Plan {
             let files = KeyFiles::beside(&path);
             if let Some(new) = files.take()? {
                 directory.know_key(new.pin())?;
-                files.taken()?;
+                files.finish_rotation()?;
                 dial.expect_other_key();
             }
             if files.next()?.is_some() {
@@ -297,7 +297,7 @@ impl Plan {
             if let Some(authority) = &authority {
                 // Whoever had the key that a person has replaced may have a staged one, too.
                 if matches!(directory.standing(), Some(Standing::Formed(identity)) if identity.pin != Some(authority.pin())) {
-                    files.taken()?;
+                    files.finish_rotation()?;
                 }
                 directory.know_key(authority.pin())?;
             }
@@ -406,7 +406,7 @@ impl Plan {
         };
         let path = self.key_file.clone();
         let (directory, authority, member) = blocking(move || {
-            let authority = keys::read_or_make(&path)?;
+            let authority = keys::read_or_generate(&path)?;
             directory.know_key(authority.pin())?;
             let id = directory.member(Way::Peers)?;
             let cluster_id = new_cluster_id();
@@ -453,7 +453,7 @@ impl Plan {
         let (routers, advertise) = (self.routers, self.advertise);
         let (config, address) = (self.config, self.address);
         let plain = config.plain;
-        let codes = PageCodes::new(config.page_code.as_deref());
+        let codes = LoginCodes::new(config.page_code.as_deref());
         let elsewhere = match &config.begin {
             Begin::Alone => Vec::new(),
             Begin::Peers(others) | Begin::Join(others) => {
@@ -471,7 +471,7 @@ impl Plan {
         };
         let running = blocking(move || start(home, &config, address, settings)).await??;
         if let Some(authority) = self.authority.clone() {
-            tokio::spawn(administrator::keep(
+            tokio::spawn(administrator::renew_periodically(
                 administrator,
                 authority,
                 self.administrator_issued,

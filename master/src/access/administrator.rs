@@ -1,5 +1,5 @@
-//! The administrator of a master's machine: whoever can read its work directory has a token that may do everything. It is renewed every
-//! day, and every master of the cluster knows it by the cluster's key.
+//! The local administrator token: a file in the work directory that grants full access to anyone who can read it. It is
+//! renewed daily. It is derived from the cluster key, so every master accepts it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,42 +8,47 @@ use std::time::{Duration, SystemTime};
 use proffer_files::atomic::write_private;
 use proffer_identity::{Authority, administrators};
 
-use super::book;
+use super::credentials;
 use crate::driver::Handle;
 
 /// The file's name in the work directory.
 pub const FILE: &str = "admin";
-/// How often the token's age is checked. It expires by the time of day, which jumps when the machine has slept.
+/// How often the token's age is checked. Expiry uses wall-clock time, which jumps after a suspend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RENEWED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
-/// What is read just before it is renewed is valid for a while.
+/// Longer than the renewal period, so that a token read just before renewal is still usable.
 const VALID: Duration = Duration::from_secs(25 * 60 * 60);
 
-/// Writes a new token, and returns the time of its issue. A master goes on without one.
+/// Writes a new token and returns its issue time. A failure is logged and is not fatal.
 pub async fn renew(path: PathBuf, authority: Arc<Authority>) -> Option<SystemTime> {
     let now = SystemTime::now();
-    let token = book::administrator(&authority, now + VALID).to_string();
+    let token = credentials::administrator(&authority, now + VALID).to_string();
     let file = path.clone();
     let written = tokio::task::spawn_blocking(move || write_private(&file, format!("{token}\n"))).await;
     if let Err(error) = written.ok()? {
-        tracing::warn!(%error, path = %path.display(), "the administrator's token cannot be written");
+        tracing::warn!(%error, path = %path.display(), "failed to write the administrator token");
         return None;
     }
     Some(now)
 }
 
-/// Lets commands of the same user find the file by the addresses of this master.
+/// Registers the file under this master's addresses, so that CLI commands of the same user find it.
 pub async fn publish(path: PathBuf, addresses: Vec<String>) {
     let file = path.clone();
     let linked = tokio::task::spawn_blocking(move || administrators::link(&file, &addresses)).await;
     if let Ok(Err(error)) = linked {
         let path = path.display();
-        tracing::debug!(%error, "commands on this machine need PROFFER_CREDENTIAL=@{path} to be the administrator's");
+        tracing::debug!(%error, "failed to register the administrator token; local commands need PROFFER_CREDENTIAL=@{path}");
     }
 }
 
 /// Renews the token every day, and retries a failed renewal, until the master stops.
-pub async fn keep(path: PathBuf, authority: Arc<Authority>, mut issued: Option<SystemTime>, handle: Handle) {
+pub async fn renew_periodically(
+    path: PathBuf,
+    authority: Arc<Authority>,
+    mut issued: Option<SystemTime>,
+    handle: Handle,
+) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -55,7 +60,7 @@ pub async fn keep(path: PathBuf, authority: Arc<Authority>, mut issued: Option<S
     }
 }
 
-/// A token from the future is replaced too: it would be valid for too long.
+/// Returns true if the token needs renewal. That includes one issued in the future, which would stay valid too long.
 fn is_due(issued: Option<SystemTime>, now: SystemTime) -> bool {
     let age = issued.and_then(|issued| now.duration_since(issued).ok());
     age.is_none_or(|age| age >= RENEWED_AFTER)

@@ -1,4 +1,5 @@
-//! The audit log: one line of JSON for each change, each pass and each denied call of a known caller.
+//! The audit log: one JSON line for each change, each scoped token issued and each denied call of an authenticated
+//! caller.
 //!
 //! The line of a request is written when the request ends. The lines go to the file of `--audit-file`, which also gets launches, or
 //! else to the log with the target `audit`. They hold no bodies, environments or secrets. Unauthenticated calls are only counted,
@@ -23,33 +24,33 @@ use tonic::{Code, Status};
 use crate::driver::DriverLog;
 use crate::driver::deeds::{Recorded, Recorder};
 
-/// A file that is longer is put aside as `FILE.1`, in the place of the one before.
+/// The size at which the file is rotated to `FILE.1`, replacing the previous one.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// The length to which a call's name and its answer are cut.
+/// The length to which the `call` and `answer` fields are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
-/// The answer in the line of a request whose caller did not wait for it.
+/// The `answer` field if the caller disconnected before the response.
 const DISCONNECTED: &str = "the caller disconnected; the change may have been made";
-/// How often strangers are told of.
-const STRANGERS_EVERY: Duration = Duration::from_secs(60);
+/// How often the count of unauthenticated calls is logged.
+const UNAUTHENTICATED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why a request was refused, among the extensions of the answer.
+/// A response extension with the reason for a rejection.
 #[derive(Debug, Clone)]
-pub struct Reason(pub String);
+pub struct RejectionReason(pub String);
 
-/// The log of what callers do. Its clones write to one file.
+/// The audit log. Clones write to the same file.
 #[derive(Debug, Clone)]
-pub struct Audit(Arc<Mutex<Book>>);
+pub struct Audit(Arc<Mutex<State>>);
 
 #[derive(Debug)]
-struct Book {
-    file: Option<Records>,
-    /// Calls without a valid credential since they were last told of.
+struct State {
+    file: Option<AuditFile>,
+    /// Unauthenticated calls since the count was last logged.
     strangers: u64,
-    told: Option<Instant>,
+    last_logged: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Records {
+struct AuditFile {
     path: PathBuf,
     file: File,
     length: u64,
@@ -67,20 +68,21 @@ struct Line<'a> {
 }
 
 impl Audit {
-    /// Writes to this file, or to the log.
+    /// Opens the audit file. Without a file, events go to the master's log.
     ///
     /// # Errors
-    /// The file cannot be written to.
+    /// The file cannot be opened for writing.
     pub fn open(file: Option<&Path>) -> io::Result<Self> {
-        let book = Book {
-            file: file.map(Records::open).transpose()?,
+        let state = State {
+            file: file.map(AuditFile::open).transpose()?,
             strangers: 0,
-            told: None,
+            last_logged: None,
         };
-        Ok(Self(Arc::new(Mutex::new(book))))
+        Ok(Self(Arc::new(Mutex::new(state))))
     }
 
-    /// Waits for the answer to a request, and logs what the request did. `path` names a call that was denied before it was decoded.
+    /// Awaits the response to a request and logs its audit event. `path` names a call that was denied before it was
+    /// decoded.
     pub async fn watch(
         &self,
         caller: &Caller,
@@ -107,7 +109,8 @@ impl Audit {
         response
     }
 
-    /// The log for the driver's lines, which have no address. It takes launches only if the lines go to a file.
+    /// Returns the sink for the driver's events, which have no client address. Launches are logged only to an audit
+    /// file.
     pub fn for_driver(&self) -> DriverLog {
         let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
         DriverLog::new(has_file, move |name, deed, answer| {
@@ -115,16 +118,19 @@ impl Audit {
         })
     }
 
-    /// Counts a call of somebody without a valid credential.
-    pub fn count_stranger(&self) {
-        let mut book = self.0.lock();
-        book.strangers += 1;
-        if book.told.is_some_and(|told| told.elapsed() < STRANGERS_EVERY) {
+    /// Counts an unauthenticated call.
+    pub fn count_unauthenticated(&self) {
+        let mut state = self.0.lock();
+        state.strangers += 1;
+        if state
+            .last_logged
+            .is_some_and(|last_logged| last_logged.elapsed() < UNAUTHENTICATED_LOG_INTERVAL)
+        {
             return;
         }
-        let count = std::mem::take(&mut book.strangers);
-        book.told = Some(Instant::now());
-        drop(book);
+        let count = std::mem::take(&mut state.strangers);
+        state.last_logged = Some(Instant::now());
+        drop(state);
         let answer = format!("{count} refused since the last such line");
         self.write("strangers", String::new(), "any", None, answer);
     }
@@ -147,14 +153,14 @@ impl Audit {
             Some(records) => {
                 if let Err(error) = records.append(&line) {
                     let path = records.path.display();
-                    tracing::error!(%error, %path, line, "a line of the audit file cannot be written");
+                    tracing::error!(%error, %path, line, "failed to write to the audit file");
                 }
             }
         }
     }
 }
 
-/// A request that has not ended. If it is cancelled after it has asked for a change, its line is still written.
+/// A request in flight. If it is cancelled after submitting a change, its event is logged on drop.
 struct OpenRequest<'a, A: FnOnce() -> String> {
     audit: &'a Audit,
     caller: &'a Caller,
@@ -167,7 +173,7 @@ impl<A: FnOnce() -> String> OpenRequest<'_, A> {
         self.address.take().map(|address| address()).unwrap_or_default()
     }
 
-    /// A scheduler's reason for a refusal may quote the specification, so only its status is logged.
+    /// A scheduler's error message may quote the specification, so only its status is logged.
     fn write(&mut self, recorded: Recorded, mut answer: String) {
         let Recorded { mut deed, status, .. } = recorded;
         if let Some(status) = status {
@@ -191,7 +197,7 @@ impl<A: FnOnce() -> String> Drop for OpenRequest<'_, A> {
     }
 }
 
-/// Why an answer refuses, and whether because the caller may not do it.
+/// For an error response, returns whether access was denied, and the reason.
 fn refusal(response: &Response) -> Option<(bool, String)> {
     if let Some(status) = Status::from_header_map(response.headers()) {
         let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
@@ -201,15 +207,15 @@ fn refusal(response: &Response) -> Option<(bool, String)> {
     let denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
     let is_refusal = status.is_client_error() || status.is_server_error();
     is_refusal.then(|| {
-        let reason = response.extensions().get::<Reason>();
+        let reason = response.extensions().get::<RejectionReason>();
         (
             denied,
-            reason.map_or_else(|| status.to_string(), |Reason(text)| text.clone()),
+            reason.map_or_else(|| status.to_string(), |RejectionReason(text)| text.clone()),
         )
     })
 }
 
-impl Records {
+impl AuditFile {
     fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
         let length = file.metadata()?.len();
@@ -222,9 +228,9 @@ impl Records {
 
     fn append(&mut self, line: &str) -> io::Result<()> {
         if self.length > 0 && self.length + line.len() as u64 >= FILE_BYTES_MAX {
-            let mut aside = self.path.clone().into_os_string();
-            aside.push(".1");
-            fs::rename(&self.path, aside)?;
+            let mut rotated = self.path.clone().into_os_string();
+            rotated.push(".1");
+            fs::rename(&self.path, rotated)?;
             *self = Self::open(&self.path)?;
         }
         let line = format!("{line}\n");
@@ -336,7 +342,7 @@ mod tests {
         }
     }
 
-    /// The lines of an operator's call, whose caller disconnects if no status is given.
+    /// Returns the audit lines of an operator call. Without a status, the caller disconnects.
     async fn lines_of(call: master::Call, status: Option<u32>) -> Vec<Value> {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
@@ -436,7 +442,7 @@ mod tests {
     fn the_file_never_grows_beyond_its_limit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
-        let mut records = Records::open(&path).unwrap();
+        let mut records = AuditFile::open(&path).unwrap();
         records.append("first").unwrap();
         records.length = FILE_BYTES_MAX - 3;
         records.append("second").unwrap();
@@ -449,7 +455,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("audit");
         let audit = Audit::open(Some(&path)).unwrap();
-        (0..1000).for_each(|_| audit.count_stranger());
+        (0..1000).for_each(|_| audit.count_unauthenticated());
         assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Machines that join with a token: whether they may, and what they get.
+//! Join requests: validates a join token and issues an agent certificate or the cluster key.
 
 use std::time::SystemTime;
 
@@ -7,50 +7,50 @@ use proffer_proto::access::{JoinAnswer, JoinRequest};
 use proffer_proto::registry::SpendToken;
 use proffer_units::{format_timestamp, unix_time};
 
-/// What a machine gets, once its token is spent.
+/// An approved join request.
 #[derive(Debug)]
 pub struct Admission {
-    /// What it gets.
+    /// The response, to be sent once `spend` is committed.
     pub answer: JoinAnswer,
-    /// What the registry must take first, where not any number of machines may use the token.
+    /// The registry change that records the use of a limited-use token.
     pub spend: Option<SpendToken>,
-    /// The id of the token.
+    /// The token's id.
     pub token: Vec<u8>,
 }
 
-/// Why a machine may not join.
+/// The reason for rejecting a join request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The token cannot be read.
+pub enum JoinError {
+    /// The token is malformed.
     #[error(transparent)]
     Unreadable(#[from] TokenError),
-    /// It is for something else, or nobody issued it.
+    /// The token is of the wrong kind, or was not issued by this cluster.
     #[error("{0}")]
     Token(JoinRefusal),
-    /// It was valid until then.
-    #[error("this join token ended at {}; `proffer access join` makes another", show_time(.0))]
+    /// The token expired at this time.
+    #[error("this join token expired at {}; create a new one with `proffer access join`", show_time(.0))]
     Ended(SystemTime),
-    /// As many machines as may have joined with it, or it was revoked.
-    #[error("this join token is used up or revoked; `proffer access join` makes another")]
+    /// The token has reached its use limit, or was revoked.
+    #[error("this join token is used up or revoked; create a new one with `proffer access join`")]
     Spent,
-    /// There is nothing to certify.
+    /// The public key is invalid.
     #[error("public_key: {0}")]
     PublicKey(#[from] NotAPublicKey),
 }
 
-/// Looks at a request. Whether the token is spent is for the registry to say.
+/// Validates a join request. The registry checks the token's use limit later.
 ///
 /// # Errors
-/// Why the machine may not join.
-pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> Result<Admission, Refusal> {
+/// The token or the public key is invalid.
+pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> Result<Admission, JoinError> {
     let token: Token = request.token.parse()?;
     let wanted = match request.public_key {
         Some(_) => Kind::Agent,
         None => Kind::Master,
     };
     let joined = JoinToken::check(&token, authority, wanted, now).map_err(|refusal| match refusal {
-        JoinRefusal::Ended(at) => Refusal::Ended(at),
-        other => Refusal::Token(other),
+        JoinRefusal::Ended(at) => JoinError::Ended(at),
+        other => JoinError::Token(other),
     })?;
     let answer = match &request.public_key {
         Some(public_key) => certify_agent(authority, public_key)?,
@@ -72,7 +72,7 @@ pub fn admit(authority: &Authority, request: &JoinRequest, now: SystemTime) -> R
     })
 }
 
-/// A certificate for an agent, under a new id.
+/// Issues an agent certificate with a new id.
 pub(super) fn certify_agent(authority: &Authority, public_key: &[u8]) -> Result<JoinAnswer, NotAPublicKey> {
     let certificate = authority.certify(&Machine::new_agent(authority.pin()), public_key)?;
     Ok(JoinAnswer {

@@ -1,10 +1,10 @@
-//! The files beside `cluster.key` while a key is replaced. A master may end between any two writes.
+//! The files next to `cluster.key` during key rotation. The master may crash between any two writes.
 //!
-//! | file | holds |
+//! | file | contents |
 //! |---|---|
-//! | `cluster.key.next` | a key that the master takes as soon as another master has it |
-//! | `cluster.key.new` | a key that the master takes when it starts |
-//! | `cluster.key.old` | the earlier key, for secrets that are not encrypted anew yet |
+//! | `cluster.key.next` | the staged key, adopted as soon as another master uses it |
+//! | `cluster.key.new` | the committed key, installed at the next start |
+//! | `cluster.key.old` | the previous key, for secrets that are not re-encrypted yet |
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,17 +16,17 @@ use proffer_identity::Authority;
 use super::keys::{self, Error, io_error};
 use crate::faults;
 
-/// The files of one master.
+/// The key rotation files of one master.
 #[derive(Debug, Clone)]
 pub struct KeyFiles(PathBuf);
 
 impl KeyFiles {
-    /// Beside this `cluster.key`.
+    /// Returns the files next to the given `cluster.key`.
     pub fn beside(key: &Path) -> Self {
         Self(key.to_owned())
     }
 
-    /// The key that was staged.
+    /// Reads the staged key.
     ///
     /// # Errors
     /// The file cannot be read, or holds no key.
@@ -34,7 +34,7 @@ impl KeyFiles {
         keys::read(&self.path("next"))
     }
 
-    /// The earlier key.
+    /// Reads the previous key.
     ///
     /// # Errors
     /// The file cannot be read, or holds no key.
@@ -42,7 +42,7 @@ impl KeyFiles {
         keys::read(&self.path("old"))
     }
 
-    /// Keeps a key that may become the cluster's.
+    /// Stages a key for rotation.
     ///
     /// # Errors
     /// The file system failed.
@@ -52,17 +52,17 @@ impl KeyFiles {
         Ok(())
     }
 
-    /// Decides that the master has this key from its next start on.
+    /// Commits to using this key from the next start on.
     ///
     /// # Errors
     /// The file system failed.
-    pub fn decide(&self, new: &Authority) -> Result<(), Error> {
+    pub fn commit(&self, new: &Authority) -> Result<(), Error> {
         keys::write(&self.path("new"), new)?;
         faults::KEY_DECIDED.pass();
         Ok(())
     }
 
-    /// Puts the key in place that was decided on, if there is one, and returns it. Until [`KeyFiles::taken`] this can be done again.
+    /// Installs the committed key, if any, and returns it. Idempotent until [`KeyFiles::finish_rotation`].
     ///
     /// # Errors
     /// The file system failed, or a file holds no key.
@@ -78,13 +78,13 @@ impl KeyFiles {
         Ok(Some(new))
     }
 
-    /// The master has its new key for good: no other one waits any more.
+    /// Removes the staged and committed keys once the new key is installed.
     ///
     /// # Errors
     /// The file system failed.
-    pub fn taken(&self) -> Result<(), Error> {
+    pub fn finish_rotation(&self) -> Result<(), Error> {
         for path in ["next", "new"].map(|ending| self.path(ending)) {
-            // The directory of a key that a person has put there may be read-only.
+            // The directory of an operator-provided key may be read-only.
             if path.exists() {
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
             }

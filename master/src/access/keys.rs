@@ -1,7 +1,8 @@
 //! The file `cluster.key`, which all masters of a cluster share.
 //!
-//! A cluster's first master makes it. Whoever joins fetches it with a token; masters that form a group together get copies beforehand.
-//! A work directory of an older release has none: its master speaks no TLS until a person puts the file there.
+//! The first master of a cluster generates it. A joining master fetches it with a token; masters that form a group
+//! together need copies beforehand. A work directory from an older release has no key, and its master runs without TLS
+//! until an operator adds one.
 
 use std::fs;
 use std::io;
@@ -16,49 +17,50 @@ use proffer_identity::{Authority, KeyError, Pin};
 pub const FILE: &str = "cluster.key";
 const OWNER_ONLY: u32 = 0o600;
 
-/// The key of the cluster cannot be used.
+/// A failure to load or store the cluster key.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file system failed.
-    #[error("cannot {action} {}", path.display())]
+    #[error("failed to {action} {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// The file holds something else.
+    /// The file does not contain a valid key.
     #[error("{}", path.display())]
     Unusable {
         /// The file.
         path: PathBuf,
-        /// What would be accepted.
+        /// The cause.
         source: KeyError,
     },
-    /// The master had a key once.
+    /// The master used a key before, and the file is gone.
     #[error(
-        "{} is missing, and agents speak to this cluster only over TLS: copy the file from another master, or from where it was \
-         backed up. If it is lost everywhere, `proffer access key` makes another: see --new-key",
+        "{} is missing, and agents of this cluster require TLS: copy the file from another master or from a \
+         backup. If all copies are lost, generate a new key with `proffer access key` and see --new-key",
         path.display()
     )]
     Missing {
-        /// Where it should be.
+        /// The expected path.
         path: PathBuf,
     },
-    /// The file is that of another cluster.
-    #[error("{} is another key than this master's cluster had: copy the file from another master of it, or see --new-key", path.display())]
+    /// The file contains the key of a different cluster.
+    #[error("{} is not the key that this cluster used before: copy the file from another master of the cluster, or see \
+     --new-key", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
 }
 
-/// Reads the key, if there is one. Nobody but the owner may read the file from then on.
+/// Reads the key if the file exists, and restricts the file to its owner.
 ///
 /// # Errors
-/// It cannot be read, or is no key.
+/// The file cannot be read or contains no valid key.
 pub fn read(path: &Path) -> Result<Option<Arc<Authority>>, Error> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
@@ -69,12 +71,12 @@ pub fn read(path: &Path) -> Result<Option<Arc<Authority>>, Error> {
         path: path.to_path_buf(),
         source,
     })?;
-    close(path);
+    restrict_permissions(path);
     Ok(Some(Arc::new(authority)))
 }
 
-/// A file that was copied by hand often has the mode of other files.
-fn close(path: &Path) {
+/// Sets mode 0600, which a file copied by hand often lacks.
+fn restrict_permissions(path: &Path) {
     let is_open = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 != 0);
     if !is_open {
         return;
@@ -82,15 +84,17 @@ fn close(path: &Path) {
     let closed = fs::set_permissions(path, fs::Permissions::from_mode(OWNER_ONLY));
     let path = path.display();
     match closed {
-        Ok(()) => tracing::warn!(%path, "others could read the key of the cluster; now only its owner can"),
-        Err(error) => tracing::warn!(%path, %error, "others can read the key of the cluster: `chmod 600` it"),
+        Ok(()) => tracing::warn!(%path, "cluster key file was readable by other users; changed its mode to 600"),
+        Err(error) => {
+            tracing::warn!(%path, %error, "failed to restrict the cluster key file, which other users can read; run `chmod 600` on it")
+        }
     }
 }
 
-/// The key that this master knew before must be there.
+/// Checks that the key matches the one that this master used before.
 ///
 /// # Errors
-/// It is missing, or another one is there.
+/// The key is missing or different.
 pub fn check(path: &Path, found: Option<&Authority>, known: Option<Pin>) -> Result<(), Error> {
     let path = path.to_path_buf();
     match (found, known) {
@@ -100,11 +104,11 @@ pub fn check(path: &Path, found: Option<&Authority>, known: Option<Pin>) -> Resu
     }
 }
 
-/// The key of a new cluster: the one that is there, or a new one.
+/// Reads the key of a new cluster, or generates one if the file does not exist.
 ///
 /// # Errors
 /// It cannot be read or written.
-pub fn read_or_make(path: &Path) -> Result<Arc<Authority>, Error> {
+pub fn read_or_generate(path: &Path) -> Result<Arc<Authority>, Error> {
     if let Some(authority) = read(path)? {
         return Ok(authority);
     }
@@ -113,7 +117,7 @@ pub fn read_or_make(path: &Path) -> Result<Arc<Authority>, Error> {
     Ok(Arc::new(authority))
 }
 
-/// Makes a key durable here.
+/// Writes a key durably.
 ///
 /// # Errors
 /// The file system failed.
@@ -135,9 +139,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(FILE);
         assert!(read(&path).unwrap().is_none());
-        let made = read_or_make(&path).unwrap();
+        let made = read_or_generate(&path).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-        let again = read_or_make(&path).unwrap();
+        let again = read_or_generate(&path).unwrap();
         assert_eq!(made.pin(), again.pin());
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, OWNER_ONLY);
 

@@ -1,17 +1,17 @@
-//! Who belongs to the cluster: its key, and the machines that join with a token.
+//! Authentication, cluster key management and the audit log.
 
 pub mod administrator;
 pub mod audit;
-pub mod book;
+pub mod credentials;
 pub mod join;
 pub mod key_files;
+pub mod key_rotation;
 pub mod keys;
-pub mod page_codes;
-pub mod passes;
-pub mod reminder;
-pub mod resealing;
-pub mod rotation;
+pub mod login_codes;
+pub mod reencryption;
+pub mod scoped_tokens;
 pub mod session;
-pub mod strangers;
-pub mod tasks;
+pub mod task_tokens;
+pub mod unauthenticated;
+pub mod unauthenticated_warning;
 pub mod welcome;

@@ -1,6 +1,7 @@
-//! Sessions of people at browsers: a cookie says whose it is and until when, and every master with the key of the cluster can check it.
+//! Browser sessions. A signed cookie holds the user and the expiry, and any master with the cluster key can verify it.
 //!
-//! There is no secret in a cookie that could be used elsewhere. It ends with the token that it was made of.
+//! A cookie contains no secret that is usable elsewhere. The session ends when the token used to log in expires or is
+//! revoked.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,56 +13,56 @@ use proffer_master_core::{Access, Caller};
 use proffer_units::unix_time;
 use serde::{Deserialize, Serialize};
 
-use super::book::Owner;
-use super::page_codes::Visitor;
+use super::credentials::Owner;
+use super::login_codes::LoginUser;
 
-/// Nobody stays longer without showing a credential again.
-pub const LASTS: Duration = Duration::from_secs(12 * 60 * 60);
+/// The maximum session lifetime.
+pub const SESSION_TTL: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// What a cookie says.
+/// The cookie's payload.
 #[derive(Debug, Serialize, Deserialize)]
 struct Session {
-    /// The name of a principal; none for the administrator.
+    /// The principal, or `None` for the administrator.
     name: Option<String>,
-    /// The id of the token that was shown.
+    /// The id of the token used to log in.
     token: Vec<u8>,
-    /// When it ends, in milliseconds since 1970.
+    /// The expiry, in milliseconds since the Unix epoch.
     ends_ms: i64,
 }
 
-/// The name of the cookie. Browsers send cookies to every port of a host, so clusters have names of their own.
+/// Returns the cookie's name. It is unique to the cluster, because browsers send cookies to every port of a host.
 pub fn cookie(authority: &Authority) -> String {
     let pin: String = authority.pin().to_string().chars().take(8).collect();
     format!("proffer-{pin}")
 }
 
-/// The value of a cookie for somebody, and how long it is good for. Tasks have none.
-pub fn begin(authority: &Authority, visitor: Visitor, now: SystemTime) -> Option<(String, Duration)> {
-    let Visitor { owner, token } = visitor;
+/// Starts a session, and returns the cookie's value and lifetime. Tasks cannot log in.
+pub fn begin(authority: &Authority, visitor: LoginUser, now: SystemTime) -> Option<(String, Duration)> {
+    let LoginUser { owner, token } = visitor;
     let name = match &owner.caller {
         Caller::Principal(name) => Some(name.to_string()),
         Caller::Administrator => None,
         Caller::Unknown(_) | Caller::Task(_) => return None,
     };
     let now_ms = milliseconds(now);
-    let last = now_ms.saturating_add(i64::try_from(LASTS.as_millis()).unwrap_or(i64::MAX));
+    let last = now_ms.saturating_add(i64::try_from(SESSION_TTL.as_millis()).unwrap_or(i64::MAX));
     let ends_ms = owner.ends_ms.map_or(last, |ends| ends.min(last));
     let session = Session { name, token, ends_ms };
-    let said = serde_json::to_vec(&session).ok()?;
-    let mac = authority.derive(Purpose::Sessions).mac(&said);
-    let value = format!("{}.{}", URL_SAFE_NO_PAD.encode(said), URL_SAFE_NO_PAD.encode(mac));
+    let payload = serde_json::to_vec(&session).ok()?;
+    let mac = authority.derive(Purpose::Sessions).mac(&payload);
+    let value = format!("{}.{}", URL_SAFE_NO_PAD.encode(payload), URL_SAFE_NO_PAD.encode(mac));
     let lasts = u64::try_from(ends_ms - now_ms).unwrap_or_default();
     Some((value, Duration::from_millis(lasts)))
 }
 
-/// Whose session the cookies of a request are, if it has not ended.
+/// Authenticates a request by its session cookie.
 pub fn owner(authority: &Authority, known: &Access, headers: &HeaderMap, now: SystemTime) -> Option<Owner> {
-    let (said, mac) = value(authority, headers)?.split_once('.')?;
-    let (said, mac) = (URL_SAFE_NO_PAD.decode(said).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
-    if !authority.derive(Purpose::Sessions).made(&said, &mac) {
+    let (payload, mac) = value(authority, headers)?.split_once('.')?;
+    let (payload, mac) = (URL_SAFE_NO_PAD.decode(payload).ok()?, URL_SAFE_NO_PAD.decode(mac).ok()?);
+    if !authority.derive(Purpose::Sessions).made(&payload, &mac) {
         return None;
     }
-    let session: Session = serde_json::from_slice(&said).ok()?;
+    let session: Session = serde_json::from_slice(&payload).ok()?;
     let now_ms = milliseconds(now);
     if session.ends_ms <= now_ms {
         return None;
@@ -80,7 +81,7 @@ pub fn owner(authority: &Authority, known: &Access, headers: &HeaderMap, now: Sy
     })
 }
 
-/// The value of the cookie, whether or not it is good.
+/// Returns the cookie's value without verifying it.
 fn value<'a>(authority: &Authority, headers: &'a HeaderMap) -> Option<&'a str> {
     let name = cookie(authority);
     let cookies = headers.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
@@ -131,16 +132,16 @@ mod tests {
             caller: Caller::Principal("anna".into()),
             ends_ms: None,
         };
-        let visitor = Visitor {
+        let visitor = LoginUser {
             owner: anna.clone(),
             token,
         };
         let (value, lasts) = begin(&authority, visitor, now).unwrap();
-        assert_eq!(lasts, LASTS);
+        assert_eq!(lasts, SESSION_TTL);
         let headers = cookies(&authority, &value);
         let look = |master: &Master, now| owner(&authority, master.access(), &headers, now).map(|owner| owner.caller);
         assert_eq!(look(&master, now), Some(anna.caller.clone()));
-        assert_eq!(look(&master, now + LASTS), None);
+        assert_eq!(look(&master, now + SESSION_TTL), None);
         let changed = format!("x{}", &value[1..]);
         assert_eq!(
             owner(&authority, master.access(), &cookies(&authority, &changed), now),

@@ -1,4 +1,4 @@
-//! What the first master of a new cluster tells the person who started it: how other machines join.
+//! The welcome message of a new cluster, with the commands that join agents and masters.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,35 +6,35 @@ use std::time::{Duration, SystemTime};
 
 use proffer_identity::{Authority, JoinToken, Kind};
 
-/// How long agents may join with a token, unless somebody says otherwise.
+/// The default lifetime of an agent join token.
 pub const AGENTS_JOIN_WITHIN: Duration = Duration::from_secs(24 * 3600);
-/// How long a master may. Its token gives away the key of the cluster.
+/// The default lifetime of a master join token. It is short because the token gives access to the cluster key.
 pub const MASTER_JOINS_WITHIN: Duration = Duration::from_secs(3600);
 
-/// The command line with which an agent joins.
+/// Returns the command that joins an agent.
 pub fn agent_line(token: &str, masters: &str) -> String {
     format!("PROFFER_CREDENTIAL={token} proffer agent --master {masters}")
 }
 
-/// The command line with which a master joins.
+/// Returns the command that joins a master.
 pub fn master_line(token: &str, masters: &str) -> String {
     format!("PROFFER_CREDENTIAL={token} proffer master --join {masters}")
 }
 
-/// What the text is about.
+/// The new cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Cluster<'a> {
     /// Its name.
     pub name: &'a str,
-    /// Where its first master is reached.
+    /// The address of its first master.
     pub address: &'a str,
     /// The file `cluster.key`.
     pub key: &'a Path,
-    /// Whether every caller needs a credential.
+    /// True if authentication is required.
     pub is_closed: bool,
 }
 
-/// The text. Whoever reads it can join, so it belongs on a terminal and into no log.
+/// Formats the message. It contains join tokens, so print it to a terminal and never log it.
 pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> String {
     let token = |kind, within: Duration, uses| {
         let token = JoinToken::new(kind, Some(now + within), uses).sign(authority);
@@ -53,7 +53,7 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
         ),
     };
     let mut line = |what: &str, how: &str| {
-        // A string takes all.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "  {what:<14}  {how}");
     };
     line(

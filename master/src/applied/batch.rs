@@ -1,5 +1,5 @@
-//! What committed changes make of the records: for each key, what the last of them leaves there. The rules are those of the
-//! core's registry.
+//! A write batch: turns committed changes into the last write of each key. It follows the same rules as the core's
+//! registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use proffer_proto::v1;
 
 use super::{Error, keys, ordered, values};
 
-/// What a key is to hold.
+/// A pending write to a key.
 #[derive(Debug)]
 pub(super) enum Write {
     Record(Vec<u8>),
-    /// A value of the frameworks' state, with its version.
+    /// A framework state value with its version.
     Value(u64, Bytes),
     Delete,
 }
@@ -325,7 +325,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// The version of a key of the frameworks' state; 0 where it is not there.
+    /// Returns the version of a framework state key, or 0 if the key does not exist.
     fn version(&self, key: &[u8]) -> Result<u64, Error> {
         match self.writes.get(key) {
             Some(Write::Value(version, _)) => Ok(*version),
@@ -354,7 +354,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// What is under a key that holds no value of the frameworks' state.
+    /// Reads a record other than a framework state value.
     fn record(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         match self.writes.get(key) {
             Some(Write::Record(record)) => Ok(Some(record.clone())),
@@ -367,11 +367,11 @@ impl<'a> Batch<'a> {
         let Some(record) = self.record(key)? else {
             return Ok(None);
         };
-        let decoded = T::decode_from(&record).map_err(|_| Error::NotWhole("a record cannot be decoded"))?;
+        let decoded = T::decode_from(&record).map_err(|_| Error::Unusable("failed to decode a record"))?;
         Ok(Some(decoded))
     }
 
-    /// The keys that begin so.
+    /// Returns the keys with this prefix, including pending writes.
     fn with_prefix(&self, prefix: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
         let mut found = BTreeSet::new();
         for key in self.db.scan_prefix(prefix).keys() {
@@ -388,7 +388,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// A record whose place among others of its kind counts.
+/// Encodes a record prefixed with its sort order.
 pub(super) fn ordered_record(order: u64, message: &impl Compiled) -> Vec<u8> {
     let mut record = order.to_be_bytes().to_vec();
     record.extend_from_slice(&message.encoded());

@@ -63,12 +63,12 @@ pub(super) fn revoked(credential: &str) -> Vec<u8> {
     of(REVOKED, credential.as_bytes())
 }
 
-/// What follows the letter, where it is text.
+/// Returns the id in a key, as text.
 pub(super) fn text(key: &[u8]) -> Option<String> {
     Some(std::str::from_utf8(key.get(1..)?).ok()?.to_owned())
 }
 
-/// No namespace holds a zero byte, so the keys of one stand together, in their order.
+/// Returns the key of a state entry. Namespaces contain no zero byte, so their keys are contiguous and sorted.
 pub(super) fn state(namespace: &str, name: &str) -> Vec<u8> {
     let mut key = namespace_prefix(namespace);
     key.extend_from_slice(name.as_bytes());
@@ -81,12 +81,12 @@ pub(super) fn namespace_prefix(namespace: &str) -> Vec<u8> {
     key
 }
 
-/// The namespace and the key of an entry of the frameworks' state.
+/// Splits a state key into namespace and name.
 pub(super) fn names_of_state(key: &[u8]) -> Option<(&str, &str)> {
     std::str::from_utf8(key.get(1..)?).ok()?.split_once('\0')
 }
 
-/// The id of a master.
+/// Returns the member id in a key.
 pub(super) fn number(key: &[u8]) -> Option<u64> {
     key.get(1..)?.try_into().ok().map(u64::from_be_bytes)
 }

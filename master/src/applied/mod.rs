@@ -1,27 +1,27 @@
-//! The applied registry in sled. It saves replaying the log at the next start, and is never the truth.
+//! A cache of the applied registry in sled. It avoids replaying the log at startup, and is never the source of truth.
 //!
-//! Snapshot and log can restore everything here, and do so in any doubt, because sled 0.34 may open damaged files short
-//! or empty without a word. One record, written in the same batch as the data, has the index up to which the log is
-//! applied, the number of records and their checksum. If they do not match, the data is discarded.
+//! The cache is rebuilt from the snapshot and the log whenever it is in doubt, because sled 0.34 may silently open
+//! damaged files as truncated or empty. A summary record, written in the same batch as the data, holds the applied
+//! index, the record count and a checksum. On a mismatch the data is discarded.
 //!
 //! There is one tree, with these keys:
 //!
 //! | key | record | since level |
 //! |---|---|---|
-//! | `m` | the record above | 1 |
+//! | `m` | the summary | 1 |
 //! | `a<agent id>`, `f<framework id>` | agents, frameworks | 1 |
-//! | `c<framework id>`, `g<agent id>` | completed frameworks, gone agents. They begin with the log index, which is their order | 1 |
-//! | `l`, `w` | the level; the plan of maintenance | 2 |
-//! | `p<member id>`, `r<member id>` | members; those that left, with the log index | 2 |
-//! | `s<namespace>\0<key>` | the state of frameworks. Larger values have files of their own | 2 |
+//! | `c<framework id>`, `g<agent id>` | completed frameworks, gone agents; prefixed with the log index, which orders them | 1 |
+//! | `l`, `w` | the compatibility level; the maintenance schedule | 2 |
+//! | `p<member id>`, `r<member id>` | members; removed members, with the log index | 2 |
+//! | `s<namespace>\0<key>` | framework state. Large values are stored in separate files | 2 |
 //! | `q<role>`, `h<role>` | quotas, weights | 3 |
-//! | `k`, `u<name>` | whether the cluster is closed; principals | 4 |
-//! | `t<id>`, `v<id>` | join tokens that were used; certificates that were revoked | 4 |
+//! | `k`, `u<name>` | whether authentication is required; principals | 4 |
+//! | `t<id>`, `v<id>` | used join tokens; revoked certificates | 4 |
 //!
-//! A version reads what one of an earlier level left. A version of an earlier level discards what it does not know.
+//! A newer release reads the cache of an older one. An older release discards a cache with unknown records.
 //!
-//! sled panics on some damage. Panics are caught here. If opening takes the whole process with it, a mark file that
-//! exists while sled opens tells the next start to discard the files.
+//! sled panics on some corruption, and those panics are caught. In case opening aborts the process, a marker file
+//! exists while sled opens; if the next start finds it, the cache is discarded.
 
 mod batch;
 mod keys;
@@ -44,21 +44,22 @@ use proffer_proto::registry::{
 
 use batch::{Batch, Write, ordered_record};
 use summary::Summary;
-use values::Values;
+use values::ValueStore;
 
 const CACHE_BYTES: u64 = 8 << 20;
-/// How long an earlier handle of this process is waited for.
+/// How long to wait for a previous handle in this process to release sled's lock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 const LOCK_RETRY: Duration = Duration::from_millis(2);
 /// sled keeps several buffers of this size.
 const SEGMENT_BYTES: usize = 64 << 10;
-/// How many records are written in one batch where all of them are.
+/// Records in each batch of a rebuild.
 const REBUILD_RECORDS: usize = 4096;
-/// Files of sled that are so much larger than what is in them, and than this many bytes, are made anew at the next start.
+/// The cache is rebuilt at the next start if sled's files exceed both this multiple of the live data and
+/// `GROWTH_BYTES`.
 const GROWTH_MAX: u64 = 10;
 const GROWTH_BYTES: u64 = 64 << 20;
 
-/// The applied registry could not be used; it is to be thrown away.
+/// A failure of the cache, after which it must be discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// sled failed.
@@ -68,37 +69,37 @@ pub enum Error {
     #[error("sled panicked")]
     Panicked,
     /// The files could not be read, removed or created.
-    #[error("cannot change the directory of the applied registry")]
+    #[error("failed to access the registry cache files")]
     Io(#[from] io::Error),
-    /// What is there does not add up.
-    #[error("the applied registry is not whole: {0}")]
-    NotWhole(&'static str),
+    /// The cache is missing or inconsistent.
+    #[error("the registry cache is unusable: {0}")]
+    Unusable(&'static str),
 }
 
 /// The applied registry on disk.
 #[derive(Debug)]
 pub struct AppliedRegistry {
     db: sled::Db,
-    values: Values,
+    values: ValueStore,
     summary: Summary,
 }
 
 impl AppliedRegistry {
-    /// Opens what is there and reads all of it: the registry and the index up to which it is applied.
+    /// Opens the cache, and returns it with the registry and the applied index.
     ///
     /// # Errors
-    /// It is missing, damaged or not whole.
+    /// The cache is missing, corrupt or incomplete.
     pub fn open(directory: &Path) -> Result<(Self, Registry, u64), Error> {
-        let mark = mark_of(directory);
+        let mark = marker_path(directory);
         if mark.exists() {
-            return Err(Error::NotWhole("sled did not survive opening it the last time"));
+            return Err(Error::Unusable("the process crashed while opening it last time"));
         }
         if !directory.exists() {
-            return Err(Error::NotWhole("there is none yet"));
+            return Err(Error::Unusable("it does not exist yet"));
         }
         std::fs::write(&mark, "")?;
-        let opened = guarded(|| {
-            let (applied, registry) = Self::read(open_sled(directory)?, Values::of(directory))?;
+        let opened = catch_panic(|| {
+            let (applied, registry) = Self::read(open_sled(directory)?, ValueStore::of(directory))?;
             let index = applied.summary.applied;
             Ok((applied, registry, index))
         });
@@ -106,21 +107,21 @@ impl AppliedRegistry {
         opened
     }
 
-    /// Throws away what is there and writes the registry as of `index`.
+    /// Discards the cache and writes the registry as of `index`.
     ///
     /// # Errors
     /// The disk or sled failed.
     pub fn rebuild(directory: &Path, registry: &Registry, index: u64) -> Result<Self, Error> {
         remove(directory)?;
-        guarded(|| {
+        catch_panic(|| {
             let mut applied = Self {
                 db: open_sled(directory)?,
-                values: Values::of(directory),
+                values: ValueStore::of(directory),
                 summary: Summary::default(),
             };
-            // Nothing is whole before the summary is there, which comes last.
+            // The summary is written last, so an interrupted rebuild is detected.
             let mut part = BTreeMap::new();
-            for (key, write) in whole(registry) {
+            for (key, write) in all_records(registry) {
                 part.insert(key, write);
                 if part.len() >= REBUILD_RECORDS {
                     let records = applied.records(std::mem::take(&mut part))?;
@@ -140,16 +141,16 @@ impl AppliedRegistry {
         self.apply_each(std::iter::once((index, change)))
     }
 
-    /// Applies committed changes by their indexes, which grow, in one write: only the last write of each key is made.
+    /// Applies committed changes, in ascending index order, as one batch. Only the last write of each key is stored.
     ///
     /// # Errors
-    /// sled failed. All of them are applied, or none.
+    /// sled failed. The batch is atomic.
     pub fn apply_all(&mut self, changes: &[(u64, Change)]) -> Result<(), Error> {
         self.apply_each(changes.iter().map(|(index, change)| (*index, change)))
     }
 
     fn apply_each<'a>(&mut self, changes: impl Iterator<Item = (u64, &'a Change)>) -> Result<(), Error> {
-        guarded(|| {
+        catch_panic(|| {
             let mut batch = Batch::on(&self.db);
             let mut last = self.summary.applied;
             for (index, change) in changes {
@@ -159,30 +160,30 @@ impl AppliedRegistry {
             let writes = batch.into_writes();
             self.write(last, writes)
         })?;
-        if self.values.is_wasteful() {
+        if self.values.needs_flush() {
             self.flush()
         } else {
             Ok(())
         }
     }
 
-    /// Writes what sled holds back to the disk.
+    /// Flushes sled's buffers to disk.
     ///
     /// # Errors
     /// sled failed.
     pub fn flush(&mut self) -> Result<(), Error> {
-        guarded(|| {
+        catch_panic(|| {
             self.db.flush()?;
             self.values.flushed()
         })
     }
 
-    /// Lets go of a sled that has failed without touching it again: after a panic it may wait for itself for ever.
+    /// Leaks a failed sled handle, because dropping it after a panic may deadlock.
     pub fn abandon(self) {
         std::mem::forget(self);
     }
 
-    fn read(db: sled::Db, values: Values) -> Result<(Self, Registry), Error> {
+    fn read(db: sled::Db, values: ValueStore) -> Result<(Self, Registry), Error> {
         let mut found = Summary::default();
         let mut written = None;
         let mut contents = Contents::default();
@@ -197,20 +198,20 @@ impl AppliedRegistry {
             found.add(&key, &value);
             contents.take(&key, &value, &values)?;
         }
-        let summary = written.ok_or(Error::NotWhole("its summary is missing"))?;
+        let summary = written.ok_or(Error::Unusable("its summary is missing"))?;
         found.applied = summary.applied;
         if found != summary {
-            return Err(Error::NotWhole("its records do not add up"));
+            return Err(Error::Unusable("its records do not match its checksum"));
         }
         if db.size_on_disk()? > GROWTH_BYTES.max(bytes * GROWTH_MAX) {
-            return Err(Error::NotWhole("sled's files have grown out of proportion"));
+            return Err(Error::Unusable("its files are much larger than its data"));
         }
         values.keep_only(&contents.files)?;
         let applied = Self { db, values, summary };
         Ok((applied, contents.into_registry()))
     }
 
-    /// Writes a batch and what all records are with it. No key of the writes is the summary's.
+    /// Writes a batch with the updated summary. `writes` must not contain the summary key.
     fn write(&mut self, index: u64, writes: BTreeMap<Vec<u8>, Write>) -> Result<(), Error> {
         let before = self.summary;
         self.summary.applied = index;
@@ -224,7 +225,7 @@ impl AppliedRegistry {
         written
     }
 
-    /// The records of the writes; the summary counts them, and what they replace no more.
+    /// Converts writes to a sled batch, and updates the summary.
     fn records(&mut self, writes: BTreeMap<Vec<u8>, Write>) -> Result<sled::Batch, Error> {
         let mut batch = sled::Batch::default();
         for (key, write) in writes {
@@ -256,21 +257,21 @@ impl AppliedRegistry {
     }
 }
 
-/// What records are read into.
+/// The records read so far.
 #[derive(Default)]
 struct Contents {
     registry: Registry,
     completed: Vec<(u64, Completed)>,
     gone: Vec<(u64, Gone)>,
     removed: Vec<(u64, u64)>,
-    /// The versions whose values have files.
+    /// The versions whose values are stored in files.
     files: BTreeSet<u64>,
 }
 
 impl Contents {
-    /// Takes one record. They come in the order of their keys.
-    fn take(&mut self, key: &[u8], value: &[u8], values: &Values) -> Result<(), Error> {
-        let bad_key = Error::NotWhole("a record has a bad key");
+    /// Adds one record. Records arrive in key order.
+    fn take(&mut self, key: &[u8], value: &[u8], values: &ValueStore) -> Result<(), Error> {
+        let bad_key = Error::Unusable("a record has an invalid key");
         match key.first() {
             Some(&keys::AGENT) => self.registry.agents.push(decode::<Agent>(value)?),
             Some(&keys::FRAMEWORK) => self.registry.frameworks.push(decode::<Framework>(value)?),
@@ -301,7 +302,9 @@ impl Contents {
                 });
             }
             _ if key == keys::LEVEL => {
-                let level = value.try_into().map_err(|_| Error::NotWhole("its level is wrong"))?;
+                let level = value
+                    .try_into()
+                    .map_err(|_| Error::Unusable("its compatibility level is invalid"))?;
                 self.registry.level = Some(u32::from_be_bytes(level));
             }
             Some(&keys::QUOTA) => self.registry.quotas.push(decode::<Quota>(value)?),
@@ -314,7 +317,7 @@ impl Contents {
             }
             _ if key == keys::ACCESS => self.registry.access = Some(decode(value)?),
             _ if key == keys::MAINTENANCE => self.registry.maintenance = Some(decode(value)?),
-            _ => return Err(Error::NotWhole("a record is of no known kind")),
+            _ => return Err(Error::Unusable("a record has an unknown type")),
         }
         Ok(())
     }
@@ -341,14 +344,14 @@ pub fn remove(directory: &Path) -> Result<(), Error> {
             std::fs::remove_dir_all(directory)?;
         }
     }
-    match std::fs::remove_file(mark_of(directory)) {
+    match std::fs::remove_file(marker_path(directory)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-/// Every record of a registry.
-fn whole(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
+/// Returns the writes for a complete registry.
+fn all_records(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
     let record = |message: Vec<u8>| Write::Record(message);
     let agents = registry.agents.iter().filter_map(move |agent| {
         let id = agent.info.id.as_ref()?;
@@ -358,7 +361,7 @@ fn whole(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
         let id = framework.info.id.as_ref()?;
         Some((keys::framework(id), record(framework.encoded())))
     });
-    // These come before everything of a later index: there are never more of them than the log had entries.
+    // Their positions sort before any later log index, because each needed at least one log entry.
     let completed = (0..).zip(&registry.completed_frameworks);
     let completed = completed.filter_map(move |(order, completed)| {
         let id = completed.info.id.as_ref()?;
@@ -410,15 +413,15 @@ fn whole(registry: &Registry) -> impl Iterator<Item = (Vec<u8>, Write)> {
 fn ordered(value: &[u8]) -> Result<(u64, &[u8]), Error> {
     let (order, body) = value
         .split_first_chunk::<8>()
-        .ok_or(Error::NotWhole("a record is cut short"))?;
+        .ok_or(Error::Unusable("a record is truncated"))?;
     Ok((u64::from_be_bytes(*order), body))
 }
 
 fn decode<T: Compiled>(record: &[u8]) -> Result<T, Error> {
-    T::decode_from(record).map_err(|_| Error::NotWhole("a record cannot be decoded"))
+    T::decode_from(record).map_err(|_| Error::Unusable("failed to decode a record"))
 }
 
-fn mark_of(directory: &Path) -> PathBuf {
+fn marker_path(directory: &Path) -> PathBuf {
     directory.with_extension("opening")
 }
 
@@ -432,10 +435,10 @@ fn open_sled(directory: &Path) -> Result<sled::Db, Error> {
     let began = Instant::now();
     loop {
         match config.open() {
-            // sled locks its file until the last of its background threads has let go of an earlier handle of this process.
-            // No other process has one: the work directory is locked.
+            // sled holds its file lock until its background threads drop the previous handle in this process. No other
+            // process can hold it, because the work directory is locked.
             Err(sled::Error::Io(error)) if error.kind() == ErrorKind::Other && began.elapsed() < LOCK_WAIT_MAX => {
-                tracing::debug!(%error, "sled does not open yet");
+                tracing::debug!(%error, "failed to open sled; retrying");
                 std::thread::sleep(LOCK_RETRY);
             }
             opened => return Ok(opened?),
@@ -443,6 +446,6 @@ fn open_sled(directory: &Path) -> Result<sled::Db, Error> {
     }
 }
 
-fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(Error::Panicked))
 }

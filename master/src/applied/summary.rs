@@ -1,11 +1,11 @@
-//! What the records are, so that missing and changed ones are noticed.
+//! The summary record, which detects missing or corrupt records.
 
 use super::Error;
 
-/// Kept in a record of its own, which is written in the same batch as the others.
+/// The applied index and a checksum of all records. It is written in the same batch as the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Summary {
-    /// Every change up to this index is in.
+    /// The index of the last applied change.
     pub(super) applied: u64,
     records: u64,
     /// The sum of the records' fingerprints.
@@ -35,7 +35,7 @@ impl Summary {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let valid = bytes.len() == 28 && crc32c::crc32c(&bytes[..24]).to_be_bytes() == bytes[24..];
         if !valid {
-            return Err(Error::NotWhole("its summary is wrong"));
+            return Err(Error::Unusable("its summary is corrupt"));
         }
         let word = |at: usize| {
             bytes[at..at + 8]
@@ -50,7 +50,7 @@ impl Summary {
     }
 }
 
-/// A number that a changed record is unlikely to keep.
+/// Returns a 64-bit checksum of a record.
 fn fingerprint(key: &[u8], value: &[u8]) -> u64 {
     let forward = crc32c::crc32c_append(crc32c::crc32c(key), value);
     let other = crc32c::crc32c_append(crc32c::crc32c_append(key.len() as u32, value), key);

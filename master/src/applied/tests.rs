@@ -323,7 +323,7 @@ fn a_file_of_a_value_that_is_missing_or_changed_is_noticed() {
             std::fs::remove_file(file).unwrap();
         }
         let opened = AppliedRegistry::open(&path);
-        assert!(matches!(opened, Err(Error::NotWhole(_) | Error::Io(_))), "{opened:?}");
+        assert!(matches!(opened, Err(Error::Unusable(_) | Error::Io(_))), "{opened:?}");
     }
 }
 
@@ -405,7 +405,7 @@ fn a_missing_or_changed_record_is_noticed() {
         drop(applied);
         let opened = AppliedRegistry::open(&path);
         assert!(
-            matches!(opened, Err(Error::NotWhole("its records do not add up"))),
+            matches!(opened, Err(Error::Unusable("its records do not match its checksum"))),
             "{opened:?}"
         );
     }

@@ -1,14 +1,14 @@
-//! The values of the frameworks' state. sled's files grow without bound where values are rewritten that are not small
-//! against its segments (measured: 60 times the live data with values of 1 MiB, 13 times with pieces of 16 KiB), so a large value has a
-//! file of its own beside sled, named for the version, which is never used twice.
+//! Storage of framework state values. sled's files grow without bound when values that are large relative to its
+//! segments are rewritten (measured: 60 times the live data with values of 1 MiB, 13 times with 16 KiB). So each large
+//! value is stored in its own file, named after its unique version.
 //!
 //! ```text
 //! registry/            sled
 //! registry.values/17   the value that the log entry 17 wrote
 //! ```
 //!
-//! A record of a value begins with the version. Then follows the value after a 0, or, after a 1, the length and checksum of its
-//! file. A file is written before the record that names it, and removed after no record names it on disk either.
+//! A record starts with the version, followed by 0 and the value, or by 1 and the length and checksum of the file. A
+//! file is written before the record that references it, and removed only after the record's removal is flushed.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -18,38 +18,38 @@ use bytes::Bytes;
 
 use super::Error;
 
-/// Larger values have files.
+/// Larger values are stored in files.
 const IN_RECORD_MAX: usize = 2048;
 const INLINE: u8 = 0;
 const IN_FILE: u8 = 1;
-/// So many bytes of files that no record names may wait to be removed.
-const WASTE_BYTES_MAX: u64 = 64 << 20;
+/// The size of unreferenced files that triggers a flush.
+const GARBAGE_BYTES_MAX: u64 = 64 << 20;
 
 /// The files of large values.
 #[derive(Debug)]
-pub(super) struct Values {
+pub(super) struct ValueStore {
     directory: PathBuf,
-    /// Files that the next flush makes useless.
-    waste: Vec<u64>,
-    waste_bytes: u64,
+    /// Files to remove after the next flush.
+    garbage: Vec<u64>,
+    garbage_bytes: u64,
 }
 
-/// What a record says.
+/// A decoded record.
 enum Record<'a> {
     Inline(&'a [u8]),
     InFile { length: u64, checksum: u32 },
 }
 
-impl Values {
+impl ValueStore {
     pub(super) fn of(registry: &Path) -> Self {
         Self {
             directory: directory(registry),
-            waste: Vec::new(),
-            waste_bytes: 0,
+            garbage: Vec::new(),
+            garbage_bytes: 0,
         }
     }
 
-    /// The record of a value, whose file is written if it is to have one.
+    /// Encodes the record of a value, and writes the file of a large value.
     pub(super) fn record(&self, version: u64, value: &Bytes) -> Result<Vec<u8>, Error> {
         let mut record = Vec::with_capacity(9 + value.len().min(IN_RECORD_MAX));
         record.extend_from_slice(&version.to_be_bytes());
@@ -76,7 +76,7 @@ impl Values {
         }
     }
 
-    /// The version and the value that a record is of.
+    /// Returns the version and the value of a record.
     pub(super) fn read(&self, record: &[u8]) -> Result<(u64, Bytes), Error> {
         let (version, record) = decode(record)?;
         let value = match record {
@@ -84,7 +84,7 @@ impl Values {
             Record::InFile { length, checksum } => {
                 let value = std::fs::read(self.path(version))?;
                 if value.len() as u64 != length || crc32c::crc32c(&value) != checksum {
-                    return Err(Error::NotWhole("the file of a value is not what was written"));
+                    return Err(Error::Unusable("a value file does not match its checksum"));
                 }
                 value.into()
             }
@@ -92,29 +92,29 @@ impl Values {
         Ok((version, value))
     }
 
-    /// A record is no longer there: its file is useless after the next flush.
+    /// Marks the file of a replaced record for removal after the next flush.
     pub(super) fn replaced(&mut self, record: &[u8]) {
         if let Ok((version, Record::InFile { length, .. })) = decode(record) {
-            self.waste.push(version);
-            self.waste_bytes += length;
+            self.garbage.push(version);
+            self.garbage_bytes += length;
         }
     }
 
-    /// Whether so much is useless that it is time to flush.
-    pub(super) fn is_wasteful(&self) -> bool {
-        self.waste_bytes > WASTE_BYTES_MAX
+    /// Returns true if enough garbage has accumulated to flush.
+    pub(super) fn needs_flush(&self) -> bool {
+        self.garbage_bytes > GARBAGE_BYTES_MAX
     }
 
-    /// sled has written everything back: removes what no record names.
+    /// Removes the garbage files. Call this after sled has flushed.
     pub(super) fn flushed(&mut self) -> Result<(), Error> {
-        self.waste_bytes = 0;
-        for version in std::mem::take(&mut self.waste) {
+        self.garbage_bytes = 0;
+        for version in std::mem::take(&mut self.garbage) {
             remove_file(&self.path(version))?;
         }
         Ok(())
     }
 
-    /// Removes the files of all versions that no record names.
+    /// Removes all files except those of the given versions.
     pub(super) fn keep_only(&self, named: &BTreeSet<u64>) -> Result<(), Error> {
         if !self.directory.exists() {
             return Ok(());
@@ -139,18 +139,18 @@ pub(super) fn version(record: &[u8]) -> Result<u64, Error> {
     decode(record).map(|(version, _)| version)
 }
 
-/// Whether the value of a record has a file.
+/// Returns true if the record's value is stored in a file.
 pub(super) fn is_in_file(record: &[u8]) -> bool {
     record.get(8) == Some(&IN_FILE)
 }
 
-/// Where the files of a registry are.
+/// Returns the directory of the value files.
 pub(super) fn directory(registry: &Path) -> PathBuf {
     registry.with_extension("values")
 }
 
 fn decode(record: &[u8]) -> Result<(u64, Record<'_>), Error> {
-    let cut = Error::NotWhole("a record is cut short");
+    let cut = Error::Unusable("a record is truncated");
     let Some((version, rest)) = record.split_first_chunk::<8>() else {
         return Err(cut);
     };

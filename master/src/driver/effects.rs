@@ -66,7 +66,7 @@ impl Driver {
         faults::BEFORE_ANSWER.pass();
         let reply = match waiting {
             Waiting::AmongMany(ticket) => {
-                self.bells.extend(ticket.answer(answer));
+                self.flushers.extend(ticket.answer(answer));
                 return;
             }
             Waiting::Alone(reply) => reply,

@@ -13,9 +13,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use super::join_tokens::NotCounted;
 use super::subscriber::Subscriber;
 use super::{Figures, deeds};
-use crate::answers::Ticket;
 use crate::encoded_event::Encoded;
 use crate::log::{Position, Totals, Written};
+use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
 
 /// How many requests wait for the driver before their senders wait too.

@@ -58,11 +58,11 @@ use snapshots::SnapshotPolicy;
 pub use start::{Running, start};
 pub use subscriber::Subscriber;
 
-use crate::answers::{Bell, Ticket};
 use crate::clock::Clock;
 use crate::encoded_event::Encoded;
 use crate::log::{ADVICE, Failure, Writer};
 use crate::peers::{Dial, Me, Peers};
+use crate::reply_queue::{Flusher, Ticket};
 use crate::stream_queue::Outbox;
 
 /// The driver must stop.
@@ -239,7 +239,7 @@ struct Driver {
     next_request: u64,
     waiting: HashMap<RequestId, Waiting>,
     /// Of the streams of calls that have answers.
-    bells: Vec<Bell>,
+    flushers: Vec<Flusher>,
     /// Of streams that have messages; woken all together, so that what is sent in one turn leaves together.
     readers: Vec<Waker>,
     agents: HashMap<ConnectionId, Outbox<link::MasterMessage>>,

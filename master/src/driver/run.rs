@@ -207,8 +207,8 @@ impl Driver {
         }
         self.keeper.hand_over();
         self.show();
-        for bell in self.bells.drain(..) {
-            bell.ring();
+        for bell in self.flushers.drain(..) {
+            bell.flush();
         }
         self.wake_readers();
         if let (Some(prober), Some(pause)) = (&mut self.prober, self.master.next_probe()) {

@@ -184,7 +184,7 @@ impl Driver {
             wake: None,
             next_request: 0,
             waiting: HashMap::new(),
-            bells: Vec::new(),
+            flushers: Vec::new(),
             readers: Vec::new(),
             agents: HashMap::new(),
             streams: HashMap::new(),

@@ -11,10 +11,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 
 use super::*;
-use crate::answers::answers;
 use crate::applied::AppliedRegistry;
 use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, Failure, LogStore, Position};
+use crate::reply_queue::answers;
 use crate::stream_queue::{Bounds, outbox};
 use crate::work_directory::Home;
 

@@ -61,11 +61,11 @@ pub async fn form(
     }
     let mut replies = BTreeMap::new();
     let mut tickets = 0;
-    let mut remind = tokio::time::interval(REMIND_EVERY);
+    let mut warn_periodically = tokio::time::interval(REMIND_EVERY);
     loop {
         let input = tokio::select! {
             biased;
-            _ = remind.tick() => Input::Remind,
+            _ = warn_periodically.tick() => Input::Remind,
             Some(input) = inputs.recv() => input,
             Some(asked) = asked.recv() => match asked {
                 Asked::Introduced(introduction) => Input::Heard { asked: None, introduction },

@@ -12,9 +12,9 @@ use tonic::{Request, Response, Status};
 
 use super::agents::Agents;
 use super::{identify, status};
-use crate::access::page_codes::{PageCodes, Visitor};
-use crate::access::strangers::Strangers;
-use crate::access::tasks::issue;
+use crate::access::login_codes::{LoginCodes, LoginUser};
+use crate::access::task_tokens::issue;
+use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::driver::{self, Handle};
 
 const TOO_LONG: &str = "keys: are too long for a token, or the cluster has no key; accepted: up to 255 bytes with the id of the framework and the namespace";
@@ -22,19 +22,19 @@ const TOO_LONG: &str = "keys: are too long for a token, or the cluster has no ke
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    strangers: Strangers,
+    strangers: UnauthenticatedCallers,
     /// Without the key of the cluster there are no tokens.
     authority: Option<Arc<Authority>>,
     agents: Agents,
-    codes: PageCodes,
+    codes: LoginCodes,
 }
 
 impl Service {
     pub(super) fn new(
         handle: Handle,
-        strangers: Strangers,
+        strangers: UnauthenticatedCallers,
         authority: Option<Arc<Authority>>,
-        codes: PageCodes,
+        codes: LoginCodes,
     ) -> Self {
         Self {
             agents: Agents::new(handle.clone(), authority.clone()),
@@ -103,7 +103,7 @@ impl Access for Service {
                 task.token = Some(token.to_string());
             }
             Some(answer::Body::Page(page)) => {
-                let visitor = token.map(|token| Visitor { owner, token: token.id });
+                let visitor = token.map(|token| LoginUser { owner, token: token.id });
                 page.code = visitor.map(|visitor| self.codes.issue(visitor, Instant::now()));
             }
             _ => {}

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::status;
-use crate::access::passes::issue;
+use crate::access::scoped_tokens::issue;
 use crate::driver::{self, Handle};
 
 const TOO_LONG: &str = "pass: the ids are too long for a pass: up to 2,000 bytes are accepted";

@@ -4,8 +4,8 @@ use proffer_proto::metadata::LEADER;
 use proffer_proto::state::Refusal;
 use tonic::{Status, Streaming};
 
-use crate::answers::{CALLS_MAX, Intake, Ticket};
 use crate::driver::{Handle, Request};
+use crate::reply_queue::{CALLS_MAX, CallAdmission, Ticket};
 
 /// What the messages of such a stream hold.
 pub(super) trait Message: Send + 'static {
@@ -23,7 +23,7 @@ pub(super) trait Message: Send + 'static {
 pub(super) async fn take<M: Message>(
     handle: Handle,
     mut incoming: Streaming<M>,
-    intake: Intake,
+    intake: CallAdmission,
     request: impl Fn(Vec<(Ticket, M::Call)>) -> Request,
 ) {
     loop {

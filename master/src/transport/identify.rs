@@ -28,9 +28,9 @@ use super::plain::Plain;
 use super::ui::login;
 use super::{pages, status};
 use crate::access::audit::Audit;
-use crate::access::book::{self, Owner, owner_of};
+use crate::access::credentials::{self, Owner, authenticate};
 use crate::access::session;
-use crate::access::strangers::Strangers;
+use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::driver::Handle;
 
 /// How tokens begin. What begins otherwise is a password of another system, which open clusters overlook.
@@ -41,7 +41,7 @@ const TOKENS_BEGIN: &str = "pfr_";
 pub(super) struct Identification {
     pub(super) handle: Handle,
     pub(super) authority: Option<Arc<Authority>>,
-    pub(super) strangers: Strangers,
+    pub(super) strangers: UnauthenticatedCallers,
     pub(super) audit: Audit,
     pub(super) plain: Plain,
 }
@@ -89,7 +89,7 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
             ends_ms: None,
         },
         Err(refusal) => {
-            book.audit.count_stranger();
+            book.audit.count_unauthenticated();
             return unauthorized(request.headers(), &refusal.to_string());
         }
     };
@@ -109,7 +109,7 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
             }
             _ if is_of_load_balancers(request.uri().path()) => without_details(next.run(request).await),
             _ => login::instead(request.uri(), request.headers()).unwrap_or_else(|| {
-                book.audit.count_stranger();
+                book.audit.count_unauthenticated();
                 unauthorized(request.headers(), WITHOUT_CREDENTIAL)
             }),
         };
@@ -195,7 +195,12 @@ fn is_page(path: &str) -> bool {
 
 impl Identification {
     /// Whose credential the request has; nothing where it has none.
-    fn find(&self, path: &str, headers: &HeaderMap, is_closed: bool) -> Result<Option<Owner>, book::Refusal> {
+    fn find(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        is_closed: bool,
+    ) -> Result<Option<Owner>, credentials::CredentialError> {
         let Some(header) = headers.get(AUTHORIZATION) else {
             // Cookies are for pages alone: browsers send them unasked.
             let authority = self.authority.as_deref().filter(|_| path.starts_with("/ui/"));
@@ -206,8 +211,8 @@ impl Identification {
         if !shown.trim_start().starts_with(TOKENS_BEGIN) && !is_closed {
             return Ok(None);
         }
-        let token: Token = shown.parse().map_err(|_| book::Refusal::Unknown)?;
-        owner_of(
+        let token: Token = shown.parse().map_err(|_| credentials::CredentialError::Unknown)?;
+        authenticate(
             &token,
             &self.handle.access(),
             self.authority.as_deref(),

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::caller::Caller;
 use super::status;
-use crate::access::join::{Refusal, admit};
+use crate::access::join::{JoinError, admit};
 use crate::driver::{self, Handle, NotCounted};
 
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Joining for Service {
             None => self.handle.access().spent(&admission.token).is_none(),
         };
         if !is_valid {
-            return Err(refused(&Refusal::Spent));
+            return Err(refused(&JoinError::Spent));
         }
         let kind = if admission.answer.cluster_key.is_some() {
             "master"
@@ -66,9 +66,9 @@ impl Joining for Service {
     }
 }
 
-fn refused(refusal: &Refusal) -> Status {
+fn refused(refusal: &JoinError) -> Status {
     match refusal {
-        Refusal::Unreadable(_) | Refusal::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
-        Refusal::Token(_) | Refusal::Ended(_) | Refusal::Spent => Status::unauthenticated(refusal.to_string()),
+        JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
+        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(refusal.to_string()),
     }
 }

@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::caller::Caller;
 use super::status;
-use crate::access::rotation::{Refusal, Rotation};
+use crate::access::key_rotation::{Rotation, RotationError};
 use crate::driver::{Handle, deeds};
 
 #[derive(Debug)]
@@ -29,10 +29,10 @@ impl Service {
         self.rotation.as_ref().ok_or_else(|| Status::failed_precondition(text))
     }
 
-    fn refused(&self, refusal: &Refusal) -> Status {
+    fn refused(&self, refusal: &RotationError) -> Status {
         match refusal {
-            Refusal::NotLeading => status::not_leader(self.handle.leader()),
-            Refusal::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
+            RotationError::NotLeading => status::not_leader(self.handle.leader()),
+            RotationError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
             _ => Status::failed_precondition(refusal.to_string()),
         }
     }

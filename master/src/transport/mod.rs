@@ -54,10 +54,10 @@ pub use listener::{Port, serve};
 pub use tls::Certificates;
 
 use crate::access::audit::Audit;
-use crate::access::page_codes::PageCodes;
-use crate::access::reminder;
-use crate::access::rotation::Rotation;
-use crate::access::strangers::Strangers;
+use crate::access::key_rotation::Rotation;
+use crate::access::login_codes::LoginCodes;
+use crate::access::unauthenticated::UnauthenticatedCallers;
+use crate::access::unauthenticated_warning;
 use crate::config::PlainHttp;
 use crate::driver::Handle;
 use crate::peers::{Dial, Incoming};
@@ -112,7 +112,7 @@ pub struct Protection {
     /// Who may call without TLS.
     pub plain: Option<PlainHttp>,
     /// With which browsers log in.
-    pub codes: PageCodes,
+    pub codes: LoginCodes,
 }
 
 /// Every service and page of a master that is of a cluster.
@@ -148,8 +148,11 @@ pub fn router(
     let state = StateServer::new(state::Service::new(handle.clone(), bounds, authority.clone()));
     let backups = BackupsServer::new(backups::Service::new(handle.clone(), me.clone()));
     let masters = MastersServer::new(masters::Service::new(handle.clone()));
-    let strangers = Strangers::default();
-    tokio::spawn(reminder::remind(handle.clone(), strangers.clone()));
+    let strangers = UnauthenticatedCallers::default();
+    tokio::spawn(unauthenticated_warning::warn_periodically(
+        handle.clone(),
+        strangers.clone(),
+    ));
     let access = access::Service::new(handle.clone(), strangers.clone(), authority.clone(), codes.clone());
     let access = AccessServer::new(access);
     let identification = identify::Identification {

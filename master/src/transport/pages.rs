@@ -8,7 +8,7 @@ use proffer_http::guard::is_grpc;
 use serde_json::json;
 use tonic::Status;
 
-use crate::access::audit::Reason;
+use crate::access::audit::RejectionReason;
 
 /// The answer to a method that a path does not take; the header `Allow` names those that it takes.
 pub(super) async fn wrong_method(method: Method, uri: Uri) -> Response {
@@ -28,7 +28,7 @@ pub(super) async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
 /// The answer to a request that is refused.
 pub(super) fn refused(refusal: &Refusal) -> Response {
     let body = Json(json!({ "error": refusal.text }));
-    (refusal.status, Extension(Reason(refusal.text.clone())), body).into_response()
+    (refusal.status, Extension(RejectionReason(refusal.text.clone())), body).into_response()
 }
 
 /// The answer of a handler that panicked.

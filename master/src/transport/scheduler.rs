@@ -12,8 +12,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{STREAM_ID, batched_calls, identify, status};
-use crate::answers::{Answered, answers};
 use crate::driver::{self, Ended, Handle};
+use crate::reply_queue::{Answered, answers};
 use crate::stream_queue::{Bounds, Reader, outbox};
 
 #[derive(Debug)]

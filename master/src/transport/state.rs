@@ -11,8 +11,8 @@ use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{batched_calls, identify, status};
-use crate::answers::{Answered, answers};
 use crate::driver::{self, Ended, Handle};
+use crate::reply_queue::{Answered, answers};
 use crate::secrets;
 use crate::stream_queue::{Bounds, Reader, outbox};
 

@@ -18,9 +18,9 @@ use proffer_pages::site::{self, Theme};
 use proffer_pages::text::encoded;
 
 use super::headers;
-use crate::access::audit::Reason;
-use crate::access::page_codes::{PageCodes, Visitor};
-use crate::access::{book, session};
+use crate::access::audit::RejectionReason;
+use crate::access::login_codes::{LoginCodes, LoginUser};
+use crate::access::{credentials, session};
 use crate::driver::Handle;
 use crate::transport::caller::Caller as Peer;
 use crate::transport::identify;
@@ -36,7 +36,7 @@ const CODE_REFUSED: &str = "This address was good for one visit within a minute.
 struct Login {
     handle: Handle,
     authority: Option<Arc<Authority>>,
-    codes: PageCodes,
+    codes: LoginCodes,
 }
 
 /// What a browser gets that is logged in.
@@ -47,7 +47,7 @@ struct Cookie {
 }
 
 /// Every master lets people in by itself.
-pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authority>>, codes: PageCodes) -> Router {
+pub(in crate::transport) fn router(handle: Handle, authority: Option<Arc<Authority>>, codes: LoginCodes) -> Router {
     Router::new()
         .route(PAGE, get(page))
         .route(DONE, post(enter))
@@ -79,7 +79,7 @@ pub(in crate::transport) fn instead(uri: &Uri, headers: &HeaderMap) -> Option<Re
 /// The answer to a caller who may see no page at all: the reason, and the form for another token.
 pub(in crate::transport) fn forbidden(headers: &HeaderMap, refusal: &Refusal) -> Response {
     let page = headers::secured(write(headers, "", &refusal.text));
-    (refusal.status, Extension(Reason(refusal.text.clone())), page).into_response()
+    (refusal.status, Extension(RejectionReason(refusal.text.clone())), page).into_response()
 }
 
 async fn page(State(login): State<Login>, request: Request) -> Response {
@@ -176,15 +176,18 @@ impl Login {
             .authority
             .as_deref()
             .ok_or("This cluster has no key, and so no tokens.")?;
-        let token: Token = token.trim().parse().map_err(|_| book::Refusal::Unknown.to_string())?;
-        let owner = book::owner_of(&token, &self.handle.access(), Some(authority), now);
+        let token: Token = token
+            .trim()
+            .parse()
+            .map_err(|_| credentials::CredentialError::Unknown.to_string())?;
+        let owner = credentials::authenticate(&token, &self.handle.access(), Some(authority), now);
         let owner = owner.map_err(|refusal| refusal.to_string())?;
-        let visitor = Visitor { owner, token: token.id };
+        let visitor = LoginUser { owner, token: token.id };
         Ok(self.begin(visitor, now).ok_or("This token is for a program.")?)
     }
 
     /// A session; none for programs, or without the key of the cluster.
-    fn begin(&self, visitor: Visitor, now: SystemTime) -> Option<Cookie> {
+    fn begin(&self, visitor: LoginUser, now: SystemTime) -> Option<Cookie> {
         let authority = self.authority.as_deref()?;
         let (value, lasts) = session::begin(authority, visitor, now)?;
         let name = session::cookie(authority);

@@ -96,7 +96,7 @@ async fn tokens_that_are_no_good_are_refused_by_name() -> anyhow::Result<()> {
         .sign(&authority)
         .to_string();
     let agent = Extra::start(&mut cluster, "ended", &masters, &ended).await?;
-    agent.says("this join token ended at 1970-01-02T00:00:00Z").await?;
+    agent.says("this join token expired at 1970-01-02T00:00:00Z").await?;
     ensure!(!agent.certificate().exists());
 
     let once = JoinToken::new(Kind::Agent, None, Some(1)).sign(&authority).to_string();

@@ -28,7 +28,7 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     let staged = work.join("cluster.key.next");
     std::fs::write(&staged, Authority::generate().to_pem())?;
     let authority = Authority::generate();
-    for (new, refusal) in [(None, "is missing"), (Some(authority.to_pem()), "is another key")] {
+    for (new, refusal) in [(None, "is missing"), (Some(authority.to_pem()), "is not the key")] {
         if let Some(new) = new {
             std::fs::write(&key, new)?;
         }
@@ -65,7 +65,7 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     // The master has encrypted the secret anew.
     let log = cluster.master().log_file();
     until("no secret to need the earlier key", async || {
-        Ok(std::fs::read_to_string(&log)?.contains("no secret needs the earlier key"))
+        Ok(std::fs::read_to_string(&log)?.contains("no secret uses the previous cluster key"))
     })
     .await?;
     std::fs::remove_file(old)?;

@@ -1,4 +1,4 @@
-//! Callers that show no credential while the cluster is open: whoever closes it has to know them.
+//! Recent unauthenticated callers, which an operator needs to know before requiring authentication.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,17 +8,16 @@ use parking_lot::Mutex;
 use proffer_proto::access::UnknownCaller;
 use proffer_units::unix_time;
 
-/// Who came before is not told of any more.
-const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1000;
-/// So many are remembered.
+/// How long a caller is reported after its last call.
+const RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 const CALLERS_MAX: usize = 1000;
 
-/// What they called, from where, and when last. Schedulers are not here: the core knows them by name.
+/// The time of the last call, by API and client address. Schedulers are excluded: the core tracks them by name.
 #[derive(Debug, Clone, Default)]
-pub struct Strangers(Arc<Mutex<BTreeMap<(&'static str, IpAddr), i64>>>);
+pub struct UnauthenticatedCallers(Arc<Mutex<BTreeMap<(&'static str, IpAddr), i64>>>);
 
-impl Strangers {
-    /// Remembers a call.
+impl UnauthenticatedCallers {
+    /// Records a call.
     pub fn note(&self, what: &'static str, address: IpAddr) {
         let now = now_ms();
         let mut seen = self.0.lock();
@@ -31,9 +30,9 @@ impl Strangers {
         seen.insert((what, address), now);
     }
 
-    /// Those of the last day.
+    /// Lists the callers of the last 24 hours.
     pub fn list(&self) -> Vec<UnknownCaller> {
-        let since = now_ms() - REMEMBERED_MS;
+        let since = now_ms() - RETENTION_MS;
         let seen = self.0.lock();
         let recent = seen.iter().filter(|(_, last)| **last > since);
         recent
@@ -57,12 +56,12 @@ mod tests {
 
     #[test]
     fn each_caller_is_told_once_and_there_are_never_too_many() {
-        let strangers = Strangers::default();
+        let strangers = UnauthenticatedCallers::default();
         for number in 0..2 * CALLERS_MAX as u32 {
             strangers.note("calls of State", IpAddr::from((1000 + number).to_be_bytes()));
         }
         assert_eq!(strangers.list().len(), CALLERS_MAX);
-        let strangers = Strangers::default();
+        let strangers = UnauthenticatedCallers::default();
         let address = IpAddr::from([10, 0, 0, 1]);
         strangers.note("calls of State", address);
         strangers.note("calls of State", address);

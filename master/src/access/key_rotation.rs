@@ -1,11 +1,11 @@
-//! Gives a running cluster another key.
+//! Online rotation of the cluster key.
 //!
-//! 1. The leader asks every master whether it would take one. Only then does it make a key, which each of them keeps as the next.
-//! 2. Programs that wait for it hear the next pin. Agents are told it, and ask for a certificate each.
-//! 3. The leader starts again with the new key. A master that sees its next key at another one does the same.
+//! 1. The leader checks that every master can accept a new key. It then generates one, and each master stages it.
+//! 2. Clients that watch for the next pin receive it. Agents are notified, and each requests a new certificate.
+//! 3. The leader restarts with the new key. Any master that sees a peer use the staged key does the same.
 //!
-//! Until step 3 nothing has changed for anybody. After it, every master follows as soon as it reaches one that has the key. Nothing
-//! that the earlier key has signed counts then, as that key may be stolen.
+//! Nothing takes effect before step 3. After it, each master switches as soon as it reaches one that has the new key.
+//! Old certificates and tokens then become invalid, because the old key may be compromised.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,48 +22,52 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::key_files::KeyFiles;
-use super::{join, keys, resealing};
+use super::{join, keys, reencryption};
 use crate::driver::{Handle, MastersCall, Request};
 use crate::peers::{Dial, reason_of};
 
-/// How long another master may take to answer.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
-/// Agents are told again after so long. Programs have this time to hear the next pin.
-const TELL_EVERY: Duration = Duration::from_secs(1);
-/// After so many rounds in which no agent has asked, the rest is not waited for. A pause of this master is one round.
+/// The timeout for requests to other masters.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval between notifications to agents. It also gives clients time to receive the next pin.
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(1);
+/// Remaining agents are skipped after this many rounds without a certificate request. A stall of this master counts as
+/// one round.
 const IDLE_ROUNDS_MAX: u32 = 15;
-/// A master with a next key looks for it at the others: often at first, and seldom where the rotation seems given up.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-const LOOK_EVERY_LATER: Duration = Duration::from_secs(5);
-const LATER: Duration = Duration::from_secs(120);
+/// How often a master with a staged key probes its peers: often at first, rarely once the rotation appears abandoned.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const SLOW_PROBE_AFTER: Duration = Duration::from_secs(120);
 
-/// Why the key stays as it is.
+/// A failure to rotate the key.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    /// The call is for the leader.
-    #[error("this master does not lead")]
+pub enum RotationError {
+    /// Only the leader can start a rotation.
+    #[error("this master is not the leader")]
     NotLeading,
-    /// Two keys must not be handed out at once.
-    #[error("the key is being replaced already")]
-    UnderWay,
-    /// Another authority has certified the present key.
-    #[error("--ca-cert is for the present key: replace both by hand, with --new-key")]
+    /// Only one rotation can run at a time.
+    #[error("a key rotation is already in progress")]
+    InProgress,
+    /// An external CA has certified the current key.
+    #[error("--ca-cert certifies the current key: replace both manually and restart with --new-key")]
     Certified,
-    /// Every master has to take part.
-    #[error("the master at {address} cannot take a new key: {reason}. All masters must, so mend it or remove it")]
+    /// A master cannot take part.
+    #[error(
+        "the master at {address} cannot accept a new key: {reason}. Rotation needs all masters, so repair or \
+     remove it"
+    )]
     Master {
-        /// Which.
+        /// The master's address.
         address: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// A master that has just joined would be left behind.
-    #[error("the group of masters has changed meanwhile: try again")]
+    /// The membership changed, so a new master could miss the key.
+    #[error("the group of masters changed during the rotation: try again")]
     GroupChanged,
-    /// The agent is not known, or has had its certificate.
-    #[error("no certificate of another key is waiting for this agent")]
+    /// The agent is unknown, or has already renewed its certificate.
+    #[error("no certificate renewal is pending for this agent")]
     NoCertificate,
-    /// There is nothing to certify.
+    /// The public key is invalid.
     #[error("public_key: {0}")]
     PublicKey(#[from] NotAPublicKey),
     /// A file cannot be written.
@@ -71,31 +75,32 @@ pub enum Refusal {
     Files(String),
 }
 
-/// What a master is, as far as its key goes.
+/// The keys of a master at startup.
 #[derive(Debug)]
 pub struct Keys {
-    /// The cluster's key.
+    /// The current cluster key.
     pub present: Arc<Authority>,
-    /// The one before it, while its file is there.
+    /// The previous key, if `cluster.key.old` exists.
     pub earlier: Option<Arc<Authority>>,
-    /// The one that was staged before the master started.
+    /// The key that was staged before the master started.
     pub next: Option<Arc<Authority>>,
-    /// Where they are kept.
+    /// The key files.
     pub files: KeyFiles,
-    /// Whether the master has `--ca-cert`.
+    /// True if the master has `--ca-cert`.
     pub is_certified: bool,
-    /// Set when the master is to start again.
+    /// Set to request a restart of the master.
     pub restart: watch::Sender<bool>,
 }
 
-/// A master's part in rotations.
+/// The key rotation state of one master.
 #[derive(Debug)]
 pub struct Rotation {
     keys: Keys,
     next: watch::Sender<Option<Arc<Authority>>>,
     /// Held while this master leads a rotation, or changes its files.
     busy: tokio::sync::Mutex<()>,
-    /// The agents that may still ask for a certificate, by the ids of their present ones, and whether they are waited for.
+    /// The agents that may still renew their certificate, by current certificate id. The value is true if the rotation
+    /// waits for the agent.
     uncertified: Mutex<HashMap<String, bool>>,
     address: String,
     handle: Handle,
@@ -103,11 +108,11 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Of the master at this address. It follows the others from now on, until its driver stops.
+    /// Creates the state, and follows rotations led by other masters until the driver stops.
     pub fn start(keys: Keys, address: String, handle: Handle, dial: Dial) -> Arc<Self> {
         let next = keys.next.clone().filter(|next| next.pin() != keys.present.pin());
         if let Some(earlier) = keys.earlier.clone() {
-            tokio::spawn(resealing::reseal(earlier, keys.present.clone(), handle.clone()));
+            tokio::spawn(reencryption::reencrypt(earlier, keys.present.clone(), handle.clone()));
         }
         let rotation = Arc::new(Self {
             keys,
@@ -128,30 +133,31 @@ impl Rotation {
         rotation
     }
 
-    /// Leads a rotation up to where this master starts again.
+    /// Leads a rotation, up to requesting this master's restart.
     ///
     /// # Errors
-    /// Why the key stays as it is.
-    pub async fn lead(&self) -> Result<KeyRotated, Refusal> {
+    /// The rotation was aborted, and the key is unchanged.
+    pub async fn lead(&self) -> Result<KeyRotated, RotationError> {
         let _busy = self.begin()?;
         self.check_leading()?;
-        // Only one earlier key is kept.
+        // Only one previous key is kept.
         if let Some(earlier) = &self.keys.earlier {
-            let resealed = resealing::attempt(earlier, &self.keys.present, &self.handle).await;
-            resealed.ok_or(Refusal::NotLeading)?;
+            let resealed = reencryption::attempt(earlier, &self.keys.present, &self.handle).await;
+            resealed.ok_or(RotationError::NotLeading)?;
         }
         let others = self.others().await?;
-        // A master that leads a rotation itself refuses this, so no two of them overwrite each other's keys.
+        // A master that leads a rotation itself rejects this, so concurrent rotations cannot overwrite each other's
+        // keys.
         self.stage_at(&others, None).await?;
         let next = Arc::new(Authority::generate());
-        self.keep(next.clone()).await?;
+        self.stage_locally(next.clone()).await?;
         self.stage_at(&others, Some(next.to_pem())).await?;
         let certified = self.certify_agents(next.pin()).await;
         self.uncertified.lock().clear();
         let (certified, missed) = certified?;
         self.check_leading()?;
         if self.others().await? != others {
-            return Err(Refusal::GroupChanged);
+            return Err(RotationError::GroupChanged);
         }
         self.take(next.clone()).await?;
         Ok(KeyRotated {
@@ -161,19 +167,19 @@ impl Rotation {
         })
     }
 
-    /// Keeps a key of the leader as the next one. Without a key it only says whether it would.
+    /// Stages a key from the leader. Without a key, only checks that staging is possible.
     ///
     /// # Errors
-    /// Why it does not.
-    pub async fn stage(&self, next: Option<Authority>) -> Result<(), Refusal> {
+    /// This master cannot accept a new key.
+    pub async fn stage(&self, next: Option<Authority>) -> Result<(), RotationError> {
         let _busy = self.begin()?;
         match next {
-            Some(next) => self.keep(Arc::new(next)).await,
+            Some(next) => self.stage_locally(Arc::new(next)).await,
             None => Ok(()),
         }
     }
 
-    /// Waits until there is a next key, other than the one that is known.
+    /// Waits for a staged key whose pin differs from `known`.
     pub async fn next_pin(&self, known: Option<Pin>) -> Pin {
         let mut next = self.next.subscribe();
         loop {
@@ -181,68 +187,70 @@ impl Rotation {
             if let Some(pin) = pin.filter(|pin| Some(*pin) != known) {
                 return pin;
             }
-            // The sender is a part of this.
+            // Cannot fail: `self` owns the sender.
             let _ = next.changed().await;
         }
     }
 
-    /// Certifies an agent under the next key. Each agent of the registry gets one certificate, so a stolen key gets none unnoticed.
+    /// Issues an agent certificate under the staged key. Each registered agent gets only one, so use of a stolen key is
+    /// noticed.
     ///
     /// # Errors
-    /// Why it gets none.
-    pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, Refusal> {
-        let next = self.next.borrow().clone().ok_or(Refusal::NoCertificate)?;
+    /// No renewal is pending for the agent, or the public key is invalid.
+    pub fn renew(&self, credential: &str, public_key: &[u8]) -> Result<JoinAnswer, RotationError> {
+        let next = self.next.borrow().clone().ok_or(RotationError::NoCertificate)?;
         if !self.uncertified.lock().contains_key(credential) {
-            return Err(Refusal::NoCertificate);
+            return Err(RotationError::NoCertificate);
         }
         let answer = join::certify_agent(&next, public_key)?;
         self.uncertified
             .lock()
             .remove(credential)
-            .ok_or(Refusal::NoCertificate)?;
+            .ok_or(RotationError::NoCertificate)?;
         Ok(answer)
     }
 
-    fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Refusal> {
+    fn begin(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, RotationError> {
         if self.keys.is_certified {
-            return Err(Refusal::Certified);
+            return Err(RotationError::Certified);
         }
         let busy = self.busy.try_lock().ok();
-        busy.filter(|_| !*self.keys.restart.borrow()).ok_or(Refusal::UnderWay)
+        busy.filter(|_| !*self.keys.restart.borrow())
+            .ok_or(RotationError::InProgress)
     }
 
-    fn check_leading(&self) -> Result<(), Refusal> {
+    fn check_leading(&self) -> Result<(), RotationError> {
         let leads = self.handle.leader().as_ref() == Some(&self.address);
-        leads.then_some(()).ok_or(Refusal::NotLeading)
+        leads.then_some(()).ok_or(RotationError::NotLeading)
     }
 
-    /// The addresses of the other masters, those without a vote too.
-    async fn others(&self) -> Result<BTreeSet<String>, Refusal> {
+    /// Returns the addresses of the other masters, including learners.
+    async fn others(&self) -> Result<BTreeSet<String>, RotationError> {
         let (reply, listed) = oneshot::channel();
         let call = MastersCall::List;
-        // A driver that has stopped drops the reply.
+        // A stopped driver drops the reply.
         let _ = self.handle.send(Request::Masters { call, reply }).await;
         let masters = listed
             .await
             .ok()
             .and_then(Result::ok)
-            .ok_or(Refusal::NotLeading)?
+            .ok_or(RotationError::NotLeading)?
             .masters;
         let addresses = masters.into_iter().map(|master| master.address);
         Ok(addresses.filter(|address| *address != self.address).collect())
     }
 
-    async fn stage_at(&self, others: &BTreeSet<String>, cluster_key: Option<String>) -> Result<(), Refusal> {
+    async fn stage_at(&self, others: &BTreeSet<String>, cluster_key: Option<String>) -> Result<(), RotationError> {
         let stage = async |address: &String| {
             let mut client = self.dial.connect_for_keys(address).await?;
             let cluster_key = cluster_key.clone();
-            let staged = timeout(ANSWERS_WITHIN, client.stage(StageKey { cluster_key })).await;
-            let staged = staged.map_err(|_| "it does not answer".to_owned())?;
+            let staged = timeout(REQUEST_TIMEOUT, client.stage(StageKey { cluster_key })).await;
+            let staged = staged.map_err(|_| "request timed out".to_owned())?;
             staged.map_err(|status| reason_of(&status))
         };
         let mut all = Vec::new();
         for address in others {
-            let refused = |reason| Refusal::Master {
+            let refused = |reason| RotationError::Master {
                 address: address.clone(),
                 reason,
             };
@@ -252,7 +260,7 @@ impl Rotation {
         try_join_all(all).await.map(drop)
     }
 
-    async fn keep(&self, next: Arc<Authority>) -> Result<(), Refusal> {
+    async fn stage_locally(&self, next: Arc<Authority>) -> Result<(), RotationError> {
         let staged = next.clone();
         self.write(move |files| files.stage(&staged)).await?;
         self.dial.expect_other_key();
@@ -260,10 +268,10 @@ impl Rotation {
         Ok(())
     }
 
-    async fn take(&self, next: Arc<Authority>) -> Result<(), Refusal> {
-        self.write(move |files| files.decide(&next)).await?;
+    async fn take(&self, next: Arc<Authority>) -> Result<(), RotationError> {
+        self.write(move |files| files.commit(&next)).await?;
         self.dial.expect_other_key();
-        tracing::info!("the cluster has a new key: this master starts again");
+        tracing::info!("restarting with the new cluster key");
         self.keys.restart.send_replace(true);
         Ok(())
     }
@@ -271,16 +279,22 @@ impl Rotation {
     async fn write(
         &self,
         write: impl FnOnce(&KeyFiles) -> Result<(), keys::Error> + Send + 'static,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RotationError> {
         let files = self.keys.files.clone();
         let written = tokio::task::spawn_blocking(move || write(&files)).await;
-        let written = written.map_err(|error| Refusal::Files(error.to_string()))?;
-        written.map_err(|error| Refusal::Files(with_causes(&error)))
+        let written = written.map_err(|error| RotationError::Files(error.to_string()))?;
+        written.map_err(|error| RotationError::Files(with_causes(&error)))
     }
 
-    /// Tells the agents until the connected ones have asked. Returns how many got a certificate, and how many did not.
-    async fn certify_agents(&self, pin: Pin) -> Result<(u64, u64), Refusal> {
-        let view = self.handle.view().await.ok().flatten().ok_or(Refusal::NotLeading)?;
+    /// Notifies agents until all connected ones have renewed. Returns the numbers of renewed and missed agents.
+    async fn certify_agents(&self, pin: Pin) -> Result<(u64, u64), RotationError> {
+        let view = self
+            .handle
+            .view()
+            .await
+            .ok()
+            .flatten()
+            .ok_or(RotationError::NotLeading)?;
         let agents = view.agents().filter_map(|agent| {
             let credential = agent.credential()?.to_owned();
             Some((credential, agent.state() == AgentState::Connected))
@@ -294,8 +308,8 @@ impl Rotation {
         loop {
             let message = Box::new(MasterMessage { body: body.clone() });
             let told = self.handle.send(Request::TellAgents(message)).await;
-            told.map_err(|_| Refusal::NotLeading)?;
-            sleep(TELL_EVERY).await;
+            told.map_err(|_| RotationError::NotLeading)?;
+            sleep(NOTIFY_INTERVAL).await;
             self.check_leading()?;
             let uncertified = self.uncertified.lock();
             idle_rounds += 1;
@@ -308,14 +322,14 @@ impl Rotation {
         }
     }
 
-    /// Takes the next key as soon as another master shows a certificate of it.
+    /// Adopts the staged key as soon as another master presents a certificate signed by it.
     async fn follow(&self) {
         let mut pin = self.next_pin(None).await;
         self.dial.expect_other_key();
         let mut staged = Instant::now();
         loop {
             let dial = self.dial.over_tls(client::settings(pin, None));
-            // Where they are not known now, they are looked for after the pause.
+            // If the peers are unknown now, the next round tries again.
             let others = self.others().await.unwrap_or_default();
             let connections = join_all(others.iter().map(|address| dial.connect_to_join(address))).await;
             if connections.iter().any(Result::is_ok) {
@@ -324,14 +338,14 @@ impl Rotation {
                 if let Some(next) = next {
                     match self.take(next).await {
                         Ok(()) => return,
-                        Err(error) => tracing::error!(%error, "the cluster's new key cannot be taken"),
+                        Err(error) => tracing::error!(%error, "failed to install the new cluster key"),
                     }
                 }
             }
-            let pause = if staged.elapsed() < LATER {
-                LOOK_EVERY
+            let pause = if staged.elapsed() < SLOW_PROBE_AFTER {
+                PROBE_INTERVAL
             } else {
-                LOOK_EVERY_LATER
+                SLOW_PROBE_INTERVAL
             };
             if let Ok(other) = timeout(pause, self.next_pin(Some(pin))).await {
                 (pin, staged) = (other, Instant::now());

@@ -1,8 +1,8 @@
-//! The answers to the calls of one stream, from the driver to the stream.
+//! The reply queue of a batched call stream, from the driver to the connection.
 //!
-//! Every call has a [`Ticket`], by which it is answered once; a ticket that is dropped without an answer says that the master is
-//! stopping. Answers are gathered, and leave in one message when the driver rings. A call has one of a bounded number of places
-//! from when it is read until its answer is taken by the connection, so a caller who does not read is not listened to, either.
+//! Each call has a [`Ticket`] for exactly one reply; dropping the ticket means that the master is stopping. Replies are
+//! batched into one message when the driver flushes. A call holds a permit from when it is read until the connection
+//! takes its reply. This backpressure stops reading from a client that does not read its replies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,20 +16,20 @@ use tokio::sync::Semaphore;
 use tokio_stream::Stream;
 use tonic::Status;
 
-/// How many calls of one stream wait for their answers, or their answers for the connection.
-pub const PLACES: u32 = 8 * CALLS_MAX;
+/// The maximum number of calls of one stream that are unanswered or have an unsent reply.
+pub const IN_FLIGHT_MAX: u32 = 8 * CALLS_MAX;
 
-/// So many calls are taken in a message.
+/// The maximum number of calls in a message.
 pub const CALLS_MAX: u32 = 1024;
-/// Answers of about so many bytes leave together.
-const TOGETHER_BYTES: usize = 1 << 20;
-/// What an answer takes beside its value, about.
+/// The approximate size limit of a batch of replies.
+const BATCH_BYTES: usize = 1 << 20;
+/// The approximate size of a reply without its value.
 const ANSWER_BYTES: usize = 64;
 
-/// What became of a call; `None` where the master stops before it is answered.
+/// A call's number and its reply, which is `None` if the master stopped first.
 pub type Answered = (u64, Option<Answer>);
 
-/// The claim of one call to its answer.
+/// The handle for replying to one call.
 #[derive(Debug)]
 pub struct Ticket {
     stream: Arc<Shared>,
@@ -37,53 +37,53 @@ pub struct Ticket {
     is_answered: bool,
 }
 
-/// To be rung when no more answers come for now.
+/// The handle for flushing a batch of replies.
 #[derive(Debug)]
-pub struct Bell(Arc<Shared>);
+pub struct Flusher(Arc<Shared>);
 
-/// The side that takes calls in.
+/// The inbound side of the queue, which admits calls.
 #[derive(Debug)]
-pub struct Intake(Arc<Shared>);
+pub struct CallAdmission(Arc<Shared>);
 
-/// The side that gives answers out: as many at a time as there are.
+/// The outbound side of the queue: a stream of reply batches.
 #[derive(Debug)]
-pub struct Output(Arc<Shared>);
+pub struct ReplyStream(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    places: Semaphore,
+    permits: Semaphore,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     answers: VecDeque<Answered>,
-    /// Whether somebody has the bell that tells of the answers.
-    is_rung_for: bool,
-    /// How many tickets there are.
+    /// True while a [`Flusher`] exists for the queued replies.
+    is_flush_pending: bool,
+    /// The number of outstanding tickets.
     waiting: usize,
-    /// No call will come any more; the stream ends after the last answer, or so at once.
+    /// Set when no more calls will arrive. `Ok` ends the stream after the last reply, `Err` ends it immediately.
     end: Option<Result<(), Status>>,
     waker: Option<Waker>,
 }
 
-/// The two sides of a new stream.
-pub fn answers() -> (Intake, Output) {
+/// Creates the two sides of a queue.
+pub fn answers() -> (CallAdmission, ReplyStream) {
     let shared = Arc::new(Shared {
-        places: Semaphore::new(PLACES as usize),
+        permits: Semaphore::new(IN_FLIGHT_MAX as usize),
         state: Mutex::default(),
     });
-    (Intake(shared.clone()), Output(shared))
+    (CallAdmission(shared.clone()), ReplyStream(shared))
 }
 
-impl Intake {
-    /// Waits for places for so many calls. False: nobody reads the answers any more.
+impl CallAdmission {
+    /// Waits for a permit for each of `calls`. Returns false if the outbound side is closed.
     pub async fn wait(&self, calls: u32) -> bool {
-        let places = self.0.places.acquire_many(calls).await;
-        places.map(tokio::sync::SemaphorePermit::forget).is_ok()
+        let permits = self.0.permits.acquire_many(calls).await;
+        permits.map(tokio::sync::SemaphorePermit::forget).is_ok()
     }
 
-    /// Tickets for calls that have their places.
+    /// Creates tickets for calls that have permits.
     pub fn tickets(&self, numbers: impl ExactSizeIterator<Item = u64>) -> Vec<Ticket> {
         self.0.state.lock().waiting += numbers.len();
         let ticket = |number| Ticket {
@@ -111,7 +111,7 @@ impl Intake {
     }
 }
 
-impl Drop for Intake {
+impl Drop for CallAdmission {
     /// The stream ends after the last answer.
     fn drop(&mut self) {
         self.end(Ok(()));
@@ -119,41 +119,41 @@ impl Drop for Intake {
 }
 
 impl Ticket {
-    /// Answers the call. The caller hears of it when the bell is rung, which comes with the first of several answers.
-    pub fn answer(mut self, answer: Answer) -> Option<Bell> {
+    /// Queues the reply. The first reply of a batch returns the flusher that sends the batch.
+    pub fn answer(mut self, answer: Answer) -> Option<Flusher> {
         self.is_answered = true;
         let is_first = self.stream.push((self.number, Some(answer)));
-        is_first.then(|| Bell(self.stream.clone()))
+        is_first.then(|| Flusher(self.stream.clone()))
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_answered && self.stream.push((self.number, None)) {
-            self.stream.ring();
+            self.stream.flush();
         }
     }
 }
 
-impl Bell {
-    /// Lets the answers go.
-    pub fn ring(self) {
-        self.0.ring();
+impl Flusher {
+    /// Wakes the connection to send the queued replies.
+    pub fn flush(self) {
+        self.0.flush();
     }
 }
 
 impl Shared {
-    /// True for the first answer that nobody has a bell for.
+    /// Queues a reply, and returns true if it starts a new batch.
     fn push(&self, answered: Answered) -> bool {
         let mut state = self.state.lock();
         state.waiting -= 1;
         state.answers.push_back(answered);
-        !std::mem::replace(&mut state.is_rung_for, true)
+        !std::mem::replace(&mut state.is_flush_pending, true)
     }
 
-    fn ring(&self) {
+    fn flush(&self) {
         let mut state = self.state.lock();
-        state.is_rung_for = false;
+        state.is_flush_pending = false;
         state.wake();
     }
 }
@@ -166,7 +166,7 @@ impl State {
     }
 }
 
-impl Stream for Output {
+impl Stream for ReplyStream {
     type Item = Result<Vec<Answered>, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -187,21 +187,21 @@ impl Stream for Output {
         let (mut count, mut bytes) = (0, 0);
         for answered in &state.answers {
             bytes += size(answered);
-            if count > 0 && bytes > TOGETHER_BYTES {
+            if count > 0 && bytes > BATCH_BYTES {
                 break;
             }
             count += 1;
         }
         let taken = state.answers.drain(..count).collect();
         drop(state);
-        self.0.places.add_permits(count);
+        self.0.permits.add_permits(count);
         Poll::Ready(Some(Ok(taken)))
     }
 }
 
-impl Drop for Output {
+impl Drop for ReplyStream {
     fn drop(&mut self) {
-        self.0.places.close();
+        self.0.permits.close();
         self.0.state.lock().answers = VecDeque::new();
     }
 }
@@ -240,8 +240,8 @@ mod tests {
         }
     }
 
-    /// The numbers of the answers that leave together now, `?` after those of calls without one.
-    fn next(output: &mut Output) -> Option<String> {
+    /// Returns the call numbers of the next batch, with `?` after those without a reply.
+    fn next(output: &mut ReplyStream) -> Option<String> {
         let taken = output.next().now_or_never()??.ok()?;
         let numbers = taken.iter().map(|(number, answer)| match answer {
             Some(_) => number.to_string(),
@@ -271,7 +271,7 @@ mod tests {
         let bells: Vec<_> = tickets.map(|ticket| ticket.answer(Answer::Accepted)).into();
         assert_eq!(bells.iter().flatten().count(), 1, "the first answer brings the bell");
         assert_eq!(woken.0.load(Ordering::Relaxed), 0);
-        bells.into_iter().flatten().for_each(Bell::ring);
+        bells.into_iter().flatten().for_each(Flusher::flush);
         assert_eq!(woken.0.load(Ordering::Relaxed), 1);
         assert_eq!(next(&mut output).unwrap(), "7 8 9");
         let bell = intake.ticket(10).answer(Answer::Accepted);
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn who_does_not_read_is_not_listened_to_and_who_left_is_not_waited_for() {
         let (intake, mut output) = answers();
-        assert_eq!(intake.wait(PLACES).now_or_never(), Some(true));
+        assert_eq!(intake.wait(IN_FLIGHT_MAX).now_or_never(), Some(true));
         assert_eq!(intake.wait(1).now_or_never(), None);
         let _ = intake.ticket(1).answer(Answer::Accepted);
         assert_eq!(next(&mut output).unwrap(), "1");

@@ -1,4 +1,4 @@
-//! Whose a credential is: a principal's of the registry, or the administrator's of a master's machine.
+//! Token authentication: resolves a token to a principal, a task or the local administrator.
 
 use std::time::SystemTime;
 
@@ -6,52 +6,52 @@ use proffer_identity::{Authority, Kind, Purpose, Token};
 use proffer_master_core::{Access, Caller};
 use proffer_units::{format_timestamp, unix_time};
 
-use super::tasks;
+use super::task_tokens;
 
-/// Whose a credential is.
+/// The authenticated owner of a credential.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// Who shows it.
+    /// The caller's identity.
     pub caller: Caller,
-    /// When it ends, in milliseconds since 1970.
+    /// The expiry, in milliseconds since the Unix epoch.
     pub ends_ms: Option<i64>,
 }
 
-/// Why a credential is of no use. Strangers learn nothing from it: only the owner of a valid secret hears more.
+/// An authentication failure. Details are revealed only to a caller with the correct secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// Nobody issued it, or it was revoked.
+pub enum CredentialError {
+    /// The credential was never issued, or was revoked.
     #[error("this credential is not accepted")]
     Unknown,
-    /// It was valid once.
+    /// The credential has expired.
     #[error("the credential of {name} expired on {on}; an administrator can run \"proffer access renew {name}\"")]
     Expired {
-        /// Whose it is.
+        /// The principal.
         name: String,
-        /// The day.
+        /// The expiry date.
         on: String,
     },
 }
 
-/// Looks a token up.
+/// Authenticates a token.
 ///
 /// # Errors
-/// It is not accepted.
-pub fn owner_of(
+/// The token is unknown, revoked or expired.
+pub fn authenticate(
     token: &Token,
     known: &Access,
     authority: Option<&Authority>,
     now: SystemTime,
-) -> Result<Owner, Refusal> {
+) -> Result<Owner, CredentialError> {
     let now_ms = milliseconds(now);
     match token.kind {
         Kind::Principal => {
-            let (principal, entry) = known.token(&token.id).ok_or(Refusal::Unknown)?;
+            let (principal, entry) = known.token(&token.id).ok_or(CredentialError::Unknown)?;
             if !token.secret().has_hash(&entry.sha256) {
-                return Err(Refusal::Unknown);
+                return Err(CredentialError::Unknown);
             }
             if let Some(end) = entry.ends_ms.filter(|end| *end <= now_ms) {
-                return Err(Refusal::Expired {
+                return Err(CredentialError::Expired {
                     name: principal.name.clone(),
                     on: day(end),
                 });
@@ -62,7 +62,7 @@ pub fn owner_of(
             })
         }
         Kind::Administrator => {
-            let authority = authority.ok_or(Refusal::Unknown)?;
+            let authority = authority.ok_or(CredentialError::Unknown)?;
             let secret = authority.derive(Purpose::Administrators).secret(&token.id);
             let end = token.id[..].try_into().map(i64::from_be_bytes);
             match end {
@@ -70,19 +70,19 @@ pub fn owner_of(
                     caller: Caller::Administrator,
                     ends_ms: Some(end),
                 }),
-                _ => Err(Refusal::Unknown),
+                _ => Err(CredentialError::Unknown),
             }
         }
         Kind::Task => {
-            let caller = authority.and_then(|authority| tasks::caller(authority, token));
-            let caller = caller.ok_or(Refusal::Unknown)?;
+            let caller = authority.and_then(|authority| task_tokens::caller(authority, token));
+            let caller = caller.ok_or(CredentialError::Unknown)?;
             Ok(Owner { caller, ends_ms: None })
         }
-        Kind::Agent | Kind::Master | Kind::Scraper => Err(Refusal::Unknown),
+        Kind::Agent | Kind::Master | Kind::Scraper => Err(CredentialError::Unknown),
     }
 }
 
-/// The token of whoever can read a master's work directory.
+/// Issues a local administrator token.
 pub(super) fn administrator(authority: &Authority, ends: SystemTime) -> Token {
     let id = milliseconds(ends).to_be_bytes();
     let secret = authority.derive(Purpose::Administrators).secret(&id);
@@ -130,15 +130,15 @@ mod tests {
             }],
             ..Registry::default()
         });
-        let look = |token: &Token| owner_of(token, master.access(), Some(&authority), now);
+        let look = |token: &Token| authenticate(token, master.access(), Some(&authority), now);
         assert_eq!(look(&valid).unwrap().caller, Caller::Principal("anna".into()));
         let refused = look(&ended).unwrap_err().to_string();
         let expected =
             "the credential of anna expired on 1970-01-02; an administrator can run \"proffer access renew anna\"";
         assert_eq!(refused, expected);
-        // The id is known and the secret is not, or nothing is known: the answer is the same.
-        assert_eq!(look(&foreign), Err(Refusal::Unknown));
-        assert_eq!(look(&token(b"3")), Err(Refusal::Unknown));
+        // A known id with a wrong secret gives the same error as an unknown id.
+        assert_eq!(look(&foreign), Err(CredentialError::Unknown));
+        assert_eq!(look(&token(b"3")), Err(CredentialError::Unknown));
     }
 
     #[test]
@@ -148,15 +148,15 @@ mod tests {
         let now = SystemTime::now();
         let known = Access::default();
         let token = administrator(&authority, now + Duration::from_secs(60));
-        let owner = owner_of(&token, &known, Some(&other), now).unwrap();
+        let owner = authenticate(&token, &known, Some(&other), now).unwrap();
         assert_eq!(owner.caller, Caller::Administrator);
         let later = now + Duration::from_secs(61);
         for refused in [
-            owner_of(&token, &known, Some(&other), later),
-            owner_of(&token, &known, Some(&Authority::generate()), now),
-            owner_of(&token, &known, None, now),
+            authenticate(&token, &known, Some(&other), later),
+            authenticate(&token, &known, Some(&Authority::generate()), now),
+            authenticate(&token, &known, None, now),
         ] {
-            assert_eq!(refused, Err(Refusal::Unknown));
+            assert_eq!(refused, Err(CredentialError::Unknown));
         }
     }
 }

@@ -1,6 +1,6 @@
-//! After the key of the cluster was replaced, the secrets of tasks are encrypted anew.
+//! Re-encryption of task secrets after key rotation.
 //!
-//! The earlier key is in the file `cluster.key.old`, beside the new one, until a person removes it.
+//! The previous key stays in `cluster.key.old` until an operator removes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Handle, Request};
 
-/// How often it is tried: this master may not lead, or not yet.
-const EVERY: Duration = Duration::from_secs(2);
+/// The retry interval: this master may not be the leader yet.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Encrypts secrets anew that only the earlier key reads, until there are none.
-pub async fn reseal(earlier: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
+/// Re-encrypts the secrets that use the previous key, until none are left.
+pub async fn reencrypt(earlier: Arc<Authority>, authority: Arc<Authority>, handle: Handle) {
     loop {
         match attempt(&earlier, &authority, &handle).await {
             Some(0) => {
-                return tracing::info!("no secret needs the earlier key of the cluster: remove `cluster.key.old`");
+                return tracing::info!("no secret uses the previous cluster key; `cluster.key.old` can be removed");
             }
-            Some(count) => tracing::info!(count, "secrets are encrypted with the new key of the cluster"),
+            Some(count) => tracing::info!(count, "re-encrypted secrets with the new cluster key"),
             None => {}
         }
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
             () = handle.stopped() => return,
         }
     }
 }
 
-/// How many were written; none where this master does not lead.
+/// Returns the number of secrets re-encrypted, or `None` if this master is not the leader.
 pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: &Handle) -> Option<usize> {
     let (old, new) = (earlier.derive(Purpose::Secrets), authority.derive(Purpose::Secrets));
     let mut count = 0;
@@ -45,7 +45,7 @@ pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: 
         let put = Put {
             key,
             value,
-            // Somebody may change it meanwhile.
+            // Guards against a concurrent update.
             expected_version: Some(version),
         };
         ask(handle, call::Body::Put(put)).await?;
@@ -54,7 +54,7 @@ pub(super) async fn attempt(earlier: &Authority, authority: &Authority, handle: 
     Some(count)
 }
 
-/// What is kept, page by page.
+/// Lists all stored secrets, page by page.
 async fn all(handle: &Handle) -> Option<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {

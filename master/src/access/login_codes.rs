@@ -1,4 +1,4 @@
-//! Codes with which browsers log in to the web pages where nobody types a token: `proffer open` gets one for a single use.
+//! Login codes for the web UI, which replace typing a token. `proffer open` requests a single-use code.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,65 +10,65 @@ use parking_lot::Mutex;
 use proffer_identity::{random, sha256};
 use proffer_master_core::Caller;
 
-use super::book::Owner;
+use super::credentials::Owner;
 
 /// How long a code can be used.
-const LASTS: Duration = Duration::from_secs(60);
+const CODE_TTL: Duration = Duration::from_secs(60);
 const CODE_BYTES: usize = 16;
 
 type Hash = [u8; 32];
 
-/// Whom a code logs in.
+/// The user that a code logs in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Visitor {
-    /// Who it is.
+pub struct LoginUser {
+    /// The user's identity.
     pub owner: Owner,
-    /// The id of the token that he has shown.
+    /// The id of the token that the user presented.
     pub token: Vec<u8>,
 }
 
-/// The codes of this master. Clones know the same ones.
+/// The login codes of this master. Clones share them.
 #[derive(Debug, Clone)]
-pub struct PageCodes(Arc<Codes>);
+pub struct LoginCodes(Arc<Codes>);
 
 #[derive(Debug)]
 struct Codes {
-    /// That of the setting `page-code`.
-    lasting: Option<Hash>,
+    /// The reusable code from the `page-code` setting.
+    reusable: Option<Hash>,
     issued: Mutex<HashMap<Hash, Issued>>,
 }
 
 #[derive(Debug)]
 struct Issued {
-    visitor: Visitor,
+    visitor: LoginUser,
     ends: Instant,
 }
 
-impl PageCodes {
-    /// There may be a code that logs the administrator in as often as it is shown.
-    pub fn new(lasting: Option<&str>) -> Self {
+impl LoginCodes {
+    /// Creates the set, with an optional reusable code for the administrator.
+    pub fn new(reusable: Option<&str>) -> Self {
         Self(Arc::new(Codes {
-            lasting: lasting.map(hash),
+            reusable: reusable.map(hash),
             issued: Mutex::default(),
         }))
     }
 
-    /// A code that is good for one use within a minute.
-    pub fn issue(&self, visitor: Visitor, now: Instant) -> String {
+    /// Issues a single-use code that is valid for one minute.
+    pub fn issue(&self, visitor: LoginUser, now: Instant) -> String {
         let code = URL_SAFE_NO_PAD.encode(random::<CODE_BYTES>());
-        let ends = now + LASTS;
+        let ends = now + CODE_TTL;
         let mut issued = self.0.issued.lock();
         issued.retain(|_, issued| issued.ends > now);
         issued.insert(hash(&code), Issued { visitor, ends });
         code
     }
 
-    /// Whom a code logs in, if it is good.
-    pub fn redeem(&self, code: &str, now: Instant) -> Option<Visitor> {
+    /// Returns the user of a valid code, and invalidates a single-use code.
+    pub fn redeem(&self, code: &str, now: Instant) -> Option<LoginUser> {
         let hash = hash(code);
-        if self.0.lasting == Some(hash) {
+        if self.0.reusable == Some(hash) {
             let caller = Caller::Administrator;
-            return Some(Visitor {
+            return Some(LoginUser {
                 owner: Owner { caller, ends_ms: None },
                 token: Vec::new(),
             });
@@ -88,27 +88,27 @@ mod tests {
 
     #[test]
     fn a_code_works_once_and_not_after_a_minute() {
-        let anna = Visitor {
+        let anna = LoginUser {
             owner: Owner {
                 caller: Caller::Principal("anna".into()),
                 ends_ms: None,
             },
             token: b"1".to_vec(),
         };
-        let codes = PageCodes::new(None);
+        let codes = LoginCodes::new(None);
         let now = Instant::now();
         let code = codes.issue(anna.clone(), now);
         assert_eq!(codes.redeem("", now), None);
-        assert_eq!(codes.redeem(&code, now + LASTS / 2), Some(anna.clone()));
-        assert_eq!(codes.redeem(&code, now + LASTS / 2), None);
+        assert_eq!(codes.redeem(&code, now + CODE_TTL / 2), Some(anna.clone()));
+        assert_eq!(codes.redeem(&code, now + CODE_TTL / 2), None);
         let code = codes.issue(anna, now);
-        assert_eq!(codes.redeem(&code, now + LASTS), None);
+        assert_eq!(codes.redeem(&code, now + CODE_TTL), None);
     }
 
     #[test]
     fn the_code_of_the_setting_works_as_long_as_the_master() {
-        let codes = PageCodes::new(Some("code"));
-        for later in [Duration::ZERO, 1000 * LASTS] {
+        let codes = LoginCodes::new(Some("code"));
+        for later in [Duration::ZERO, 1000 * CODE_TTL] {
             let visitor = codes.redeem("code", Instant::now() + later);
             assert_eq!(visitor.map(|visitor| visitor.owner.caller), Some(Caller::Administrator));
         }

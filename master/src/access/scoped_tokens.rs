@@ -1,4 +1,4 @@
-//! Passes, with which agents let callers in.
+//! Scoped tokens: short-lived tokens that authorize a caller on one agent.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use proffer_units::unix_time;
 
 const VALID: Duration = Duration::from_secs(60);
 
-/// Signs what the core has allowed; none where the ids in it are too long. Where no pass is needed the answer stays as it is.
+/// Signs the token that the core has authorized. Returns `None` if its ids are too long, and `answer` unchanged if no
+/// token is needed.
 pub fn issue(
     authority: Option<&Authority>,
     caller: &str,

@@ -1,4 +1,4 @@
-//! Reminds operators of an open cluster every hour who still calls without a credential.
+//! An hourly warning about unauthenticated callers, while the cluster does not require authentication.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use proffer_proto::access::call::Body;
 use proffer_proto::access::{Call, ShowAccess};
 use tokio::sync::oneshot;
 
-use super::strangers::Strangers;
+use super::unauthenticated::UnauthenticatedCallers;
 use crate::driver::{Handle, Request};
 
-const EVERY: Duration = Duration::from_secs(60 * 60);
+const INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Looks every hour, until the master stops.
-pub async fn remind(handle: Handle, strangers: Strangers) {
+/// Logs the warnings every hour until the master stops.
+pub async fn warn_periodically(handle: Handle, strangers: UnauthenticatedCallers) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(EVERY) => look(&handle, &strangers).await,
+            () = tokio::time::sleep(INTERVAL) => warn_once(&handle, &strangers).await,
             () = handle.stopped() => return,
         }
     }
 }
 
-async fn look(handle: &Handle, strangers: &Strangers) {
+async fn warn_once(handle: &Handle, strangers: &UnauthenticatedCallers) {
     if handle.access().is_closed() {
         return;
     }
@@ -38,7 +38,7 @@ async fn look(handle: &Handle, strangers: &Strangers) {
     if handle.send(request).await.is_err() {
         return;
     }
-    // A master that does not lead has nothing to say.
+    // Only the leader responds.
     let Ok(Answer::Access(answer)) = answered.await else {
         return;
     };
@@ -50,7 +50,7 @@ async fn look(handle: &Handle, strangers: &Strangers) {
         tracing::warn!(
             caller = caller.name,
             address,
-            "a caller has no credential yet: `proffer access close` would refuse it"
+            "caller is unauthenticated and would be rejected after `proffer access close`"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens of tasks. No registry keeps them: what they are for is their id, and every master can make the secret again.
+//! Task tokens. They are stateless: the id encodes the scope, and any master can derive the secret from it.
 
 use std::sync::Arc;
 
@@ -7,25 +7,25 @@ use proffer_master_core::{Caller, TaskScope};
 use proffer_proto::access::TaskAccess;
 use proffer_proto::v1::FrameworkId;
 
-/// Stands between the parts of an id. No framework, namespace or key has it.
-const BETWEEN: char = '\0';
+/// Separates the parts of an id. It cannot occur in a framework id, namespace or key.
+const SEPARATOR: char = '\0';
 
-/// A token for what the core has allowed; none where it would be too long.
+/// Issues a token for a scope that the core has authorized. Returns `None` if the id would be too long.
 pub fn issue(authority: &Authority, task: &TaskAccess) -> Option<Token> {
     let mut parts = vec![&*task.framework_id, &*task.namespace];
     parts.extend(task.keys.iter().map(String::as_str));
-    let id = parts.join(&BETWEEN.to_string());
-    let is_one = id.len() <= ID_MAX && parts.iter().all(|part| !part.contains(BETWEEN));
+    let id = parts.join(&SEPARATOR.to_string());
+    let is_one = id.len() <= ID_MAX && parts.iter().all(|part| !part.contains(SEPARATOR));
     is_one.then(|| {
         let secret = authority.derive(Purpose::Tasks).secret(id.as_bytes());
         Token::new(Kind::Task, authority.pin(), id, secret)
     })
 }
 
-/// Whose a token is. The core knows whether the framework still exists.
+/// Authenticates a task token. The core checks that the framework still exists.
 pub(super) fn caller(authority: &Authority, token: &Token) -> Option<Caller> {
     let secret = authority.derive(Purpose::Tasks).secret(&token.id);
-    let mut parts = std::str::from_utf8(&token.id).ok()?.split(BETWEEN).map(str::to_owned);
+    let mut parts = std::str::from_utf8(&token.id).ok()?.split(SEPARATOR).map(str::to_owned);
     let (framework, namespace) = (parts.next()?, parts.next()?);
     secret.is(token.secret()).then(|| {
         Caller::Task(Arc::new(TaskScope {
@@ -55,7 +55,7 @@ mod tests {
         };
         assert_eq!((&scope.namespace, &scope.keys), (&task.namespace, &task.keys));
         assert_eq!(caller(&Authority::generate(), &token), None);
-        // Who changes the id needs another secret.
+        // A changed id needs a different secret.
         let other = Token::new(
             Kind::Task,
             authority.pin(),
