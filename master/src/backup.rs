@@ -1,15 +1,14 @@
-//! Backups: everything that the masters keep, in one file, from which a new group can go on.
+//! Backup and restore of the registry, as a single file from which a new group of masters can start.
 //!
 //! ```text
 //! magic 8 | length of the head u32 | head | registry | crc32c of all before u32      (numbers little-endian)
 //! ```
-//! Head and registry are the messages `BackupHead` and `Registry`. A running group gives a backup of its newest state; the work
-//! directory of a master that does not run gives one of what that master had, which is how a group goes on that has lost most of
-//! its masters.
+//! Head and registry are the messages `BackupHead` and `Registry`. A running group backs up its latest state. The work
+//! directory of a stopped master can be backed up too, which is how a group recovers after losing its quorum.
 //!
-//! A restored group goes on with the cluster's id, so agents and frameworks come back to it. What the old group did after the
-//! backup was taken is unknown, so everything that is counted jumps beyond it: terms, which are part of new ids; the log's index,
-//! which is the version of frameworks' state; the versions of agents' layouts.
+//! A restored group keeps the cluster id, so agents and frameworks reconnect to it. The old group may have advanced
+//! after the backup, so all counters jump ahead: the term, which is part of new ids; the log index, which versions
+//! framework state; and the versions of agent layouts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,55 +20,57 @@ use proffer_proto::registry::{Layout, Member, Registry};
 use proffer_units::unix_time;
 use prost::Message as _;
 
-use crate::driver::{self, Kept};
+use crate::driver::{self, RegistryBackup};
 use crate::log::Position;
 use crate::work_directory::{self, WorkDirectory};
 
 const MAGIC: &[u8; 8] = b"PROFBAK\x01";
 const CHECKSUM_LENGTH: usize = 4;
 
-/// More elections than a group had since any backup that is of use.
+/// Exceeds the number of elections since any useful backup.
 const TERMS_SKIPPED: u64 = 1_000_000;
-/// More changes than it had. 8,000 restores fit into what a JSON number holds exactly.
+/// Exceeds the number of changes since any useful backup. After 8,000 restores, versions still fit exactly in a JSON
+/// number.
 const VERSIONS_SKIPPED: u64 = 1 << 40;
 
-/// A backup, read and checked.
+/// A decoded and verified backup.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backup {
-    /// Of which cluster it is, and when it was taken.
+    /// The cluster and the time of the backup.
     pub head: BackupHead,
-    /// What the masters kept.
+    /// The registry.
     pub registry: Registry,
 }
 
-/// A backup cannot be taken, read or restored.
+/// A failure to take, read or restore a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("cannot read the backup {}", path.display())]
+    #[error("failed to read backup {}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// The file is not a whole backup.
-    #[error("{} is not a whole backup: {problem}", path.display())]
+    /// The file is not a valid backup.
+    #[error("{} is not a valid backup: {problem}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         problem: &'static str,
     },
     /// The work directory cannot be used.
     #[error(transparent)]
     Home(#[from] work_directory::Error),
-    /// What the work directory holds cannot be understood.
-    #[error("the work directory holds what cannot be backed up")]
+    /// The snapshot or the log cannot be decoded.
+    #[error("failed to decode the registry in the work directory")]
     Content(#[from] driver::Error),
     /// The work directory is not empty.
     #[error(
-        "the work directory {} is of a master of cluster {cluster_id} already; move it away, or give another --work-dir",
+        "work directory {} already belongs to a master of cluster {cluster_id}; move it away, or use a \
+         different --work-dir",
         path.display()
     )]
     Occupied {
@@ -80,10 +81,10 @@ pub enum Error {
     },
 }
 
-/// The file for what a leader keeps. Takes its time where the registry is large.
-pub fn encode(cluster_id: &str, cluster: &str, version: &str, kept: &Kept) -> Vec<u8> {
+/// Encodes a backup file. This is slow for a large registry.
+pub fn encode(cluster_id: &str, cluster: &str, version: &str, kept: &RegistryBackup) -> Vec<u8> {
     let registry = driver::snapshots::encode(&kept.image);
-    whole(&head(cluster_id, cluster, version, kept.position), &registry)
+    encode_file(&head(cluster_id, cluster, version, kept.position), &registry)
 }
 
 fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> BackupHead {
@@ -98,11 +99,11 @@ fn head(cluster_id: &str, cluster: &str, version: &str, position: Position) -> B
     }
 }
 
-fn whole(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
+fn encode_file(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
     let head = head.encode_to_vec();
     let mut file = Vec::with_capacity(MAGIC.len() + 2 * CHECKSUM_LENGTH + head.len() + registry.len());
     file.extend_from_slice(MAGIC);
-    // A head is some hundred bytes long.
+    // A head is a few hundred bytes long.
     file.extend_from_slice(&(head.len() as u32).to_le_bytes());
     file.extend_from_slice(&head);
     file.extend_from_slice(registry);
@@ -110,17 +111,17 @@ fn whole(head: &BackupHead, registry: &[u8]) -> Vec<u8> {
     file
 }
 
-/// The file for what a master has that does not run.
+/// Takes a backup from the work directory of a stopped master.
 ///
 /// # Errors
-/// It runs, it is of no cluster, or its work directory is damaged.
-pub fn of_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error> {
+/// The master is running or has no cluster, or its work directory is corrupt.
+pub fn from_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error> {
     let home = WorkDirectory::open(path)?.into_home()?;
     let mut master = Master::new(Config::default());
     master.restore(driver::log_entry::decode_registry(home.snapshot.data.clone())?);
     let mut effects = Effects::new();
     let mut position = home.recovered.snapshot;
-    // Whether the last entries were committed cannot be known. If this master had been elected it would have committed them.
+    // The last entries may be uncommitted. They are included, because this master would have committed them if elected.
     for entry in &home.recovered.entries {
         position = Position {
             index: entry.index,
@@ -138,7 +139,7 @@ pub fn of_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error> {
         }
     }
     position.term = position.term.max(home.recovered.hard_state.term);
-    let kept = Kept {
+    let kept = RegistryBackup {
         position,
         image: master.image(),
     };
@@ -151,10 +152,10 @@ pub fn of_work_directory(path: &Path, version: &str) -> Result<Vec<u8>, Error> {
 }
 
 impl Backup {
-    /// Reads a file.
+    /// Reads a backup file.
     ///
     /// # Errors
-    /// It cannot be read, or is not a whole backup.
+    /// The file cannot be read, or is not a valid backup.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = std::fs::read(path).map_err(|source| Error::Io {
             path: path.to_path_buf(),
@@ -169,34 +170,34 @@ impl Backup {
     /// Checks and decodes the content of a file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The content is not a valid backup.
     pub fn decode(bytes: Bytes) -> Result<Self, &'static str> {
         if !bytes.starts_with(&MAGIC[..MAGIC.len() - 1]) {
-            return Err("it is no backup of masters");
+            return Err("it has the wrong file signature");
         }
         if !bytes.starts_with(MAGIC) {
-            return Err("a newer version took it");
+            return Err("it was written by a newer version");
         }
         let start = MAGIC.len() + CHECKSUM_LENGTH;
         let end = bytes.len().saturating_sub(CHECKSUM_LENGTH);
         if end < start || bytes[end..] != crc32c::crc32c(&bytes[..end]).to_le_bytes() {
-            return Err("it is cut short or damaged");
+            return Err("it is truncated or corrupt");
         }
         let length = bytes[MAGIC.len()..start].try_into().map(u32::from_le_bytes);
         let head_end = start.saturating_add(length.map_or(usize::MAX, |length| length as usize));
         if head_end > end {
-            return Err("its head is too long");
+            return Err("its header is too long");
         }
-        let head = BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "its head cannot be decoded")?;
+        let head = BackupHead::decode(bytes.slice(start..head_end)).map_err(|_| "its header cannot be decoded")?;
         let registry = Registry::decode(bytes.slice(head_end..end)).map_err(|_| "its registry cannot be decoded")?;
         Ok(Self { head, registry })
     }
 
-    /// Makes a work directory from which a master goes on as the only one of the cluster. Every earlier master is refused from
+    /// Creates a work directory for the only master of the restored cluster. All previous masters are rejected from
     /// then on.
     ///
     /// # Errors
-    /// The directory is of a master already, one runs with it, or the disk failed.
+    /// The directory is in use or already belongs to a master, or the disk failed.
     pub fn restore(self, path: &Path, address: &str, version: &str) -> Result<(), Error> {
         let mut directory = WorkDirectory::open(path)?;
         if let Some(work_directory::Standing::Formed(identity)) = directory.standing() {
@@ -206,7 +207,7 @@ impl Backup {
             });
         }
         let Self { head, mut registry } = self;
-        renew(&mut registry);
+        reset_for_restore(&mut registry);
         let member = directory.member(work_directory::Way::Peers)?;
         registry.members = vec![Member {
             id: member,
@@ -223,18 +224,18 @@ impl Backup {
     }
 }
 
-/// Takes out of a registry what was true of the old group alone.
-fn renew(registry: &mut Registry) {
+/// Removes the state that applied only to the old group.
+fn reset_for_restore(registry: &mut Registry) {
     let earlier = registry.members.iter().map(|member| member.id);
     registry.removed_members.extend(earlier);
     let excess = registry.removed_members.len().saturating_sub(REMOVED_MEMBERS_MAX);
     registry.removed_members.drain(..excess);
     for agent in &mut registry.agents {
-        // An agent passes over a layout that is older than the one it has.
+        // An agent ignores a layout older than its own.
         agent.layout.get_or_insert_with(Layout::default).version += VERSIONS_SKIPPED;
     }
     for framework in &mut registry.frameworks {
-        // It may have come back after the backup was taken; its whole time to return begins anew.
+        // The framework may have reconnected after the backup, so its failover timeout restarts.
         framework.failover_deadline_ms = None;
     }
 }
@@ -266,7 +267,7 @@ mod tests {
 
     fn sample_file() -> Vec<u8> {
         let position = Position { index: 9, term: 2 };
-        whole(&head("c-1", "blue", "0", position), &sample().encode_to_vec())
+        encode_file(&head("c-1", "blue", "0", position), &sample().encode_to_vec())
     }
 
     #[test]
@@ -294,7 +295,7 @@ mod tests {
         let again = backup.restore(directory.path(), "new:5050", "1").unwrap_err();
         assert!(matches!(again, Error::Occupied { .. }), "{again}");
 
-        let file = of_work_directory(directory.path(), "1")?;
+        let file = from_work_directory(directory.path(), "1")?;
         let restored = Backup::decode(file.into()).map_err(anyhow::Error::msg)?;
         assert_eq!(
             (restored.head.cluster_id.as_str(), restored.head.cluster.as_str()),

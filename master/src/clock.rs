@@ -1,16 +1,16 @@
-//! The driver's clock: the time of day, without its jumps.
+//! The driver's clock: wall-clock time with small adjustments smoothed out.
 
 use std::time::{Duration, Instant};
 
 use proffer_master_core::Timestamp;
 use proffer_units::unix_time;
 
-/// By more than this the clock does not differ from the time of day for long: it has to be set.
-const DIFFERENCE_MAX: Duration = Duration::from_secs(60);
-/// A smaller difference is made up for by running faster or slower by this part.
-const PACE: u32 = 10;
+/// A larger difference from wall-clock time steps the clock.
+const STEP_THRESHOLD: Duration = Duration::from_secs(60);
+/// A smaller difference is slewed, at 1/`SLEW_DIVISOR` of the elapsed time.
+const SLEW_DIVISOR: u32 = 10;
 
-/// Unix time that moves forward at about the pace of the monotonic clock.
+/// Unix time that advances at about the rate of the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     started: Instant,
@@ -19,7 +19,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Begins with the time of day.
+    /// Starts at the current wall-clock time.
     pub fn start() -> Self {
         Self::at(Instant::now(), unix_time::now())
     }
@@ -32,7 +32,7 @@ impl Clock {
         }
     }
 
-    /// Now.
+    /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         let unix = self.unix(Instant::now());
         Timestamp(u64::try_from(unix.as_millis()).unwrap_or(u64::MAX))
@@ -42,12 +42,13 @@ impl Clock {
         self.started_unix + now.duration_since(self.started)
     }
 
-    /// How long it is until then; nothing where it has passed.
+    /// Returns the time until `then`, or zero if it has passed.
     pub fn until(&self, then: Timestamp) -> Duration {
         Duration::from_millis(then.0).saturating_sub(self.unix(Instant::now()))
     }
 
-    /// Follows the time of day. True where that was set far ahead or back, or the machine slept: the clock jumps with it.
+    /// Adjusts towards wall-clock time. Returns true if the clock was stepped, as after a large adjustment or a
+    /// suspend.
     pub fn follow(&mut self) -> bool {
         self.follow_to(Instant::now(), unix_time::now())
     }
@@ -55,11 +56,11 @@ impl Clock {
     fn follow_to(&mut self, now: Instant, time_of_day: Duration) -> bool {
         let own = self.unix(now);
         let difference = own.abs_diff(time_of_day);
-        if difference > DIFFERENCE_MAX {
+        if difference > STEP_THRESHOLD {
             *self = Self::at(now, time_of_day);
             return true;
         }
-        let step = difference.min(now.duration_since(self.followed) / PACE);
+        let step = difference.min(now.duration_since(self.followed) / SLEW_DIVISOR);
         self.followed = now;
         if own < time_of_day {
             self.started_unix += step;
@@ -83,7 +84,7 @@ mod tests {
         let begin = Instant::now();
         for (set_to, after_ten_seconds, in_the_end) in [(1030, 1011, 1330), (970, 1009, 1270)] {
             let mut clock = Clock::at(begin, seconds(1000));
-            // The time of day is set at once.
+            // The wall clock is stepped.
             assert!(!clock.follow_to(begin, seconds(set_to)));
             assert!(!clock.follow_to(begin + seconds(10), seconds(set_to + 10)));
             assert_eq!(clock.unix(begin + seconds(10)), seconds(after_ten_seconds));

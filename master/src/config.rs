@@ -1,6 +1,6 @@
-//! Settings: from flags, the environment and a file to one validated [`Config`].
+//! The master's settings: flags, environment variables and the settings file, validated into a [`Config`].
 //!
-//! Each value is checked by the parser of its flag, wherever it comes from: see `proffer-settings`.
+//! Each value is validated by its flag's parser, whatever its source: see `proffer-settings`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use proffer_settings::{Effective, OrNever, Origins};
 
 use crate::stream_queue::Bounds;
 
-/// Whoever knows a shorter code may have guessed it.
+/// A shorter login code could be guessed.
 const PAGE_CODE_MIN: usize = 20;
 
-/// Addresses of masters. As an alias clap takes them for one value.
+/// A list of addresses. The alias makes clap treat it as a single value.
 type Addresses = Vec<String>;
 
 /// The flags of a master.
@@ -36,12 +36,12 @@ pub struct Args {
         value_parser = proffer_settings::listening_address
     )]
     pub listen: SocketAddr,
-    /// Address at which others reach this master, if it is not the address to listen on
+    /// Address advertised to agents, frameworks and other masters
     ///
-    /// The default is the address to listen on. If that is 0.0.0.0, the default is the host's name.
+    /// Defaults to the listen address, or to the host name if that is 0.0.0.0.
     #[arg(long, env = "PROFFER_MASTER_ADVERTISE", value_name = "HOST:PORT", value_parser = host_and_port)]
     pub advertise: Option<String>,
-    /// Directory of the master's identity, log and snapshots
+    /// Directory for the master's identity, log and snapshots
     #[arg(
         long,
         env = "PROFFER_MASTER_WORK_DIR",
@@ -49,9 +49,9 @@ pub struct Args {
         default_value = "/var/lib/proffer/master"
     )]
     pub work_dir: PathBuf,
-    /// Masters that form a new group, this one included. Give all of them the same list
+    /// All masters of a new group, including this one. Use the same list on each
     ///
-    /// When the group has formed, the list only says where to find the other masters.
+    /// Once the group has formed, the list is only used to find the other masters.
     #[arg(
         long,
         env = "PROFFER_MASTER_PEERS",
@@ -60,39 +60,42 @@ pub struct Args {
         conflicts_with = "join"
     )]
     pub peers: Option<Addresses>,
-    /// Masters of a group that this master joins as a learner
+    /// Masters of an existing group to join as a learner
     ///
-    /// When it has joined, the list only says where to find the other masters.
+    /// Once this master has joined, the list is only used to find the other masters.
     #[arg(long, env = "PROFFER_MASTER_JOIN", value_name = "HOST:PORT,...", value_parser = addresses)]
     pub join: Option<Addresses>,
-    /// Token with which this master joins, or `@FILE`: it gets the key of the cluster for it
+    /// Join token, or `@FILE`, with which this master fetches the cluster key
     ///
-    /// `proffer access join --masters` prints one, which is valid for one master. It is not used once the master has the key.
+    /// `proffer access join --masters` prints a token for one master. It is ignored once the master has the key.
     #[arg(long, env = "PROFFER_CREDENTIAL", hide_env_values = true, value_name = "TOKEN")]
     pub join_token: Option<String>,
-    /// File of the key that all masters of the cluster share; `cluster.key` in the work directory by default
+    /// File with the cluster key, which all masters share; defaults to `cluster.key` in the work directory
     ///
-    /// The first master of a new cluster makes it. Masters with the same `--peers` need copies of one file.
+    /// The first master of a new cluster generates it. Masters with the same `--peers` need copies of one file.
     #[arg(long, env = "PROFFER_MASTER_CLUSTER_KEY_FILE", value_name = "FILE")]
     pub cluster_key_file: Option<PathBuf>,
-    /// Accept another key than the one that this cluster had
+    /// Accept a cluster key that differs from the previous one
     ///
-    /// Start all masters with it once, after `cluster.key` was replaced. Agents then need a new join token, and people and programs new
-    /// tokens. Secrets of tasks are kept if the earlier key is beside the new one, as `cluster.key.old`.
+    /// Start all masters with this flag once, after replacing `cluster.key`. Agents then need a new join token, and
+    /// users and programs need new tokens. Task secrets are preserved if the previous key is next to the new one, as
+    /// `cluster.key.old`.
     #[arg(long, env = "PROFFER_MASTER_NEW_KEY", value_name = "BOOL", value_parser = BoolishValueParser::new(),
         action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
     pub new_key: bool,
-    /// Certificate that browsers and other programs get, with its chain, as PEM. It is read again when it has changed
+    /// PEM certificate chain for browsers and third-party clients; reloaded when the file changes
     ///
-    /// Without it they get one of the cluster's own authority, which `proffer access ca` prints. Programs of Proffer need neither.
+    /// By default they get a certificate from the cluster's own CA, which `proffer access ca` prints. Proffer's own
+    /// programs need neither.
     #[arg(long, env = "PROFFER_MASTER_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// Private key of the certificate in `--tls-cert`, as PEM
+    /// PEM private key for `--tls-cert`
     #[arg(long, env = "PROFFER_MASTER_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Certificate with which another authority has certified that of the cluster, with its chain, as PEM
+    /// PEM certificate chain in which an external CA certifies the cluster's CA
     ///
-    /// Browsers that trust the other authority then trust the master. `proffer access ca --request` prints what that authority wants.
+    /// Browsers that trust the external CA then trust the master. `proffer access ca --request` prints the signing
+    /// request.
     #[arg(
         long,
         env = "PROFFER_MASTER_CA_CERT",
@@ -100,9 +103,9 @@ pub struct Args {
         conflicts_with = "tls_cert"
     )]
     pub ca_cert: Option<PathBuf>,
-    /// Who may call without TLS; by default callers on this host, and everybody while the cluster is open
+    /// Clients that may connect without TLS; defaults to local clients, or to all while authentication is optional
     ///
-    /// Others are led to TLS. `/health` answers everybody.
+    /// Other clients are redirected to TLS. `/health` is always available.
     #[arg(
         long,
         alias = "plain",
@@ -111,17 +114,17 @@ pub struct Args {
         ignore_case = true
     )]
     pub allow_plaintext: Option<PlainHttp>,
-    /// File for a line about each change, each pass for an agent and each refused call; they are in the log by default
+    /// Audit log file for changes, scoped tokens and denied calls; by default these go to the master's log
     ///
-    /// At 64 MiB it is put aside as `FILE.1`.
+    /// The file is rotated to `FILE.1` at 64 MiB.
     #[arg(long, env = "PROFFER_MASTER_AUDIT_FILE", value_name = "FILE")]
     pub audit_file: Option<PathBuf>,
-    /// Newest format of the registry that this master uses; the newest that it knows by default
+    /// Highest registry format to use; defaults to the newest supported
     ///
-    /// Set it during an upgrade to be able to go back to the older version.
+    /// Set it during an upgrade to allow a rollback to the previous version.
     #[arg(long, env = "PROFFER_MASTER_COMPATIBILITY", value_name = "LEVEL", value_parser = level)]
     pub compatibility: Option<u32>,
-    /// Name of the cluster, for people
+    /// Display name of the cluster
     #[arg(long, env = "PROFFER_MASTER_CLUSTER", value_name = "NAME", default_value = "proffer")]
     pub cluster: String,
     /// Region and zone of this master. All masters must be in one region
@@ -138,7 +141,8 @@ pub struct Args {
         value_parser = proffer_settings::duration_or_none
     )]
     pub offer_timeout: OrNever,
-    /// Time after which an unanswered offer is rescinded if another framework waits for its resources; `none` for the offer timeout
+    /// Time after which an unanswered offer is rescinded if another framework is waiting for its resources; `none` to
+    /// use the offer timeout
     #[arg(
         long,
         alias = "offer-patience",
@@ -157,7 +161,7 @@ pub struct Args {
         value_parser = proffer_settings::longer_than_zero
     )]
     pub gang_wait_max: Duration,
-    /// Time after which reserved and guaranteed resources that their role does not want are lent to others, as revocable
+    /// Time after which unused reserved and guaranteed resources are offered to other roles as revocable
     #[arg(
         long,
         env = "PROFFER_MASTER_IDLE_AFTER",
@@ -166,7 +170,7 @@ pub struct Args {
         value_parser = proffer_settings::longer_than_zero
     )]
     pub idle_after: Duration,
-    /// Time that frameworks have to end revocable tasks before the master kills them to get their resources back
+    /// Grace period for frameworks to stop revocable tasks before the master preempts them
     #[arg(
         long,
         env = "PROFFER_MASTER_REVOCABLE_GRACE",
@@ -175,7 +179,8 @@ pub struct Args {
         value_parser = proffer_settings::longer_than_zero
     )]
     pub revocable_grace: Duration,
-    /// Role that gets the next offer: `drf` chooses by weighted fair shares, `priority` the role with the largest weight
+    /// Allocation policy: `drf` for weighted dominant resource fairness, `priority` to serve the role with the largest
+    /// weight first
     #[arg(
         long,
         env = "PROFFER_MASTER_ALLOCATOR",
@@ -185,7 +190,7 @@ pub struct Args {
         value_parser = policy()
     )]
     pub allocator: Policy,
-    /// Agent that is offered next: `slot` the longest known, `pack` the fullest, `spread` the emptiest
+    /// Order in which agents are offered: `slot` oldest first, `pack` fullest first, `spread` emptiest first
     #[arg(
         long,
         env = "PROFFER_MASTER_AGENT_ORDER",
@@ -195,7 +200,7 @@ pub struct Args {
         value_parser = agent_order()
     )]
     pub agent_order: AgentOrder,
-    /// Time between two pings of an agent
+    /// Interval between pings to an agent
     #[arg(
         long,
         env = "PROFFER_MASTER_AGENT_PING_INTERVAL",
@@ -204,7 +209,7 @@ pub struct Args {
         value_parser = proffer_settings::longer_than_zero
     )]
     pub agent_ping_interval: Duration,
-    /// Number of pings that an agent misses in a row before it counts as unreachable
+    /// Number of consecutive missed pings after which an agent is marked unreachable
     #[arg(
         long,
         env = "PROFFER_MASTER_AGENT_PING_MISSES",
@@ -213,7 +218,7 @@ pub struct Args {
         value_parser = count::<u32>
     )]
     pub agent_ping_misses: u32,
-    /// Time that agents have to register again after an election before they count as unreachable
+    /// Time for agents to reregister after an election before they are marked unreachable
     #[arg(
         long,
         env = "PROFFER_MASTER_AGENT_REREGISTER_TIMEOUT",
@@ -222,7 +227,7 @@ pub struct Args {
         value_parser = proffer_settings::longer_than_zero
     )]
     pub agent_reregister_timeout: Duration,
-    /// Least time that frameworks have to subscribe again after an election before they are removed
+    /// Minimum time for frameworks to resubscribe after an election before they are removed
     #[arg(
         long,
         env = "PROFFER_MASTER_FRAMEWORK_RESUBSCRIBE_TIMEOUT",
@@ -233,7 +238,7 @@ pub struct Args {
     pub framework_resubscribe_timeout: Duration,
     /// Number of registry changes after which a snapshot is taken
     ///
-    /// A snapshot is also taken when the changes have half as many bytes as the registry, and at least 4 MiB.
+    /// A snapshot is also taken when the changes reach half the size of the registry, and at least 4 MiB.
     #[arg(
         long,
         env = "PROFFER_MASTER_SNAPSHOT_ENTRIES",
@@ -242,7 +247,7 @@ pub struct Args {
         value_parser = count::<u64>
     )]
     pub snapshot_entries: u64,
-    /// Size of the replicated state that all frameworks may have together, from 1MiB
+    /// Limit on the total replicated state of all frameworks; at least 1MiB
     #[arg(
         long,
         env = "PROFFER_MASTER_STATE_BYTES_MAX",
@@ -251,7 +256,7 @@ pub struct Args {
         value_parser = state_bytes
     )]
     pub state_bytes_max: u64,
-    /// What to log: error, warn, info, debug, trace, or directives such as `info,raft=debug`
+    /// Log level: error, warn, info, debug, trace, or directives such as `info,raft=debug`
     #[arg(
         long,
         env = "PROFFER_MASTER_LOG_LEVEL",
@@ -260,7 +265,7 @@ pub struct Args {
         value_parser = proffer_settings::log_level
     )]
     pub log_level: String,
-    /// Format of the log
+    /// Log format
     #[arg(
         long,
         env = "PROFFER_MASTER_LOG_FORMAT",
@@ -269,22 +274,24 @@ pub struct Args {
         ignore_case = true
     )]
     pub log_format: LogFormat,
-    /// File to write this master's `host:port` to, once it serves
+    /// File to which the master writes its `host:port` once it is serving
     #[arg(long, env = "PROFFER_MASTER_ADDRESS_FILE", value_name = "FILE")]
     pub address_file: Option<PathBuf>,
-    /// Names under which browsers and tools reach this master, if they are not the advertised name or the host's name
+    /// Additional host names under which browsers and tools reach this master, besides the advertised name and the host
+    /// name
     ///
-    /// The port refuses HTTP requests for other names that have a dot, and requests of web pages from elsewhere. Name the hosts of
-    /// reverse proxies here. Clients of gRPC may use any name.
+    /// The master rejects cross-site requests, and HTTP requests for any other name that contains a dot. List the hosts
+    /// of reverse proxies here. gRPC clients may use any name.
     #[arg(long, alias = "page-hosts", env = "PROFFER_MASTER_ALLOWED_HOSTS", value_name = "HOST,...", value_parser = hosts)]
     pub allowed_hosts: Option<Addresses>,
-    /// Links to other programs on the pages of agents, tasks, services and jobs, with spaces between them
+    /// Space-separated external links to show on the pages of agents, tasks, services and jobs
     ///
-    /// Such as `Grafana=https://g.example/d/x?var-task={task}&from={from}`. A link is on the pages that know all that it names: {agent},
-    /// {host}, {framework}, {task}, {service}, {job}. {from} and {to} are times in milliseconds. An underscore in a name is a space.
+    /// For example `Grafana=https://g.example/d/x?var-task={task}&from={from}`. A link appears on each page that can
+    /// fill in all of its placeholders: {agent}, {host}, {framework}, {task}, {service}, {job}. {from} and {to} are
+    /// timestamps in milliseconds. An underscore in a name is shown as a space.
     #[arg(long, env = "PROFFER_MASTER_PAGE_LINK", value_name = "NAME=URL ...")]
     pub page_link: Option<PageLinks>,
-    /// What people can do on the web pages
+    /// Whether the web UI can change the cluster
     #[arg(
         long,
         env = "PROFFER_MASTER_PAGES",
@@ -293,9 +300,9 @@ pub struct Args {
         ignore_case = true
     )]
     pub pages: Pages,
-    /// Code with which browsers are logged in as administrator at `/ui/login?code=CODE`, as long as this master runs
+    /// Reusable code that logs a browser in as administrator at `/ui/login?code=CODE` while this master runs
     ///
-    /// `proffer dev` prints an address with one. Give it in the environment, where other users do not see it.
+    /// `proffer dev` prints a URL with such a code. Pass it in the environment, where other users cannot see it.
     #[arg(
         long,
         env = "PROFFER_MASTER_PAGE_CODE",
@@ -304,150 +311,150 @@ pub struct Args {
         value_parser = page_code
     )]
     pub page_code: Option<String>,
-    /// Which of these a file has set
+    /// The source of each setting
     #[arg(skip)]
     pub origins: Origins,
 }
 
-/// What people can do on the web pages.
+/// The mode of the web UI.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Pages {
-    /// See the cluster and change it.
+    /// View and change the cluster.
     #[default]
     Full,
-    /// See the cluster.
+    /// View only.
     ReadOnly,
 }
 
-/// Who may call without TLS.
+/// The clients that may connect without TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PlainHttp {
-    /// Nobody
+    /// No clients
     No,
-    /// Callers on this host
+    /// Clients on this host
     Loopback,
-    /// Everybody
+    /// All clients
     All,
 }
 
-/// How log lines look.
+/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs: one JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// How a master without a cluster finds one.
+/// How a master without a cluster bootstraps.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Begin {
-    /// It makes one of its own.
+pub enum Bootstrap {
+    /// Create a single-master cluster.
     #[default]
     Alone,
-    /// It forms one with the masters at these addresses, its own among them.
+    /// Form a group with these masters, which include this one.
     Peers(Vec<String>),
-    /// It joins the one of the masters at these addresses.
+    /// Join the group of these masters.
     Join(Vec<String>),
 }
 
 /// Validated settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where to listen.
+    /// The listen address.
     pub listen: SocketAddr,
-    /// Where others reach this master; where it listens if unset.
+    /// The advertised address; the listen address if unset.
     pub advertise: Option<String>,
-    /// Where it keeps what it must not forget.
+    /// The directory for durable state.
     pub work_dir: PathBuf,
-    /// How it finds a cluster, as long as it has none.
-    pub begin: Begin,
-    /// A token to join with, or `@FILE`.
+    /// How to bootstrap if the master has no cluster yet.
+    pub begin: Bootstrap,
+    /// A join token, or `@FILE`.
     pub join_token: Option<String>,
-    /// The key of the cluster; in the work directory if unset.
+    /// The cluster key file; in the work directory if unset.
     pub cluster_key_file: Option<PathBuf>,
-    /// Whether it may be another one than before.
+    /// Accept a cluster key that differs from the previous one.
     pub new_key: bool,
-    /// The certificate for browsers and other programs, and its private key; one of the cluster's authority if unset.
+    /// The certificate and private key for browsers and third-party clients; issued by the cluster's CA if unset.
     pub tls_files: Option<(PathBuf, PathBuf)>,
-    /// What leads from the cluster's authority to another one.
+    /// The certificate chain from the cluster's CA to an external CA.
     pub ca_cert: Option<PathBuf>,
-    /// Who may call without TLS.
+    /// The clients that may connect without TLS.
     pub plain: Option<PlainHttp>,
-    /// Where it is written who did what; in the log if unset.
+    /// The audit log file; the master's log if unset.
     pub audit_file: Option<PathBuf>,
-    /// The newest format of the registry that it takes part in.
+    /// The highest registry format to use.
     pub level: u32,
     /// The cluster's name.
     pub cluster: String,
-    /// The fault domain that the master is in.
+    /// The master's fault domain.
     pub domain: Option<DomainInfo>,
-    /// After how long offers are rescinded.
+    /// The time after which an unanswered offer is rescinded.
     pub offer_timeout: Option<Duration>,
-    /// After how long they are when somebody waits for them.
+    /// The same timeout for an offer whose resources another framework is waiting for.
     pub offer_patience: Option<Duration>,
-    /// How long gangs may wait.
+    /// How long a gang may hold resources while it waits for more.
     pub gang_wait_max: Duration,
-    /// What nobody may want for so long is lent.
+    /// The idle time after which reserved and guaranteed resources are offered as revocable.
     pub idle_after: Duration,
-    /// After how long what is lent is taken back by force.
+    /// The grace period before revocable tasks are preempted.
     pub revocable_grace: Duration,
-    /// Who is served first.
+    /// The allocation policy.
     pub allocator: Policy,
-    /// Which agents are given away first.
+    /// The order in which agents are offered.
     pub agent_order: AgentOrder,
     /// How often agents are pinged.
     pub agent_ping_interval: Duration,
     /// How many pings an agent may miss.
     pub agent_ping_misses: u32,
-    /// How long agents may take to come back after an election.
+    /// How long agents have to reregister after an election.
     pub agent_reregister_timeout: Duration,
-    /// How long frameworks may take to come back after an election.
+    /// How long frameworks have to resubscribe after an election.
     pub framework_resubscribe_timeout: Duration,
-    /// After how many changes a snapshot is taken.
+    /// The number of changes between snapshots.
     pub snapshot_entries: u64,
-    /// How many bytes of the frameworks' state are taken.
+    /// The limit on the total size of framework state.
     pub state_bytes_max: u64,
-    /// What is logged.
+    /// The log filter.
     pub log_level: String,
-    /// How it is logged.
+    /// The log format.
     pub log_format: LogFormat,
-    /// A file that gets the address once the master serves.
+    /// The file to which the master writes its address once it is serving.
     pub address_file: Option<PathBuf>,
-    /// Names under which browsers reach the master, beside those that it knows by itself.
+    /// Additional host names under which browsers reach the master.
     pub page_hosts: Vec<String>,
-    /// Links to pages of other programs.
+    /// External links in the web UI.
     pub page_links: PageLinks,
-    /// What people can do on the web pages.
+    /// The mode of the web UI.
     pub pages: Pages,
-    /// Logs browsers in as administrator.
+    /// A reusable administrator login code.
     pub page_code: Option<String>,
-    /// All settings as they were written, for people.
+    /// The effective settings, for display.
     pub settings: Vec<Effective>,
-    /// How much may wait for the reader of a stream before it is cut off.
+    /// The queue limits beyond which a stream's slow reader is disconnected.
     pub stream_bounds: Bounds,
 }
 
-/// A setting is wrong.
+/// An invalid setting.
 #[derive(Debug, thiserror::Error)]
 #[error("{setting} is {value:?}: {problem}")]
 pub struct Error {
-    /// Which setting.
+    /// The setting's name.
     pub setting: &'static str,
     /// Its value.
     pub value: String,
-    /// What would be accepted.
+    /// The reason, or the accepted values.
     pub problem: String,
 }
 
 impl Config {
-    /// Settings for a master in a directory, everything else by default, on a port of the kernel's choice.
+    /// Returns default settings for a work directory, with an ephemeral loopback port.
     pub fn in_directory(work_dir: &Path) -> Self {
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             advertise: None,
             work_dir: work_dir.to_path_buf(),
-            begin: Begin::Alone,
+            begin: Bootstrap::Alone,
             join_token: None,
             cluster_key_file: None,
             new_key: false,
@@ -483,10 +490,10 @@ impl Config {
         }
     }
 
-    /// Puts the settings together.
+    /// Builds the settings from parsed flags.
     ///
     /// # Errors
-    /// Two settings exclude each other.
+    /// Two settings conflict.
     pub fn from_args(args: Args) -> Result<Self, Error> {
         Ok(Self {
             listen: args.listen,
@@ -546,14 +553,14 @@ fn agent_order() -> impl TypedValueParser<Value = AgentOrder> {
 
 fn count<T: FromStr + PartialOrd + From<u8>>(value: &str) -> Result<T, String> {
     let count = value.trim().parse().ok().filter(|count| *count >= T::from(1));
-    count.ok_or_else(|| "a whole number of at least 1 is accepted".to_owned())
+    count.ok_or_else(|| "expected a whole number of at least 1".to_owned())
 }
 
 fn page_code(value: &str) -> Result<String, String> {
     let is_code = value.len() >= PAGE_CODE_MIN && value.bytes().all(|byte| byte.is_ascii_alphanumeric());
     is_code
         .then(|| value.to_owned())
-        .ok_or_else(|| format!("at least {PAGE_CODE_MIN} letters and digits that nobody can guess are accepted"))
+        .ok_or_else(|| format!("expected at least {PAGE_CODE_MIN} random letters and digits"))
 }
 
 fn state_bytes(value: &str) -> Result<u64, String> {
@@ -561,12 +568,12 @@ fn state_bytes(value: &str) -> Result<u64, String> {
     let is_enough = bytes >= 1 << 20;
     is_enough
         .then_some(bytes)
-        .ok_or_else(|| "a size of at least 1MiB is accepted".to_owned())
+        .ok_or_else(|| "expected a size of at least 1MiB".to_owned())
 }
 
-/// A host and a port, and nothing else.
+/// Parses `host:port`.
 pub(crate) fn host_and_port(value: &str) -> Result<String, String> {
-    let accepted = "a host and a port, such as master1.example.org:5050, is accepted";
+    let accepted = "expected a host and a port, such as master1.example.org:5050";
     let authority = http::uri::Authority::from_str(value).ok();
     let is_address = |authority: &http::uri::Authority| {
         let has_port = authority.port_u16().is_some_and(|port| port > 0);
@@ -578,9 +585,9 @@ pub(crate) fn host_and_port(value: &str) -> Result<String, String> {
         .ok_or_else(|| accepted.to_owned())
 }
 
-/// Addresses of masters, sorted.
+/// Parses and sorts a list of master addresses.
 fn addresses(value: &str) -> Result<Vec<String>, String> {
-    let accepted = "a list of different masters, such as master1:5050,master2:5050,master3:5050, is accepted";
+    let accepted = "expected a list of distinct masters, such as master1:5050,master2:5050,master3:5050";
     let addresses: Result<Vec<String>, String> = value.split(',').map(|one| host_and_port(one.trim())).collect();
     let mut addresses = addresses.map_err(|_| accepted.to_owned())?;
     addresses.sort();
@@ -590,9 +597,9 @@ fn addresses(value: &str) -> Result<Vec<String>, String> {
     Ok(addresses)
 }
 
-/// Names of hosts, each with or without a port.
+/// Parses a list of host names with optional ports.
 fn hosts(value: &str) -> Result<Vec<String>, String> {
-    let accepted = "a list of host names, such as proffer.example.org,master1.example.org:5050, is accepted";
+    let accepted = "expected a list of host names, such as proffer.example.org,master1.example.org:5050";
     let host = |one: &str| {
         let authority = http::uri::Authority::from_str(one.trim()).ok();
         let is_host = |authority: &http::uri::Authority| {
@@ -606,25 +613,25 @@ fn hosts(value: &str) -> Result<Vec<String>, String> {
     hosts.ok_or_else(|| accepted.to_owned())
 }
 
-fn begin(peers: Option<Vec<String>>, join: Option<Vec<String>>) -> Result<Begin, Error> {
+fn begin(peers: Option<Vec<String>>, join: Option<Vec<String>>) -> Result<Bootstrap, Error> {
     match (peers, join) {
-        (None, None) => Ok(Begin::Alone),
-        (Some(peers), None) => Ok(Begin::Peers(peers)),
-        (None, Some(join)) => Ok(Begin::Join(join)),
+        (None, None) => Ok(Bootstrap::Alone),
+        (Some(peers), None) => Ok(Bootstrap::Peers(peers)),
+        (None, Some(join)) => Ok(Bootstrap::Join(join)),
         (Some(_), Some(join)) => Err(Error {
             setting: "join",
             value: join.join(","),
-            problem: "peers is set too. Set peers to form a new group, or join to enter one".to_owned(),
+            problem: "peers is set too. Set peers to form a new group, or join to enter an existing one".to_owned(),
         }),
     }
 }
 
 fn region_and_zone(value: &str) -> Result<DomainInfo, String> {
-    domain::parse(value).map_err(|rejection| format!("{} is accepted", rejection.accepted))
+    domain::parse(value).map_err(|rejection| format!("expected {}", rejection.accepted))
 }
 
 fn level(value: &str) -> Result<u32, String> {
-    let accepted = || format!("a level of the registry from 1 to {LEVEL} is accepted");
+    let accepted = || format!("expected a registry level from 1 to {LEVEL}");
     let level = value.parse().map_err(|_| accepted())?;
     (1..=LEVEL).contains(&level).then_some(level).ok_or_else(accepted)
 }
@@ -685,7 +692,7 @@ mod tests {
         ])
         .unwrap();
         let list = ["[::1]:5050", "a:1", "b:1"].map(str::to_owned);
-        assert_eq!(config.begin, Begin::Peers(list.to_vec()));
+        assert_eq!(config.begin, Bootstrap::Peers(list.to_vec()));
         assert_eq!((config.level, config.state_bytes_max), (1, 2 << 30));
     }
 
@@ -702,7 +709,7 @@ mod tests {
             (config.offer_timeout, config.offer_patience),
             (Some(Duration::from_secs(30)), None)
         );
-        assert_eq!(config.begin, Begin::Peers(vec!["a:1".to_owned(), "b:1".to_owned()]));
+        assert_eq!(config.begin, Bootstrap::Peers(vec!["a:1".to_owned(), "b:1".to_owned()]));
         assert_eq!((config.state_bytes_max, config.snapshot_entries), (64 << 20, 7));
         assert_eq!(
             (config.agent_ping_interval.as_secs(), config.agent_ping_misses),

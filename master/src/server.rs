@@ -29,7 +29,7 @@ use crate::access::key_files::KeyFiles;
 use crate::access::key_rotation::{Keys, Rotation};
 use crate::access::login_codes::LoginCodes;
 use crate::access::{administrator, keys, welcome};
-use crate::config::{self, Begin, Config};
+use crate::config::{self, Bootstrap, Config};
 use crate::driver::{self, Request, Settings};
 use crate::formation::{self, Exchange, Forming};
 use crate::peers::Dial;
@@ -188,7 +188,7 @@ impl Plan {
         let mut directory = self.read_key(directory).await?;
         let way = match (directory.standing(), &self.config.begin) {
             (Some(Standing::Formed(identity)), begin) => {
-                if *begin != Begin::Alone {
+                if *begin != Bootstrap::Alone {
                     let cluster_id = &identity.cluster_id;
                     tracing::info!(
                         cluster_id,
@@ -197,14 +197,14 @@ impl Plan {
                 }
                 None
             }
-            (_, Begin::Peers(peers)) if peers.len() > 1 => Some(Way::Peers),
-            (_, Begin::Join(_)) => Some(Way::Join),
-            (Some(Standing::Apart(_)), Begin::Alone) => anyhow::bail!(
+            (_, Bootstrap::Peers(peers)) if peers.len() > 1 => Some(Way::Peers),
+            (_, Bootstrap::Join(_)) => Some(Way::Join),
+            (Some(Standing::Apart(_)), Bootstrap::Alone) => anyhow::bail!(
                 "the master in {} has not joined its group yet: start it with the same --peers or --join as before, or with \
                  another --work-dir",
                 self.config.work_dir.display()
             ),
-            (_, Begin::Alone | Begin::Peers(_)) => {
+            (_, Bootstrap::Alone | Bootstrap::Peers(_)) => {
                 directory = self.found_alone(directory).await?;
                 None
             }
@@ -233,7 +233,7 @@ impl Plan {
         let (asked, to_hear) = mpsc::channel(ASKED_LENGTH);
         let (waits_for, waits_of_page) = watch::channel(Vec::new());
         let peers = match &self.config.begin {
-            Begin::Peers(peers) => peers.clone(),
+            Bootstrap::Peers(peers) => peers.clone(),
             _ => Vec::new(),
         };
         let pin = self.authority.as_ref().map(|authority| authority.pin().to_string());
@@ -248,7 +248,7 @@ impl Plan {
         let waiting = async move {
             let mut founded = None;
             match self.config.begin.clone() {
-                Begin::Join(addresses) => {
+                Bootstrap::Join(addresses) => {
                     directory = self.fetch_key(directory, member, &addresses, waits_for.clone()).await?;
                     let me = formation::introduction(&self.member(member));
                     let join = formation::join(directory, me, addresses, self.dial.clone(), waits_for);
@@ -455,8 +455,8 @@ impl Plan {
         let plain = config.plain;
         let codes = LoginCodes::new(config.page_code.as_deref());
         let elsewhere = match &config.begin {
-            Begin::Alone => Vec::new(),
-            Begin::Peers(others) | Begin::Join(others) => {
+            Bootstrap::Alone => Vec::new(),
+            Bootstrap::Peers(others) | Bootstrap::Join(others) => {
                 others.iter().filter(|other| **other != advertise).cloned().collect()
             }
         };
@@ -626,12 +626,12 @@ fn start(
 }
 
 /// A list of initial members has this master in it, and one to join has another; only here is its own address known for sure.
-fn check_begin(begin: &Begin, advertise: &str) -> Result<(), config::Error> {
+fn check_begin(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> {
     let peers = match begin {
-        Begin::Alone => return Ok(()),
-        Begin::Peers(peers) => peers,
-        Begin::Join(others) if others.iter().any(|other| other != advertise) => return Ok(()),
-        Begin::Join(others) => {
+        Bootstrap::Alone => return Ok(()),
+        Bootstrap::Peers(peers) => peers,
+        Bootstrap::Join(others) if others.iter().any(|other| other != advertise) => return Ok(()),
+        Bootstrap::Join(others) => {
             return Err(config::Error {
                 setting: "join",
                 value: others.join(","),

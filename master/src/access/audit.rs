@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use crate::driver::DriverLog;
-use crate::driver::deeds::{Recorded, Recorder};
+use crate::driver::audit_events::{AuditEvent, Recorder};
 
 /// The size at which the file is rotated to `FILE.1`, replacing the previous one.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -113,8 +113,8 @@ impl Audit {
     /// file.
     pub fn for_driver(&self) -> DriverLog {
         let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
-        DriverLog::new(has_file, move |name, deed, answer| {
-            audit.write(name, String::new(), &deed.call, Some(&deed.object), answer);
+        DriverLog::new(has_file, move |name, action, answer| {
+            audit.write(name, String::new(), &action.call, Some(&action.object), answer);
         })
     }
 
@@ -174,10 +174,10 @@ impl<A: FnOnce() -> String> OpenRequest<'_, A> {
     }
 
     /// A scheduler's error message may quote the specification, so only its status is logged.
-    fn write(&mut self, recorded: Recorded, mut answer: String) {
-        let Recorded { mut deed, status, .. } = recorded;
+    fn write(&mut self, recorded: AuditEvent, mut answer: String) {
+        let AuditEvent { mut action, status, .. } = recorded;
         if let Some(status) = status {
-            deed.object["status"] = json!(status);
+            action.object["status"] = json!(status);
             answer = match status {
                 ..400 => "ok".to_owned(),
                 _ => format!("the scheduler answered with status {status}"),
@@ -185,7 +185,7 @@ impl<A: FnOnce() -> String> OpenRequest<'_, A> {
         }
         let address = self.address();
         self.audit
-            .write(self.caller.name(), address, &deed.call, Some(&deed.object), answer);
+            .write(self.caller.name(), address, &action.call, Some(&action.object), answer);
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::driver::{Request, deeds};
+    use crate::driver::{Request, audit_events};
 
     fn call(body: access::Body) -> Request {
         let (reply, _) = oneshot::channel();
@@ -277,7 +277,7 @@ mod tests {
         let anna = Caller::Principal("anna".into());
         let answer = async |body: Option<access::Body>, response: Response| {
             if let Some(body) = body {
-                deeds::note(&mut call(body));
+                audit_events::note(&mut call(body));
             }
             response
         };
@@ -355,7 +355,7 @@ mod tests {
                 call: Box::new(call),
                 reply,
             };
-            deeds::note(&mut request);
+            audit_events::note(&mut request);
             let (Request::Operator { reply, .. }, Some(status)) = (request, status) else {
                 return std::future::pending().await;
             };

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{join_all, try_join_all};
-use proffer_errors::with_causes;
 use parking_lot::Mutex;
+use proffer_errors::with_causes;
 use proffer_identity::{Authority, NotAPublicKey, Pin, client};
 use proffer_master_core::view::AgentState;
 use proffer_proto::access::{JoinAnswer, KeyRotated, StageKey};
@@ -307,7 +307,7 @@ impl Rotation {
         let (mut left, mut idle_rounds) = (all, 0);
         loop {
             let message = Box::new(MasterMessage { body: body.clone() });
-            let told = self.handle.send(Request::TellAgents(message)).await;
+            let told = self.handle.send(Request::BroadcastToAgents(message)).await;
             told.map_err(|_| RotationError::NotLeading)?;
             sleep(NOTIFY_INTERVAL).await;
             self.check_leading()?;

@@ -1,5 +1,5 @@
-//! How schedulers keep up with their streams: whose reader is behind is offered nothing, and who has taken most of what was sent
-//! has room for more.
+//! Backpressure on scheduler event streams. A scheduler that falls behind gets no offers until it has drained its
+//! queue.
 
 use std::sync::Arc;
 
@@ -9,30 +9,30 @@ use tokio::sync::Notify;
 
 use super::{Driver, Stream};
 
-/// There is room when no more messages wait than these.
-const LOW: usize = 1000;
-/// A scheduler for whom so many messages wait is behind. More than the master says at once to one that keeps up: of many tasks it is
-/// told in portions, and offers of many agents come in one event.
-const BEHIND: usize = 10_000;
+/// A queue counts as drained at this length.
+const LOW_WATERMARK: usize = 1000;
+/// A scheduler with this many queued events is behind. Normal bursts are smaller: updates of many tasks are sent in
+/// batches, and offers of many agents share one event.
+const HIGH_WATERMARK: usize = 10_000;
 
-/// What readers tell the driver.
+/// The streams whose queues have drained, as reported by their readers.
 #[derive(Debug, Clone)]
-pub(super) struct Room {
+pub(super) struct DrainedStreams {
     streams: Arc<Mutex<Vec<StreamId>>>,
-    bell: Arc<Notify>,
+    notify: Arc<Notify>,
 }
 
-impl Room {
-    pub(super) fn new(bell: Arc<Notify>) -> Self {
-        Room {
+impl DrainedStreams {
+    pub(super) fn new(notify: Arc<Notify>) -> Self {
+        DrainedStreams {
             streams: Arc::default(),
-            bell,
+            notify,
         }
     }
 
     fn put(&self, stream: StreamId) {
         self.streams.lock().push(stream);
-        self.bell.notify_one();
+        self.notify.notify_one();
     }
 
     fn take(&self) -> Vec<StreamId> {
@@ -41,25 +41,25 @@ impl Room {
 }
 
 impl Driver {
-    /// The core has more to say on a stream when there is room: not before what waits now is taken, either.
-    pub(super) fn go_on_when_read(&self, stream: StreamId) {
+    /// Resumes the core's output on a stream once its queue has drained.
+    pub(super) fn resume_when_drained(&self, stream: StreamId) {
         if let Some(Stream::Scheduler(subscriber, _)) = self.streams.get(&stream) {
-            let room = self.room.clone();
-            subscriber.when_low(LOW, Box::new(move || room.put(stream)));
+            let drained = self.drained.clone();
+            subscriber.when_low(LOW_WATERMARK, Box::new(move || drained.put(stream)));
         }
     }
 
-    /// So many messages wait for a scheduler now.
-    pub(super) fn heed_length(&mut self, stream: StreamId, waiting: usize) {
-        if waiting >= BEHIND && self.behind.insert(stream) {
-            tracing::info!(%stream, waiting, "a scheduler reads its events more slowly than they come; it is offered no more until it has");
+    /// Pauses offers to a scheduler whose queue is too long.
+    pub(super) fn check_queue_length(&mut self, stream: StreamId, waiting: usize) {
+        if waiting >= HIGH_WATERMARK && self.behind.insert(stream) {
+            tracing::info!(%stream, waiting, "scheduler is reading events too slowly; offers are paused until it catches up");
             self.inputs.push_back(Input::Behind { stream });
-            self.go_on_when_read(stream);
+            self.resume_when_drained(stream);
         }
     }
 
-    pub(super) fn hear_readers(&mut self) {
-        for stream in self.room.take() {
+    pub(super) fn resume_drained_streams(&mut self) {
+        for stream in self.drained.take() {
             self.behind.remove(&stream);
             self.inputs.push_back(Input::Continue { stream });
         }

@@ -1,4 +1,4 @@
-//! What the core asks for is carried out.
+//! Execution of the core's effects.
 
 use std::sync::Arc;
 
@@ -11,12 +11,11 @@ use crate::faults;
 use crate::secrets;
 use crate::stream_queue::{Gone, Sent};
 
-/// About so many bytes are proposed together. What raft refuses together is dropped together.
-const PROPOSED_BYTES: usize = 256 << 10;
+/// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
+const PROPOSAL_BATCH_BYTES: usize = 256 << 10;
 
 impl Driver {
-    /// Does what the core asks for.
-    pub(super) fn carry_out(&mut self, effect: Effect) {
+    pub(super) fn execute_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Propose { id, change } => self.proposals.push((id.0, log_entry::encode(&change))),
             Effect::SendAgent { connection, message } => self.send_agent(connection, message),
@@ -24,7 +23,7 @@ impl Driver {
                 self.agents.remove(&connection);
             }
             Effect::SendEvent { stream, event } => self.send_event(stream, event),
-            Effect::Continue { stream } => self.go_on_when_read(stream),
+            Effect::Continue { stream } => self.resume_when_drained(stream),
             Effect::CloseStream { stream } => {
                 self.forget_stream(stream);
             }
@@ -36,13 +35,13 @@ impl Driver {
         }
     }
 
-    /// Puts what the core proposed since the last time into the log, as much at once as raft takes well.
+    /// Submits the core's pending proposals to raft, in batches.
     pub(super) fn propose(&mut self) {
         let mut proposals = std::mem::take(&mut self.proposals).into_iter().peekable();
         while proposals.peek().is_some() {
             let mut bytes = 0;
             let together: Vec<_> = std::iter::from_fn(|| {
-                let fits = |(_, data): &(u64, Vec<u8>)| bytes == 0 || bytes + data.len() <= PROPOSED_BYTES;
+                let fits = |(_, data): &(u64, Vec<u8>)| bytes == 0 || bytes + data.len() <= PROPOSAL_BATCH_BYTES;
                 let next = proposals.next_if(fits)?;
                 bytes += next.1.len();
                 Some(next)
@@ -65,7 +64,7 @@ impl Driver {
         };
         faults::BEFORE_ANSWER.pass();
         let reply = match waiting {
-            Waiting::AmongMany(ticket) => {
+            Waiting::Batched(ticket) => {
                 self.flushers.extend(ticket.answer(answer));
                 return;
             }
@@ -78,7 +77,7 @@ impl Driver {
                         self.forget_stream(stream);
                     }
                 }
-                // As below.
+                // The caller may have disconnected.
                 let _ = reply.send(view.map(Arc::new).ok_or(answer));
                 return;
             }
@@ -91,25 +90,25 @@ impl Driver {
                 reply
             }
         };
-        // A caller who did not wait does not need the answer.
+        // The caller may have disconnected.
         let _ = reply.send(answer);
     }
 
-    /// The reader of what was sent is woken when the driver has nothing more to do, or has done much. Says how much waits for it.
+    /// Defers waking the stream's reader until the driver is idle or has finished a batch. Returns the queue length.
     fn wake_later(&mut self, sent: Result<Sent, Gone>) -> Result<usize, Gone> {
         let Sent { waker, waiting } = sent?;
         self.readers.extend(waker);
         Ok(waiting)
     }
 
-    /// Wakes those for whom there is something to read.
+    /// Wakes the readers that have queued messages.
     pub(super) fn wake_readers(&mut self) {
         for reader in self.readers.drain(..) {
             reader.wake();
         }
     }
 
-    pub(super) fn tell_agents(&mut self, message: &link::MasterMessage) {
+    pub(super) fn broadcast_to_agents(&mut self, message: &link::MasterMessage) {
         let connections: Vec<ConnectionId> = self.agents.keys().copied().collect();
         for connection in connections {
             self.send_agent(connection, Box::new(message.clone()));
@@ -125,7 +124,7 @@ impl Driver {
         let sent = outbox.send(message);
         if let Err(gone) = self.wake_later(sent) {
             if gone == Gone::TooSlow {
-                tracing::warn!(%connection, "an agent reads its stream too slowly and is disconnected");
+                tracing::warn!(%connection, "disconnecting an agent that reads its stream too slowly");
             }
             self.agents.remove(&connection);
             self.inputs.push_back(Input::AgentDisconnected { connection });
@@ -138,10 +137,10 @@ impl Driver {
         };
         let sent = subscriber.send(event);
         match self.wake_later(sent) {
-            Ok(waiting) => self.heed_length(stream, waiting),
+            Ok(waiting) => self.check_queue_length(stream, waiting),
             Err(gone) => {
                 if gone == Gone::TooSlow {
-                    tracing::warn!(%stream, "a scheduler reads its stream too slowly and is disconnected");
+                    tracing::warn!(%stream, "disconnecting a scheduler that reads its stream too slowly");
                 }
                 self.forget_stream(stream);
                 self.inputs.push_back(Input::SchedulerDisconnected { stream });
@@ -156,7 +155,7 @@ impl Driver {
         let sent = outbox.send(event);
         if let Err(gone) = self.wake_later(sent) {
             if gone == Gone::TooSlow {
-                tracing::warn!(%stream, "a watch of the frameworks' state is read too slowly and is disconnected");
+                tracing::warn!(%stream, "disconnecting a state watch that reads its stream too slowly");
             }
             self.forget_stream(stream);
             self.inputs.push_back(Input::WatchEnded { stream });
@@ -170,7 +169,7 @@ impl Driver {
         let sent = outbox.send(Encoded::new(&*event));
         if let Err(gone) = self.wake_later(sent) {
             if gone == Gone::TooSlow {
-                tracing::warn!(%stream, "an operator reads events too slowly and is disconnected");
+                tracing::warn!(%stream, "disconnecting an operator that reads events too slowly");
             }
             self.forget_stream(stream);
             self.inputs.push_back(Input::OperatorLeft { stream });

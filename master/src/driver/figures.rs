@@ -1,36 +1,36 @@
-//! Numbers about this master and, where it leads, about the cluster.
+//! Collection of the master's metrics and, on the leader, the cluster's.
 
 use proffer_master_core::metrics::{ClusterMetrics as Cluster, PendingMetrics};
 use proffer_proto::masters::MastersList;
 
 use super::{Driver, Stream};
 
-/// What the driver knows at one moment.
+/// A snapshot of the metrics.
 #[derive(Debug, Clone)]
 pub struct Figures<C = Cluster> {
-    /// The cluster's; only the leader has them.
+    /// The cluster metrics, on the leader only.
     pub cluster: Option<C>,
     /// The group of masters.
     pub masters: MastersList,
-    /// Messages that were made for agents, schedulers, operators and watches of the frameworks' state, and are not sent yet.
-    pub waiting: Waiting,
+    /// The lengths of the outbound queues.
+    pub waiting: QueueLengths,
 }
 
-/// How many messages wait for their readers.
+/// The numbers of queued messages, by recipient.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Waiting {
+pub struct QueueLengths {
     /// For agents.
     pub agents: u64,
     /// For schedulers.
     pub schedulers: u64,
-    /// For watches of the frameworks' state.
+    /// For state watches.
     pub watches: u64,
-    /// For operators who subscribed.
+    /// For subscribed operators.
     pub operators: u64,
 }
 
 impl Figures<PendingMetrics> {
-    /// Counts agents and tasks, which takes too long for the driver.
+    /// Counts agents and tasks. This is too slow for the driver thread.
     pub fn count(self) -> Figures {
         Figures {
             cluster: self.cluster.map(PendingMetrics::count),
@@ -42,7 +42,7 @@ impl Figures<PendingMetrics> {
 
 impl Driver {
     pub(super) fn figures(&self) -> Figures<PendingMetrics> {
-        let mut waiting = Waiting::default();
+        let mut waiting = QueueLengths::default();
         for outbox in self.agents.values() {
             waiting.agents += outbox.waiting() as u64;
         }

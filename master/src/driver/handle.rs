@@ -1,4 +1,4 @@
-//! How the transport reaches the driver.
+//! The driver's handle and request types, used by the transport.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,83 +12,83 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
 use super::join_tokens::NotCounted;
 use super::subscriber::Subscriber;
-use super::{Figures, deeds};
+use super::{Figures, audit_events};
 use crate::encoded_event::Encoded;
 use crate::log::{Position, Totals, Written};
 use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
 
-/// How many requests wait for the driver before their senders wait too.
+/// The capacity of the request queue. Senders wait while it is full.
 pub(super) const QUEUE_LENGTH: usize = 4096;
-/// How many messages of other masters wait for the driver before more are dropped.
+/// The capacity of the queue of peer events. Further messages are dropped.
 pub(super) const PEER_EVENTS_LENGTH: usize = 1024;
-/// How many of them are messages of one agent: however much it says, others are heard in between.
-pub const WAITING_OF_ONE_AGENT: usize = 256;
+/// The maximum number of queued messages from one agent, so that it cannot starve others.
+pub const QUEUED_PER_AGENT_MAX: usize = 256;
 
-/// Where an answer goes.
+/// A reply channel.
 pub(super) type Reply = oneshot::Sender<Answer>;
 
-/// Where the view goes with which a stream of events begins, or the answer that says why there is none.
+/// The reply channel of an operator subscription: the initial view, or the rejection.
 pub(super) type ViewReply = oneshot::Sender<Result<Arc<View>, Answer>>;
 
-/// What the transport asks of the driver.
+/// A request to the driver.
 #[derive(Debug)]
 pub enum Request {
     /// A scheduler's SUBSCRIBE.
     Subscribe {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
-        /// What the scheduler will call it.
+        /// The stream id that the scheduler sees.
         text: String,
-        /// The rules for the framework as long as the stream is open.
+        /// The API dialect, which applies while the stream is open.
         dialect: Dialect,
         /// The call.
         call: Box<v1::scheduler::Call>,
-        /// Where the events go.
+        /// The event sink.
         subscriber: Box<dyn Subscriber>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
     /// Any other call of a scheduler.
     SchedulerCall {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
-        /// The stream that the caller named.
+        /// The stream id that the caller sent.
         stream: Option<String>,
         /// The call.
         call: Box<v1::scheduler::Call>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
-    /// Calls of a scheduler that came in one message.
+    /// A batch of scheduler calls.
     SchedulerCalls {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
-        /// The stream that the caller named.
+        /// The stream id that the caller sent.
         stream: Option<String>,
         /// The calls.
         calls: Vec<(Ticket, Box<v1::scheduler::Call>)>,
     },
     /// An operator's SUBSCRIBE.
     OperatorSubscribe {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
-        /// Where the events go.
+        /// The event queue.
         outbox: Outbox<Encoded>,
-        /// The cluster before the first event, or why there are none.
+        /// Receives the state before the first event, or the rejection.
         reply: ViewReply,
     },
     /// An operator's call.
     Operator {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<v1::master::Call>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
     /// The first message of an agent's stream.
@@ -97,11 +97,11 @@ pub enum Request {
         connection: ConnectionId,
         /// The message.
         register: Box<link::Register>,
-        /// Where the stream comes from.
+        /// The agent's remote address.
         address: String,
         /// The id of the agent's certificate, if it has one.
         credential: Option<String>,
-        /// Where messages to the agent go.
+        /// The queue of messages to the agent.
         outbox: Outbox<link::MasterMessage>,
     },
     /// A later message of an agent's stream.
@@ -110,167 +110,167 @@ pub enum Request {
         connection: ConnectionId,
         /// The message.
         message: Box<link::AgentMessage>,
-        /// The message's place among those of its stream that wait; free again when this is dropped.
+        /// Counts against the agent's limit of queued messages until dropped.
         place: OwnedSemaphorePermit,
     },
-    /// A call about the frameworks' state.
+    /// A call to the framework state store.
     State {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<state::Call>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
-    /// Calls about the frameworks' state that came in one message.
+    /// A batch of calls to the framework state store.
     StateCalls {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The calls.
         calls: Vec<(Ticket, state::Call)>,
     },
-    /// A call about who may call.
+    /// An access control call.
     Access {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<access::Call>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
-    /// A watch of the frameworks' state.
+    /// A watch on the framework state store.
     Watch {
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The stream's number.
         stream: StreamId,
-        /// What is watched.
+        /// The keys to watch.
         watch: Box<state::Watch>,
-        /// Where the events go.
+        /// The event queue.
         outbox: Outbox<state::Event>,
-        /// The answer.
+        /// The reply channel.
         reply: Reply,
     },
-    /// Somebody reads.
+    /// A request for a view of the cluster.
     View {
-        /// The cluster after all that was asked before; none where this master does not lead.
+        /// Receives a view that reflects all earlier requests, or `None` if this master is not the leader.
         reply: oneshot::Sender<Option<Arc<View>>>,
     },
     /// An operator's call about the group of masters.
     Masters {
         /// The call.
         call: MastersCall,
-        /// The answer: the group as it is then.
+        /// Receives the resulting list of masters.
         reply: oneshot::Sender<Result<masters::MastersList, MastersError>>,
     },
-    /// Somebody watches whether the cluster is well.
+    /// A request for metrics.
     Figures {
-        /// The answer.
+        /// The reply channel.
         reply: oneshot::Sender<Figures<PendingMetrics>>,
     },
-    /// An operator wants everything that the masters keep.
+    /// A request for a backup of the registry.
     Backup {
-        /// The answer.
-        reply: oneshot::Sender<Result<Kept, MastersError>>,
+        /// The reply channel.
+        reply: oneshot::Sender<Result<RegistryBackup, MastersError>>,
     },
-    /// Another master says who it is.
+    /// Another master's introduction.
     Introduce {
-        /// Who.
+        /// The other master.
         who: raft::Introduction,
-        /// Who this one is.
+        /// Receives this master's introduction.
         reply: oneshot::Sender<raft::Introduction>,
     },
-    /// A new master wants to become a learner.
+    /// A new master's request to join as a learner.
     Join {
-        /// Who.
+        /// The new master.
         newcomer: raft::Introduction,
-        /// Whether it may.
+        /// The reply channel.
         reply: oneshot::Sender<raft::JoinAnswer>,
     },
-    /// A machine joins with a token that only so many may use.
+    /// Records one use of a limited-use join token.
     SpendToken {
-        /// The token, and how many may.
+        /// The token and its use limit.
         spend: registry::SpendToken,
-        /// Whether it was valid once more.
+        /// Receives true if the token had a use left.
         reply: oneshot::Sender<Result<bool, NotCounted>>,
     },
-    /// Sends a message that is not the core's to all agents that are connected.
-    TellAgents(Box<link::MasterMessage>),
+    /// Sends a message to all connected agents, bypassing the core.
+    BroadcastToAgents(Box<link::MasterMessage>),
     /// A probe of the driver's own, which advances the offer clock.
     Probe,
-    /// Stop in order.
+    /// Shuts the driver down gracefully.
     Stop,
 }
 
-/// Everything that the masters keep, as it was at one moment.
+/// A consistent snapshot of the registry for a backup.
 #[derive(Debug)]
-pub struct Kept {
-    /// The last change that is in it, and the leader's term.
+pub struct RegistryBackup {
+    /// The index of the last included change, and the leader's term.
     pub position: Position,
     /// The registry.
     pub image: RegistrySnapshot,
 }
 
-/// What an operator asks of the group of masters.
+/// An operator's call about the group of masters.
 #[derive(Debug, Clone)]
 pub enum MastersCall {
-    /// Who is in the group, as far as this master knows.
+    /// Lists the members that this master knows.
     List,
-    /// A learner shall vote.
+    /// Promotes a learner to voter.
     Add(masters::AddMaster),
-    /// A member shall leave.
+    /// Removes a member.
     Remove(masters::RemoveMaster),
-    /// Another shall lead.
+    /// Transfers leadership.
     Transfer(masters::TransferLeadership),
 }
 
-/// Why the group of masters is not changed.
+/// A failed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MastersError {
-    /// Only the leader changes the group; [`Handle::leader`] says where it is.
-    #[error("this master does not lead")]
+    /// Only the leader changes the group; [`Handle::leader`] returns its address.
+    #[error("this master is not the leader")]
     NotLeader,
-    /// The call is wrong; sent again it will be wrong again.
+    /// The call is invalid, and a retry will not help.
     #[error("{0}")]
     Wrong(String),
-    /// The call is right, but cannot be granted as things are.
+    /// The call is valid, but not possible in the current state.
     #[error("{0}")]
     Refused(String),
-    /// The change may take place or not; the list of masters tells.
+    /// The outcome is unknown; check the list of masters.
     #[error("{0}")]
     Uncertain(String),
 }
 
-/// A stream that its peer ended.
+/// A stream that its peer closed.
 #[derive(Debug, Clone, Copy)]
-pub enum Ended {
-    /// An agent's.
+pub enum ClosedStream {
+    /// An agent's stream.
     Agent(ConnectionId),
-    /// A scheduler's.
+    /// A scheduler's stream.
     Scheduler(StreamId),
-    /// A watch of the frameworks' state.
+    /// A state watch.
     Watch(StreamId),
-    /// An operator's.
+    /// An operator's stream.
     Operator(StreamId),
 }
 
-/// What is known to have happened.
+/// The latest cluster event and the leadership status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Latest {
-    /// The number of the latest event that operators are told of.
+pub struct EventCursor {
+    /// The number of the latest cluster event.
     pub event: u64,
-    /// Whether this master leads.
+    /// True if this master is the leader.
     pub leads: bool,
 }
 
-/// The driver, for the transport.
+/// A cloneable handle to the driver.
 #[derive(Debug, Clone)]
 pub struct Handle {
     requests: mpsc::Sender<Request>,
-    /// Not bounded, because a destructor cannot wait; there is one message for each stream.
-    ended: mpsc::UnboundedSender<Ended>,
+    /// Unbounded, because a destructor cannot wait. Each stream sends one message.
+    ended: mpsc::UnboundedSender<ClosedStream>,
     leader: watch::Receiver<Option<String>>,
-    latest: watch::Receiver<Latest>,
+    latest: watch::Receiver<EventCursor>,
     access: watch::Receiver<Arc<Access>>,
     written: Arc<Written>,
     numbers: Arc<AtomicU64>,
@@ -284,9 +284,9 @@ pub struct Stopped;
 impl Handle {
     pub(super) fn new(
         requests: mpsc::Sender<Request>,
-        ended: mpsc::UnboundedSender<Ended>,
+        ended: mpsc::UnboundedSender<ClosedStream>,
         leader: watch::Receiver<Option<String>>,
-        latest: watch::Receiver<Latest>,
+        latest: watch::Receiver<EventCursor>,
         access: watch::Receiver<Arc<Access>>,
         written: Arc<Written>,
     ) -> Self {
@@ -301,12 +301,12 @@ impl Handle {
         }
     }
 
-    /// Hands a request over; waits while too many others wait.
+    /// Sends a request, and waits while the queue is full.
     ///
     /// # Errors
     /// The driver has stopped.
     pub async fn send(&self, mut request: Request) -> Result<(), Stopped> {
-        deeds::note(&mut request);
+        audit_events::note(&mut request);
         self.requests.send(request).await.map_err(|_| Stopped)
     }
 
@@ -315,18 +315,18 @@ impl Handle {
         self.requests.closed().await;
     }
 
-    /// Tells that a stream ended.
-    pub fn end(&self, ended: Ended) {
-        // A driver that has stopped has no streams.
+    /// Reports a closed stream.
+    pub fn end(&self, ended: ClosedStream) {
+        // A stopped driver has no streams.
         let _ = self.ended.send(ended);
     }
 
-    /// Where the leader is, `host:port`, as far as is known.
+    /// Returns the leader's `host:port`, if known.
     pub fn leader(&self) -> Option<String> {
         self.leader.borrow().clone()
     }
 
-    /// The cluster after all that was asked before; none where this master does not lead.
+    /// Returns a view that reflects all earlier requests, or `None` if this master is not the leader.
     ///
     /// # Errors
     /// The driver has stopped.
@@ -336,37 +336,37 @@ impl Handle {
         answered.await.map_err(|_| Stopped)
     }
 
-    /// Hears of each event, and of the leadership's ends.
-    pub fn latest(&self) -> watch::Receiver<Latest> {
+    /// Subscribes to new cluster events and leadership changes.
+    pub fn latest(&self) -> watch::Receiver<EventCursor> {
         self.latest.clone()
     }
 
-    /// Who may call the cluster, as far as this master knows.
+    /// Returns this master's copy of the access rules.
     pub fn access(&self) -> Arc<Access> {
         self.access.borrow().clone()
     }
 
-    /// What the log has taken since this master was started.
+    /// Returns the log's write totals since startup.
     pub fn log(&self) -> Totals {
         self.written.totals()
     }
 
-    /// How long each write of the log took since this master was started.
+    /// Returns the log's write latencies since startup.
     pub fn write_times(&self) -> &Histogram {
         self.written.times()
     }
 
-    /// How many requests wait for the driver.
+    /// Returns the length of the request queue.
     pub fn requests_waiting(&self) -> usize {
         self.requests.max_capacity() - self.requests.capacity()
     }
 
-    /// A number for an agent's stream.
+    /// Allocates an id for an agent's stream.
     pub fn new_connection(&self) -> ConnectionId {
         ConnectionId(self.numbers.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A number for the stream of a scheduler or a watch.
+    /// Allocates an id for a scheduler's stream or a watch.
     pub fn new_stream(&self) -> StreamId {
         StreamId(self.numbers.fetch_add(1, Ordering::Relaxed))
     }

@@ -13,13 +13,13 @@ use proffer_proto::link::{MasterMessage, master_message};
 use proffer_proto::v1::{AgentId, FrameworkId, TaskInfo};
 use serde_json::json;
 
-use super::deeds::Deed;
+use super::audit_events::AuditAction;
 
 /// What is said of a task whose user is named by its image.
 const OF_IMAGE: &str = "the image's";
 
 /// Takes the name of a caller, the action and its result.
-type Write = dyn Fn(&str, &Deed, String) + Send + Sync;
+type Write = dyn Fn(&str, &AuditAction, String) + Send + Sync;
 
 /// The audit log, for the lines that the driver writes.
 #[derive(Clone)]
@@ -30,15 +30,15 @@ pub struct DriverLog {
 
 impl DriverLog {
     /// A log that calls this function for each line.
-    pub fn new(takes_launches: bool, write: impl Fn(&str, &Deed, String) + Send + Sync + 'static) -> Self {
+    pub fn new(takes_launches: bool, write: impl Fn(&str, &AuditAction, String) + Send + Sync + 'static) -> Self {
         Self {
             write: Arc::new(write),
             takes_launches,
         }
     }
 
-    pub(super) fn write(&self, caller: &str, deed: &Deed, result: String) {
-        (self.write)(caller, deed, result);
+    pub(super) fn write(&self, caller: &str, action: &AuditAction, result: String) {
+        (self.write)(caller, action, result);
     }
 }
 
@@ -104,7 +104,7 @@ impl Launches {
                 "tasks": launched.tasks,
             });
             let call = "LAUNCH".to_owned();
-            log.write(launched.caller.name(), &Deed { call, object }, "ok".to_owned());
+            log.write(launched.caller.name(), &AuditAction { call, object }, "ok".to_owned());
         }
     }
 }

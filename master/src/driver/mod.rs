@@ -4,17 +4,17 @@
 //! log. It never waits. Messages to agents, schedulers, callers and other masters go into bounded queues, and the log
 //! and the applied registry have threads of their own.
 
+pub mod audit_events;
 mod backpressure;
-pub mod deeds;
 mod effects;
 mod figures;
 mod group;
-mod group_events;
 mod handle;
 mod join_tokens;
 mod launches;
 pub(crate) mod log_entry;
 mod probe;
+mod raft_outcomes;
 mod raft_ticks;
 mod registry_writer;
 mod requests;
@@ -40,10 +40,12 @@ use proffer_replication::{Member, Outcome};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-use backpressure::Room;
+use backpressure::DrainedStreams;
 pub use figures::{Figures, Waiting as WaitingMessages};
 use group::Group;
-pub use handle::{Ended, Handle, Kept, Latest, MastersCall, MastersError, Request, WAITING_OF_ONE_AGENT};
+pub use handle::{
+    ClosedStream, EventCursor, Handle, MastersCall, MastersError, QUEUED_PER_AGENT_MAX, RegistryBackup, Request,
+};
 use handle::{QUEUE_LENGTH, Reply, ViewReply};
 pub use join_tokens::NotCounted;
 use join_tokens::Spending;
@@ -169,7 +171,7 @@ enum Waiting {
     /// For the view with which an operator's stream begins.
     ForEvents(ViewReply, StreamId),
     /// On a stream of calls.
-    AmongMany(Ticket),
+    Batched(Ticket),
 }
 
 /// A stream of events.
@@ -193,7 +195,7 @@ struct Stopping {
 /// What the transport hears without asking.
 struct Told {
     leader: watch::Sender<Option<String>>,
-    latest: watch::Sender<Latest>,
+    latest: watch::Sender<EventCursor>,
     access: watch::Sender<Arc<Access>>,
 }
 
@@ -203,7 +205,7 @@ struct Driver {
     writer: Writer,
     /// The highest write that the member was told to be durable.
     written: u64,
-    keeper: Keeper,
+    registry_writer: Keeper,
     peers: Peers,
     me: Me,
     group: Group,
@@ -212,7 +214,7 @@ struct Driver {
     leader_address: watch::Sender<Option<String>>,
     leads: watch::Sender<bool>,
     /// For those who wait for the next event.
-    latest: watch::Sender<Latest>,
+    latest: watch::Sender<EventCursor>,
     /// Who waits for a view; all get the same at the end of the turn.
     views: Vec<oneshot::Sender<Option<Arc<View>>>>,
     /// For the transport, which asks at every request who may call.
@@ -247,8 +249,8 @@ struct Driver {
     /// With who subscribed: no other calls on the stream.
     stream_ids: HashMap<String, (StreamId, Caller)>,
     /// Rung by the threads that write.
-    bell: Arc<Notify>,
-    room: Room,
+    notify: Arc<Notify>,
+    drained: DrainedStreams,
     /// Streams of schedulers that do not keep up.
     behind: HashSet<StreamId>,
     /// While it stops.

@@ -57,7 +57,7 @@ struct Shared {
     waiting_bytes: AtomicUsize,
     failed: AtomicBool,
     /// Rung when it has failed.
-    bell: Arc<Notify>,
+    notify: Arc<Notify>,
 }
 
 /// The driver's end. Ends the thread when dropped, after everything that was handed over.
@@ -79,13 +79,13 @@ impl Keeper {
         path: PathBuf,
         registry: Option<AppliedRegistry>,
         index: u64,
-        bell: Arc<Notify>,
+        notify: Arc<Notify>,
     ) -> std::io::Result<Self> {
         let (jobs, jobs_of_thread) = channel();
         let shared = Arc::new(Shared {
             waiting_bytes: AtomicUsize::new(0),
             failed: AtomicBool::new(false),
-            bell,
+            notify,
         });
         let mut worker = Worker {
             jobs: jobs_of_thread,
@@ -327,7 +327,7 @@ impl Worker {
         tracing::warn!(%error, "the applied registry failed and is thrown away");
         self.discard();
         self.shared.failed.store(true, Ordering::Relaxed);
-        self.shared.bell.notify_one();
+        self.shared.notify.notify_one();
     }
 
     fn discard(&mut self) {

@@ -2,7 +2,7 @@
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 
-use super::{Driver, Ended, Prober, Request, Stream, Waiting};
+use super::{ClosedStream, Driver, Prober, Request, Stream, Waiting};
 
 impl Driver {
     /// Takes a request over. Where the master stops, the request is dropped, and its caller hears that.
@@ -45,7 +45,7 @@ impl Driver {
             Request::SchedulerCalls { caller, stream, calls } => {
                 let stream = self.stream_of(stream, &caller);
                 for (ticket, call) in calls {
-                    let request = self.wait(Waiting::AmongMany(ticket));
+                    let request = self.wait(Waiting::Batched(ticket));
                     self.inputs.push_back(Input::SchedulerCall { request, stream, call });
                 }
             }
@@ -107,7 +107,7 @@ impl Driver {
             }
             Request::StateCalls { caller, calls } => {
                 for (ticket, call) in calls {
-                    let request = self.wait(Waiting::AmongMany(ticket));
+                    let request = self.wait(Waiting::Batched(ticket));
                     self.secret_writes.note(request, &caller, &call);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
@@ -146,7 +146,7 @@ impl Driver {
             }
             Request::Join { newcomer, reply } => self.join(newcomer, reply),
             Request::SpendToken { spend, reply } => self.spend_token(spend, reply),
-            Request::TellAgents(message) => self.tell_agents(&message),
+            Request::BroadcastToAgents(message) => self.broadcast_to_agents(&message),
             Request::Probe => {
                 self.prober.iter_mut().for_each(Prober::arrived);
                 self.inputs.push_back(Input::Probe);
@@ -156,24 +156,24 @@ impl Driver {
     }
 
     /// The peer of a stream ended it.
-    pub(super) fn ended(&mut self, end: Ended) {
+    pub(super) fn ended(&mut self, end: ClosedStream) {
         match end {
-            Ended::Agent(connection) => {
+            ClosedStream::Agent(connection) => {
                 if self.agents.remove(&connection).is_some() {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
                 }
             }
-            Ended::Scheduler(stream) => {
+            ClosedStream::Scheduler(stream) => {
                 if self.forget_stream(stream) {
                     self.inputs.push_back(Input::SchedulerDisconnected { stream });
                 }
             }
-            Ended::Watch(stream) => {
+            ClosedStream::Watch(stream) => {
                 if self.forget_stream(stream) {
                     self.inputs.push_back(Input::WatchEnded { stream });
                 }
             }
-            Ended::Operator(stream) => {
+            ClosedStream::Operator(stream) => {
                 if self.forget_stream(stream) {
                     self.inputs.push_back(Input::OperatorLeft { stream });
                 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::slow_steps::Watched;
-use super::{Driver, Ended, Error, Latest, Request, Stopping};
+use super::{ClosedStream, Driver, Error, EventCursor, Request, Stopping};
 use crate::fatal;
 use crate::peers::Event;
 
@@ -25,7 +25,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// Where everything comes from.
 pub(super) struct Inbox {
     pub(super) requests: mpsc::Receiver<Request>,
-    pub(super) ended: mpsc::UnboundedReceiver<Ended>,
+    pub(super) ended: mpsc::UnboundedReceiver<ClosedStream>,
     pub(super) peers: mpsc::Receiver<Event>,
 }
 
@@ -52,7 +52,7 @@ impl Driver {
                 }
                 Some(event) = inbox.peers.recv() => events.push(event),
                 Some(end) = inbox.ended.recv() => ends.push(end),
-                () = self.bell.notified() => {}
+                () = self.notify.notified() => {}
                 () = sleep(wake.unwrap_or_default()), if wake.is_some() => {}
                 () = sleep_until(next_tick), if must_tick => {}
             }
@@ -75,7 +75,7 @@ impl Driver {
                 inbox.requests.recv_many(&mut taken, waiting).await;
             }
             self.hear_writer()?;
-            self.hear_readers();
+            self.resume_drained_streams();
             for event in events.drain(..) {
                 self.hear_peer(event)?;
             }
@@ -105,12 +105,12 @@ impl Driver {
     /// Settles until a group of one has its leader, and in the registry what belongs there.
     pub(super) async fn begin(&mut self) -> Result<(), Error> {
         self.check_level()?;
-        self.tell_access();
+        self.publish_access();
         self.peers.leader(None);
         self.group_changed();
         self.settle()?;
-        while self.member.is_alone() && (!self.master.is_leader() || self.group.is_tending()) {
-            self.bell.notified().await;
+        while self.member.is_alone() && (!self.master.is_leader() || self.group.is_reconciling()) {
+            self.notify.notified().await;
             self.hear_writer()?;
             self.settle()?;
         }
@@ -194,21 +194,21 @@ impl Driver {
             self.member.drive(&mut outcomes)?;
             let is_settled = outcomes.is_empty();
             for outcome in outcomes.drain(..) {
-                self.replicated(outcome)?;
+                self.handle_raft_outcome(outcome)?;
             }
             self.outcomes = outcomes;
             if is_settled && self.inputs.is_empty() && !self.take_snapshot() {
                 break;
             }
         }
-        if self.keeper.has_failed() {
+        if self.registry_writer.has_failed() {
             let index = self.member.applied();
-            self.keeper.rebuild(index, self.master.image());
+            self.registry_writer.rebuild(index, self.master.image());
         }
-        self.keeper.hand_over();
+        self.registry_writer.hand_over();
         self.show();
-        for bell in self.flushers.drain(..) {
-            bell.flush();
+        for notify in self.flushers.drain(..) {
+            notify.flush();
         }
         self.wake_readers();
         if let (Some(prober), Some(pause)) = (&mut self.prober, self.master.next_probe()) {
@@ -219,7 +219,7 @@ impl Driver {
 
     /// Gives a view to all who wait for one, and tells those who wait for events.
     fn show(&mut self) {
-        let latest = Latest {
+        let latest = EventCursor {
             event: self.master.last_event(),
             leads: self.master.is_leader(),
         };
@@ -247,7 +247,7 @@ impl Driver {
         }
         let count = effects.len();
         for effect in effects.drain() {
-            self.carry_out(effect);
+            self.execute_effect(effect);
         }
         self.launches.write();
         watched.end(count);
@@ -281,7 +281,7 @@ impl Driver {
         self.waiting.clear();
         self.agents.clear();
         self.streams.clear();
-        self.keeper.stop();
+        self.registry_writer.stop();
         self.writer.stop()?;
         tracing::info!(applied = self.member.applied(), "the driver has stopped");
         Ok(())

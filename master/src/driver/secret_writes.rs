@@ -10,7 +10,7 @@ use proffer_proto::secrets::NAMESPACE;
 use proffer_proto::state::{Call, answer, call};
 use serde_json::json;
 
-use super::deeds::Deed;
+use super::audit_events::AuditAction;
 use super::launches::DriverLog;
 
 /// The SDK reads a key before its first write, so a write that is not permitted is already denied as this call.
@@ -20,7 +20,7 @@ const GET: &str = "GET_SECRET";
 #[derive(Debug)]
 pub(super) struct SecretWrites {
     log: Option<DriverLog>,
-    pending: HashMap<RequestId, (Caller, Deed)>,
+    pending: HashMap<RequestId, (Caller, AuditAction)>,
 }
 
 impl SecretWrites {
@@ -40,8 +40,8 @@ impl SecretWrites {
             Some(call::Body::Get(get)) => (GET, &get.key),
             _ => return,
         };
-        let deed = Deed::new(name, json!({ "name": key }));
-        self.pending.insert(request, (caller.clone(), deed));
+        let action = AuditAction::new(name, json!({ "name": key }));
+        self.pending.insert(request, (caller.clone(), action));
     }
 
     /// Writes the line of a write, or of a denied read.
@@ -49,10 +49,10 @@ impl SecretWrites {
         if self.pending.is_empty() {
             return;
         }
-        let (Some((caller, deed)), Some(log)) = (self.pending.remove(&request), &self.log) else {
+        let (Some((caller, action)), Some(log)) = (self.pending.remove(&request), &self.log) else {
             return;
         };
-        if deed.call == GET && !matches!(answer, Answer::Forbidden(_)) {
+        if action.call == GET && !matches!(answer, Answer::Forbidden(_)) {
             return;
         }
         let result = match answer {
@@ -63,6 +63,6 @@ impl SecretWrites {
             Answer::Unidentified => WITHOUT_CREDENTIAL.to_owned(),
             _ => "this master does not lead; the change may have been made".to_owned(),
         };
-        log.write(caller.name(), &deed, result);
+        log.write(caller.name(), &action, result);
     }
 }

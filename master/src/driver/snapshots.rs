@@ -91,10 +91,10 @@ impl Driver {
         self.snapshots.is_wanted = false;
         let Some(mark) = self.member.mark() else { return };
         let image = self.master.image();
-        if self.keeper.is_behind() {
-            self.keeper.rebuild(self.member.applied(), image.clone());
+        if self.registry_writer.is_behind() {
+            self.registry_writer.rebuild(self.member.applied(), image.clone());
         }
-        match encode_apart(image, self.bell.clone()) {
+        match encode_apart(image, self.notify.clone()) {
             Ok(encoded) => self.snapshots.under_way = Some(UnderWay { mark, encoded }),
             // The next one may fare better; until then the log is longer.
             Err(error) => tracing::warn!(%error, "no thread can be started to encode a snapshot"),
@@ -123,7 +123,7 @@ impl Driver {
 }
 
 /// Encodes an image on a thread of its own, and rings when it is done.
-fn encode_apart(image: RegistrySnapshot, bell: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
+fn encode_apart(image: RegistrySnapshot, notify: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
     let (sender, encoded) = channel();
     thread::Builder::new().name("encode".to_owned()).spawn(move || {
         let _fatal = fatal::OnPanic(fatal::end_process);
@@ -131,7 +131,7 @@ fn encode_apart(image: RegistrySnapshot, bell: Arc<Notify>) -> io::Result<Receiv
         drop(image);
         // The driver may have stopped.
         let _ = sender.send(data);
-        bell.notify_one();
+        notify.notify_one();
     })?;
     Ok(encoded)
 }

@@ -7,7 +7,7 @@ use proffer_master_core::{Effects, Master};
 use proffer_replication::{Member, Start};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::backpressure::Room;
+use super::backpressure::DrainedStreams;
 use super::handle::PEER_EVENTS_LENGTH;
 use super::join_tokens::Spending;
 use super::launches::Launches;
@@ -17,7 +17,7 @@ use super::run::Inbox;
 use super::runtime_load::Turns;
 use super::secret_writes::SecretWrites;
 use super::snapshots::SnapshotPolicy;
-use super::{Driver, Error, Group, Handle, Keeper, Latest, QUEUE_LENGTH, Settings, Told, log_entry};
+use super::{Driver, Error, EventCursor, Group, Handle, Keeper, QUEUE_LENGTH, Settings, Told, log_entry};
 use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
@@ -46,7 +46,7 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
     let (peer_events, peer_events_of_driver) = mpsc::channel(PEER_EVENTS_LENGTH);
     let (leader, leader_of_handle) = watch::channel(None);
     let (access, access_of_handle) = watch::channel(Arc::default());
-    let (latest, latest_of_handle) = watch::channel(Latest::default());
+    let (latest, latest_of_handle) = watch::channel(EventCursor::default());
     let (ended, ended_of_caller) = oneshot::channel();
     let me = Me {
         cluster_id: home.identity.cluster_id.clone(),
@@ -144,20 +144,22 @@ impl Driver {
         };
         let (seed, _) = uuid::Uuid::new_v4().as_u64_pair();
         let member = Member::start(start, proffer_replication::Settings::new(me.member, seed))?;
-        let bell = Arc::new(Notify::new());
+        let notify = Arc::new(Notify::new());
         let newest = home.recovered.snapshot;
-        let writer = Writer::start(Box::new(home.wal), home.snapshots, newest, bell.clone()).map_err(Error::Thread)?;
+        let writer =
+            Writer::start(Box::new(home.wal), home.snapshots, newest, notify.clone()).map_err(Error::Thread)?;
         let is_missing = applied.is_none();
-        let mut keeper = Keeper::start(home.registry, applied, restored, bell.clone()).map_err(Error::Thread)?;
+        let mut registry_writer =
+            Keeper::start(home.registry, applied, restored, notify.clone()).map_err(Error::Thread)?;
         if is_missing {
-            keeper.rebuild(restored, master.image());
+            registry_writer.rebuild(restored, master.image());
         }
         Ok(Self {
             master,
             member,
             writer,
             written: 0,
-            keeper,
+            registry_writer,
             peers,
             me,
             group: Group::default(),
@@ -189,9 +191,9 @@ impl Driver {
             agents: HashMap::new(),
             streams: HashMap::new(),
             stream_ids: HashMap::new(),
-            room: Room::new(bell.clone()),
+            drained: DrainedStreams::new(notify.clone()),
             behind: HashSet::new(),
-            bell,
+            notify,
             stopping: None,
             _lock: home.lock,
         })

@@ -87,7 +87,7 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
 async fn settled(driver: &mut Driver) -> Result<(), Error> {
     driver.settle()?;
     while driver.member.status().committed < driver.member.status().last {
-        driver.bell.notified().await;
+        driver.notify.notified().await;
         driver.hear_writer()?;
         driver.settle()?;
     }
@@ -116,14 +116,16 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     assert_eq!(answer.try_recv(), Ok(Answer::Accepted));
     let registry = driver.master.registry();
     let id = registry.frameworks[0].info.id.clone().unwrap();
-    driver.keeper.look(move |registry| registry.unwrap().damage(&id));
+    driver
+        .registry_writer
+        .look(move |registry| registry.unwrap().damage(&id));
 
     // The next change of the framework reads the record.
-    driver.ended(Ended::Scheduler(stream));
+    driver.ended(ClosedStream::Scheduler(stream));
     settled(&mut driver).await.unwrap();
-    assert!(driver.keeper.look(|registry| registry.is_none()));
+    assert!(driver.registry_writer.look(|registry| registry.is_none()));
     driver.settle().unwrap();
-    assert!(driver.keeper.look(|registry| registry.is_some()));
+    assert!(driver.registry_writer.look(|registry| registry.is_some()));
     let (applied, registry) = (driver.member.applied(), driver.master.registry());
     assert!(registry.frameworks[0].failover_deadline_ms.is_some());
     driver.stop().unwrap();
@@ -164,7 +166,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
         let mut driver = driver(directory.path(), 2).await.unwrap();
         let snapshots = Snapshots::create(directory.path().join("other")).unwrap();
         let log = Box::new(Failing(kind));
-        driver.writer = Writer::start(log, snapshots, Position::default(), driver.bell.clone()).unwrap();
+        driver.writer = Writer::start(log, snapshots, Position::default(), driver.notify.clone()).unwrap();
         let (outbox, _reader) = outbox(Bounds::default(), || {});
         let (reply, mut answer) = oneshot::channel();
         driver.accept(Request::Subscribe {
@@ -193,10 +195,10 @@ async fn p13_a_snapshot_that_is_wanted_is_taken_and_has_the_newcomer() {
     join(&mut driver, newcomer(2)).await;
     let (entries, _) = driver.member.since_snapshot();
     assert!(entries > 0);
-    driver.replicated(Outcome::SnapshotWanted).unwrap();
+    driver.handle_raft_outcome(Outcome::SnapshotWanted).unwrap();
     settled(&mut driver).await.unwrap();
     while driver.snapshots.is_under_way() {
-        driver.bell.notified().await;
+        driver.notify.notified().await;
         settled(&mut driver).await.unwrap();
     }
     let (entries, _) = driver.member.since_snapshot();
@@ -255,7 +257,7 @@ async fn p14_empty_entries_and_every_kind_of_change_are_applied_and_counted() {
     assert_eq!(again.member.applied(), last + 5);
     assert_eq!(again.member.status().learners, [5]);
     assert_eq!(again.master.level(), 2);
-    assert!(again.keeper.look(|registry| registry.is_some()));
+    assert!(again.registry_writer.look(|registry| registry.is_some()));
     again.stop().unwrap();
     drop(again);
     let (_, _, index) = AppliedRegistry::open(&directory.path().join("registry")).unwrap();
@@ -505,9 +507,9 @@ async fn a_scheduler_that_does_not_keep_up_is_offered_nothing_until_it_has() {
     let mut hears_after = |count: usize| {
         for _ in 0..count {
             let event = Box::default();
-            driver.carry_out(Effect::SendEvent { stream, event });
+            driver.execute_effect(Effect::SendEvent { stream, event });
         }
-        driver.hear_readers();
+        driver.resume_drained_streams();
         Vec::from(std::mem::take(&mut driver.inputs))
     };
     assert!(hears_after(9_999).is_empty());

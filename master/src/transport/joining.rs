@@ -69,6 +69,8 @@ impl Joining for Service {
 fn refused(refusal: &JoinError) -> Status {
     match refusal {
         JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
-        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(refusal.to_string()),
+        JoinError::Token(_) | JoinError::ClosedStream(_) | JoinError::Spent => {
+            Status::unauthenticated(refusal.to_string())
+        }
     }
 }

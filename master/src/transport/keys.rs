@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use super::caller::Caller;
 use super::status;
 use crate::access::key_rotation::{Rotation, RotationError};
-use crate::driver::{Handle, deeds};
+use crate::driver::{Handle, audit_events};
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -46,7 +46,7 @@ fn machine<T>(request: &Request<T>) -> Option<&Machine> {
 #[tonic::async_trait]
 impl Keys for Service {
     async fn rotate(&self, _: Request<RotateKey>) -> Result<Response<KeyRotated>, Status> {
-        deeds::note_name("ROTATE_KEY");
+        audit_events::record_call_name("ROTATE_KEY");
         let rotation = Arc::clone(self.rotation()?);
         // It goes on when the caller leaves.
         let led = tokio::spawn(async move { rotation.lead().await }).await;

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::Caller;
 use super::status;
-use crate::driver::{self, Ended, Handle};
+use crate::driver::{self, ClosedStream, Handle};
 use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
 
 #[derive(Debug)]
@@ -57,14 +57,14 @@ impl AgentLink for Service {
         let handle = self.handle.clone();
         let (outbox, reader) = outbox(self.bounds, move || {
             drop(left);
-            handle.end(Ended::Agent(connection));
+            handle.end(ClosedStream::Agent(connection));
         });
         let link = Link {
             handle: self.handle.clone(),
             connection,
             address,
             credential,
-            places: Arc::new(Semaphore::new(driver::WAITING_OF_ONE_AGENT)),
+            places: Arc::new(Semaphore::new(driver::QUEUED_PER_AGENT_MAX)),
         };
         // The answer must not wait for the first message: some peers send it only after they have the answer.
         tokio::spawn(async move {
@@ -89,7 +89,7 @@ struct Link {
 /// However the reading ends, by a panic too.
 impl Drop for Link {
     fn drop(&mut self) {
-        self.handle.end(Ended::Agent(self.connection));
+        self.handle.end(ClosedStream::Agent(self.connection));
     }
 }
 

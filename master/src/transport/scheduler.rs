@@ -12,7 +12,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{STREAM_ID, batched_calls, identify, status};
-use crate::driver::{self, Ended, Handle};
+use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{Answered, answers};
 use crate::stream_queue::{Bounds, Reader, outbox};
 
@@ -36,7 +36,7 @@ impl Scheduler for Service {
     async fn subscribe(&self, request: Request<Call>) -> Result<Response<Reader<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.bounds, move || handle.end(Ended::Scheduler(stream)));
+        let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Scheduler(stream)));
         let text = uuid::Uuid::new_v4().to_string();
         let metadata = MetadataValue::try_from(text.as_str())
             .map_err(|_| Status::internal("a stream id cannot be sent as metadata"))?;

@@ -11,7 +11,7 @@ use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{batched_calls, identify, status};
-use crate::driver::{self, Ended, Handle};
+use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{Answered, answers};
 use crate::secrets;
 use crate::stream_queue::{Bounds, Reader, outbox};
@@ -75,7 +75,7 @@ impl State for Service {
     async fn watch(&self, request: Request<Watch>) -> Result<Response<Reader<Event>>, Status> {
         let stream = self.handle.new_stream();
         let handle = self.handle.clone();
-        let (outbox, reader) = outbox(self.bounds, move || handle.end(Ended::Watch(stream)));
+        let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Watch(stream)));
         let (reply, answered) = oneshot::channel();
         let watch = driver::Request::Watch {
             caller: identify::caller(request.extensions()),

@@ -68,7 +68,7 @@ pub(super) async fn take(
             let text = format!("{} is not the work directory of a master", directory.display());
             return Err(Failure::new(FailureKind::NotFound, text));
         }
-        Some(directory) => backup::of_work_directory(directory, VERSION).map_err(failed)?,
+        Some(directory) => backup::from_work_directory(directory, VERSION).map_err(failed)?,
         None => group(cluster).backup().await.map_err(|error| failure(cluster, error))?,
     };
     // Nobody should learn at a restore that a backup was never whole.

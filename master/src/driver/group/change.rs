@@ -1,45 +1,48 @@
-//! Learners become voters, and members leave.
+//! Membership changes: promoting a learner and removing a member.
 
 use proffer_proto::masters::{AddMaster, RemoveMaster};
 use proffer_proto::registry::RemoveMember;
 use proffer_proto::registry::change::Body;
 use proffer_replication::{GroupChange, GroupRefusal, Status};
 
-use super::{CATCH_UP_MAX, CHANGE_MAX, Goal, MastersReply, Reached, TRANSFER_MAX, Waits};
+use super::{CATCH_UP_TIMEOUT, CHANGE_TIMEOUT, Goal, MastersReply, Progress, TRANSFER_TIMEOUT, WaitingFor};
 use crate::driver::{Driver, MastersError};
 use crate::faults;
 use std::time::Duration;
 
-/// What makes a goal of the caller's reply, and how long it may take.
-pub(super) type Begun = (Box<dyn FnOnce(MastersReply) -> Goal>, Duration);
+/// A constructor of the goal from the caller's reply channel, and the operation's timeout.
+pub(super) type PreparedGoal = (Box<dyn FnOnce(MastersReply) -> Goal>, Duration);
 
 impl Driver {
-    pub(super) fn add_goal(&mut self, add: &AddMaster) -> Result<Begun, MastersError> {
+    pub(super) fn add_goal(&mut self, add: &AddMaster) -> Result<PreparedGoal, MastersError> {
         let id = self.resolve(&add.master, |status, id| status.learners.contains(&id))?;
         let replaces = add
             .replaces
             .as_deref()
-            .map(|name| self.resolve(name, votes))
+            .map(|name| self.resolve(name, is_voter))
             .transpose()?;
         if replaces == Some(self.me.member) {
             return Err(MastersError::Refused(
                 GroupRefusal::IsLeader(self.me.member).to_string(),
             ));
         }
-        Ok((Box::new(move |reply| Goal::Add { id, replaces, reply }), CATCH_UP_MAX))
+        Ok((
+            Box::new(move |reply| Goal::Add { id, replaces, reply }),
+            CATCH_UP_TIMEOUT,
+        ))
     }
 
-    pub(super) fn remove_goal(&mut self, remove: &RemoveMaster) -> Result<Begun, MastersError> {
-        let id = self.resolve(&remove.master, votes)?;
+    pub(super) fn remove_goal(&mut self, remove: &RemoveMaster) -> Result<PreparedGoal, MastersError> {
+        let id = self.resolve(&remove.master, is_voter)?;
         if id != self.me.member {
-            return Ok((Box::new(move |reply| Goal::Remove { id, reply }), CHANGE_MAX));
+            return Ok((Box::new(move |reply| Goal::Remove { id, reply }), CHANGE_TIMEOUT));
         }
         if !self.member.transfer_leadership(None) {
             return Err(MastersError::Refused(
-                "this master leads, and there is no other that could lead instead of it".to_owned(),
+                "cannot remove the leader: no other master can take over".to_owned(),
             ));
         }
-        Ok((Box::new(|reply| Goal::HandOver { reply }), TRANSFER_MAX))
+        Ok((Box::new(|reply| Goal::HandOver { reply }), TRANSFER_TIMEOUT))
     }
 
     pub(super) fn advance_add(
@@ -47,53 +50,60 @@ impl Driver {
         id: u64,
         replaces: Option<u64>,
         reply: MastersReply,
-        reached: Reached,
-    ) -> Option<(Goal, Waits)> {
-        if reached == Reached::Attempt {
+        reached: Progress,
+    ) -> Option<(Goal, WaitingFor)> {
+        if reached == Progress::Attempt {
             faults::ADD_BEFORE_CHANGE.pass();
             let number = self.group.next_number();
             let waits = match self.member.change_group(number, GroupChange::Promote { id, replaces }) {
-                Ok(()) => Waits::Change(number),
-                Err(reason @ (GroupRefusal::Behind { .. } | GroupRefusal::Busy)) => Waits::Attempt(reason.to_string()),
-                // A newcomer is recorded before it becomes a learner.
-                Err(reason @ GroupRefusal::Unknown(unknown)) if unknown == id && self.is_only_recorded(id) => {
-                    Waits::Attempt(reason.to_string())
+                Ok(()) => WaitingFor::Change(number),
+                Err(reason @ (GroupRefusal::Behind { .. } | GroupRefusal::Busy)) => {
+                    WaitingFor::Attempt(reason.to_string())
                 }
-                // Only the other's record is left, by a leader that stopped between the two steps.
+                // A new member is recorded before it becomes a learner.
+                Err(reason @ GroupRefusal::Unknown(unknown)) if unknown == id && self.is_only_recorded(id) => {
+                    WaitingFor::Attempt(reason.to_string())
+                }
+                // A previous leader stopped between the two steps, leaving only the replaced member's record.
                 Err(GroupRefusal::Votes(_)) if replaces.is_some_and(|old| self.is_only_recorded(old)) => {
                     let goal = |reply| Goal::Add { id, replaces, reply };
-                    return replaces.and_then(|old| self.forget_member(old, reply, goal));
+                    return replaces.and_then(|old| self.remove_member_record(old, reply, goal));
                 }
                 Err(reason) => return refuse(reply, reason),
             };
             return Some((Goal::Add { id, replaces, reply }, waits));
         }
         match replaces {
-            Some(replaced) if reached == Reached::Changed => {
+            Some(replaced) if reached == Progress::Changed => {
                 faults::REPLACED_BEFORE_FORGOTTEN.pass();
                 let goal = |reply| Goal::Add { id, replaces, reply };
-                self.forget_member(replaced, reply, goal)
+                self.remove_member_record(replaced, reply, goal)
             }
             _ => self.finish(reply),
         }
     }
 
-    pub(super) fn advance_remove(&mut self, id: u64, reply: MastersReply, reached: Reached) -> Option<(Goal, Waits)> {
+    pub(super) fn advance_remove(
+        &mut self,
+        id: u64,
+        reply: MastersReply,
+        reached: Progress,
+    ) -> Option<(Goal, WaitingFor)> {
         let goal = |reply| Goal::Remove { id, reply };
         match reached {
-            Reached::Committed => self.finish(reply),
-            Reached::Changed => {
+            Progress::Committed => self.finish(reply),
+            Progress::Changed => {
                 faults::REMOVED_BEFORE_FORGOTTEN.pass();
-                self.forget_member(id, reply, goal)
+                self.remove_member_record(id, reply, goal)
             }
-            Reached::Attempt => {
+            Progress::Attempt => {
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::Remove(id)) {
-                    Ok(()) => Some((goal(reply), Waits::Change(number))),
-                    Err(reason @ GroupRefusal::Busy) => Some((goal(reply), Waits::Attempt(reason.to_string()))),
-                    // Only its record is left, by a leader that stopped between the two steps.
+                    Ok(()) => Some((goal(reply), WaitingFor::Change(number))),
+                    Err(reason @ GroupRefusal::Busy) => Some((goal(reply), WaitingFor::Attempt(reason.to_string()))),
+                    // A previous leader stopped between the two steps, leaving only the record.
                     Err(GroupRefusal::Unknown(_)) if self.master.members().contains_key(&id) => {
-                        self.forget_member(id, reply, goal)
+                        self.remove_member_record(id, reply, goal)
                     }
                     Err(reason) => refuse(reply, reason),
                 }
@@ -105,14 +115,14 @@ impl Driver {
         self.master.members().contains_key(&id) && !self.member.status().members().any(|member| member == id)
     }
 
-    fn forget_member(
+    fn remove_member_record(
         &mut self,
         id: u64,
         reply: MastersReply,
         goal: impl Fn(MastersReply) -> Goal,
-    ) -> Option<(Goal, Waits)> {
+    ) -> Option<(Goal, WaitingFor)> {
         match self.propose_own(Body::RemoveMember(RemoveMember { id })) {
-            Some(number) => Some((goal(reply), Waits::Proposal(number))),
+            Some(number) => Some((goal(reply), WaitingFor::Proposal(number))),
             None => {
                 goal(reply).interrupted();
                 None
@@ -120,14 +130,14 @@ impl Driver {
         }
     }
 
-    fn finish(&mut self, reply: MastersReply) -> Option<(Goal, Waits)> {
-        // Whoever did not wait does not need the answer.
+    fn finish(&mut self, reply: MastersReply) -> Option<(Goal, WaitingFor)> {
+        // The caller may have disconnected.
         let _ = reply.send(Ok(self.masters_list()));
         None
     }
 
-    /// The member of an id or an address. Where several have the address, because one came back with a new disk, `prefer`
-    /// decides.
+    /// Resolves a member id or address. `prefer` breaks ties between members with one address, as after a disk
+    /// replacement.
     pub(super) fn resolve(&self, name: &str, prefer: impl Fn(&Status, u64) -> bool) -> Result<u64, MastersError> {
         if let Some(id) = name.parse().ok().filter(|id| self.is_known(*id)) {
             return Ok(id);
@@ -147,21 +157,21 @@ impl Driver {
                 let known: Vec<&str> = self.master.members().values().map(|m| m.address.as_str()).collect();
                 let known = known.join(", ");
                 Err(MastersError::Wrong(format!(
-                    "there is no master {name:?} here; there are {known}"
+                    "unknown master {name:?}; the masters are {known}"
                 )))
             }
             _ => Err(MastersError::Wrong(format!(
-                "several masters have the address {name}; name the id of the one that is meant"
+                "several masters have the address {name}; specify a member id"
             ))),
         }
     }
 }
 
-pub(super) fn votes(status: &Status, id: u64) -> bool {
+pub(super) fn is_voter(status: &Status, id: u64) -> bool {
     status.voters.contains(&id)
 }
 
-fn refuse(reply: MastersReply, reason: GroupRefusal) -> Option<(Goal, Waits)> {
+fn refuse(reply: MastersReply, reason: GroupRefusal) -> Option<(Goal, WaitingFor)> {
     let error = match reason {
         GroupRefusal::NotLeader => MastersError::NotLeader,
         reason => MastersError::Refused(reason.to_string()),

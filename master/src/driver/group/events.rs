@@ -1,4 +1,4 @@
-//! What operators are told of the group of masters.
+//! Cluster events for elections and membership changes.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{Event, ForgetCompleted};
@@ -6,13 +6,13 @@ use proffer_proto::registry::{Event, ForgetCompleted};
 use crate::driver::Driver;
 
 impl Driver {
-    /// Tells that this master was elected.
+    /// Records the `master-elected` event.
     pub(in crate::driver) fn note_election(&mut self) {
-        // An event needs a change to come with; this one changes nothing. Where it is lost, another master is elected.
+        // Events are attached to changes, so this proposes a no-op. It is lost only if another master is elected.
         let _ = self.propose_own(Body::ForgetCompleted(ForgetCompleted::default()));
     }
 
-    /// What operators are told of a change that the driver proposes.
+    /// Returns the cluster event for a change that the driver proposes.
     pub(super) fn event_of(&self, body: &Body) -> Option<Event> {
         let members = self.master.members();
         let (kind, address) = match body {

@@ -1,4 +1,4 @@
-//! A new master becomes a learner.
+//! Adding a new master as a learner.
 
 use proffer_proto::raft::{Introduction, JoinAnswer, Joined, join_answer};
 use proffer_proto::registry::change::Body;
@@ -6,7 +6,7 @@ use proffer_proto::registry::{Member, PutMember};
 use proffer_replication::{GroupChange, GroupRefusal};
 use tokio::sync::oneshot;
 
-use super::{CHANGE_MAX, Goal, Reached, Waits};
+use super::{CHANGE_TIMEOUT, Goal, Progress, WaitingFor};
 use crate::driver::Driver;
 use crate::faults;
 
@@ -14,22 +14,22 @@ use crate::faults;
 const MEMBERS_LEVEL: u32 = 2;
 
 impl Driver {
-    /// A new master asks to join.
+    /// Handles a join request.
     pub(in crate::driver) fn join(&mut self, newcomer: Introduction, reply: oneshot::Sender<JoinAnswer>) {
         if let Some(answer) = self.join_refusal(&newcomer) {
-            // Whoever did not wait does not need the answer; so everywhere here.
+            // The caller may have disconnected, here and below.
             let _ = reply.send(answer);
             return;
         }
         let newcomer = member_of(newcomer);
-        self.begin_operation(Goal::Join { newcomer, reply }, CHANGE_MAX);
+        self.begin_operation(Goal::Join { newcomer, reply }, CHANGE_TIMEOUT);
     }
 
     fn join_refusal(&self, newcomer: &Introduction) -> Option<JoinAnswer> {
         if !self.master.is_leader() {
             let leader = self.leader_address.borrow().clone();
             return Some(leader.map_or_else(
-                || refusal("no master leads at the moment; try again".to_owned()),
+                || refusal("there is no leader at the moment; try again".to_owned()),
                 |address| JoinAnswer {
                     body: Some(join_answer::Body::Leader(address)),
                 },
@@ -37,20 +37,21 @@ impl Driver {
         }
         let level = self.master.level();
         let problem = if newcomer.member == 0 || newcomer.address.is_empty() {
-            "the new master does not say who it is".to_owned()
+            "the join request has no member id or address".to_owned()
         } else if newcomer.cluster_id.as_ref().is_some_and(|id| *id != self.me.cluster_id) {
-            "the new master belongs to another cluster; to join this one it needs an empty work directory".to_owned()
+            "the new master belongs to another cluster; it needs an empty work directory to join this one".to_owned()
         } else if self.master.removed_members().contains(&newcomer.member) {
             format!(
-                "member {} was removed from this group; with an empty work directory it joins as another member",
+                "member {} was removed from this group; it needs an empty work directory to join as a new member",
                 newcomer.member
             )
         } else if level < MEMBERS_LEVEL {
-            "the registry is held at level 1, which knows one master only; see --compatibility".to_owned()
+            "the registry is held at level 1, which supports only one master; see --compatibility".to_owned()
         } else if newcomer.level < level {
             format!(
-                "the registry is at level {level}, and the new master takes part up to level {}: it is of an older version, or lacks the \
-                 cluster's key, which it gets with the line that `proffer access join --masters` prints",
+                "the registry is at level {level}, but the new master supports only level {}: upgrade it, or \
+                 give it the cluster key by starting it with the command that `proffer access join --masters` \
+                 prints",
                 newcomer.level
             )
         } else {
@@ -63,29 +64,29 @@ impl Driver {
         &mut self,
         newcomer: Member,
         reply: oneshot::Sender<JoinAnswer>,
-        reached: Reached,
-    ) -> Option<(Goal, Waits)> {
+        reached: Progress,
+    ) -> Option<(Goal, WaitingFor)> {
         let id = newcomer.id;
         let waits = match reached {
-            Reached::Attempt if self.master.members().get(&id) != Some(&newcomer) => {
+            Progress::Attempt if self.master.members().get(&id) != Some(&newcomer) => {
                 let member = newcomer.clone();
                 match self.propose_own(Body::PutMember(PutMember { member })) {
-                    Some(number) => Some(Waits::Proposal(number)),
-                    None => Some(Waits::Attempt(
-                        "the leader takes no changes at the moment; try again".to_owned(),
+                    Some(number) => Some(WaitingFor::Proposal(number)),
+                    None => Some(WaitingFor::Attempt(
+                        "the leader is not accepting changes at the moment; try again".to_owned(),
                     )),
                 }
             }
-            Reached::Attempt | Reached::Committed => {
-                if reached == Reached::Committed {
+            Progress::Attempt | Progress::Committed => {
+                if reached == Progress::Committed {
                     faults::JOIN_RECORDED.pass();
                 }
                 let number = self.group.next_number();
                 match self.member.change_group(number, GroupChange::AddLearner(id)) {
-                    Ok(()) => Some(Waits::Change(number)),
+                    Ok(()) => Some(WaitingFor::Change(number)),
                     Err(GroupRefusal::Present(_)) => None,
                     Err(reason @ (GroupRefusal::Busy | GroupRefusal::NotLeader)) => {
-                        Some(Waits::Attempt(reason.to_string()))
+                        Some(WaitingFor::Attempt(reason.to_string()))
                     }
                     Err(reason) => {
                         let _ = reply.send(refusal(reason.to_string()));
@@ -93,16 +94,12 @@ impl Driver {
                     }
                 }
             }
-            Reached::Changed => None,
+            Progress::Changed => None,
         };
         if let Some(waits) = waits {
             return Some((Goal::Join { newcomer, reply }, waits));
         }
-        tracing::info!(
-            member = id,
-            address = newcomer.address,
-            "a master has joined as a learner"
-        );
+        tracing::info!(member = id, address = newcomer.address, "master joined as a learner");
         faults::JOIN_BEFORE_ANSWER.pass();
         let joined = Joined {
             cluster_id: self.me.cluster_id.clone(),
@@ -116,7 +113,7 @@ impl Driver {
     }
 }
 
-/// The record of a master that introduced itself.
+/// Converts an introduction to a member record.
 pub(super) fn member_of(introduction: Introduction) -> Member {
     Member {
         id: introduction.member,

@@ -1,4 +1,4 @@
-//! The group as this master knows it.
+//! The list of masters, as this master sees it.
 
 use std::collections::BTreeSet;
 

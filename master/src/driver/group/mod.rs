@@ -1,20 +1,20 @@
-//! Changes of the group of masters, each in several steps that wait for one another.
+//! Raft membership changes. Each is a sequence of asynchronous steps.
 //!
 //! ```text
-//! join      record the newcomer · make it a learner
-//! add       make the learner a voter, once it has caught up · forget the member that it replaces
-//! remove    take it out of the group · forget it; a leader that is to go hands its leadership over instead
+//! join      record the new member · make it a learner
+//! add       make the learner a voter, once it has caught up · remove the record of the member that it replaces
+//! remove    remove it from raft · remove its record; the leader transfers leadership instead
 //! transfer  ask raft · wait for another leader
 //! ```
-//! A step waits for a proposal, for a change of raft's configuration, for another leader, or is tried again at the next tick.
-//! What is interrupted by a loss of the leadership can be asked for again: every step that was done is found done.
+//! A step waits for a proposal, a raft configuration change or a new leader, or is retried at the next tick. Operations
+//! are idempotent, so one that a leadership change interrupts can be repeated.
 
 mod change;
 mod events;
 mod join;
 mod list;
+mod reconciler;
 mod transfer;
-mod upkeep;
 
 use std::time::Duration;
 
@@ -26,38 +26,38 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Driver, MastersCall, MastersError, log_entry};
-use upkeep::Upkeep;
+use reconciler::Reconciler;
 
-/// How long a learner may take to catch up before it is not made a voter.
-const CATCH_UP_MAX: Duration = Duration::from_secs(60);
-/// How long every other change may take.
-const CHANGE_MAX: Duration = Duration::from_secs(15);
-/// How long another master may take to lead.
-const TRANSFER_MAX: Duration = Duration::from_secs(3);
+/// How long a learner has to catch up before its promotion fails.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of other changes.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Marks the numbers of the driver's own proposals; those of the core do not reach it.
-const OWN: u64 = 1 << 63;
+/// The bit that distinguishes the driver's proposal numbers from the core's.
+const DRIVER_PROPOSAL_BIT: u64 = 1 << 63;
 
-/// The number of a proposal of the driver itself.
+/// Returns the number of a proposal if the driver made it.
 pub(super) fn own(proposal: u64) -> Option<u64> {
-    (proposal & OWN != 0).then_some(proposal & !OWN)
+    (proposal & DRIVER_PROPOSAL_BIT != 0).then_some(proposal & !DRIVER_PROPOSAL_BIT)
 }
 
 type MastersReply = oneshot::Sender<Result<MastersList, MastersError>>;
 
-/// What is under way.
+/// The membership operations in progress.
 #[derive(Default)]
 pub(super) struct Group {
-    /// The last number that was given to a proposal or a change.
+    /// The last number assigned to a proposal or configuration change.
     number: u64,
     operations: Vec<Operation>,
-    upkeep: Upkeep,
+    reconciler: Reconciler,
 }
 
-/// A change that somebody asked for.
+/// A requested membership change.
 struct Operation {
     goal: Goal,
-    waits: Waits,
+    waits: WaitingFor,
     deadline: Instant,
 }
 
@@ -78,25 +78,25 @@ enum Goal {
     Transfer {
         reply: MastersReply,
     },
-    /// The leader is to be removed, and somebody else must do it.
+    /// The leader is to be removed, which the next leader must do.
     HandOver {
         reply: MastersReply,
     },
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Waits {
+enum WaitingFor {
     Proposal(u64),
     Change(u64),
     Leader,
-    /// For the next attempt; this stood in the way of the last one.
+    /// A retry, with the reason why the last attempt failed.
     Attempt(String),
 }
 
-/// What an operation has waited for.
+/// The event that advances an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reached {
-    /// Its time has come, for the first time or again.
+enum Progress {
+    /// The first attempt, or a retry.
     Attempt,
     Committed,
     Changed,
@@ -105,12 +105,12 @@ enum Reached {
 impl Group {
     /// True while ticks are needed.
     pub(super) fn is_busy(&self) -> bool {
-        !self.operations.is_empty() || self.upkeep.is_due()
+        !self.operations.is_empty() || self.reconciler.is_due()
     }
 
-    /// True while what the registry should say of the members is on its way.
-    pub(super) fn is_tending(&self) -> bool {
-        self.upkeep.is_busy()
+    /// True while updates of member records are uncommitted.
+    pub(super) fn is_reconciling(&self) -> bool {
+        self.reconciler.is_busy()
     }
 
     fn next_number(&mut self) -> u64 {
@@ -118,18 +118,18 @@ impl Group {
         self.number
     }
 
-    fn take(&mut self, waits: &Waits) -> Option<Operation> {
+    fn take(&mut self, waits: &WaitingFor) -> Option<Operation> {
         let at = self.operations.iter().position(|operation| operation.waits == *waits)?;
         Some(self.operations.swap_remove(at))
     }
 }
 
 impl Driver {
-    /// An operator's call about the group.
+    /// Handles an operator's call about the masters.
     pub(super) fn masters_call(&mut self, call: MastersCall, reply: MastersReply) {
         let begun = match call {
             MastersCall::List => {
-                // Whoever did not wait does not need the list.
+                // The caller may have disconnected.
                 let _ = reply.send(Ok(self.masters_list()));
                 return;
             }
@@ -148,71 +148,71 @@ impl Driver {
 
     fn begin_operation(&mut self, goal: Goal, time: Duration) {
         let deadline = Instant::now() + time;
-        self.advance(goal, deadline, Reached::Attempt);
+        self.advance(goal, deadline, Progress::Attempt);
     }
 
-    fn advance(&mut self, goal: Goal, deadline: Instant, reached: Reached) {
+    fn advance(&mut self, goal: Goal, deadline: Instant, reached: Progress) {
         let waiting = match goal {
             Goal::Join { newcomer, reply } => self.advance_join(newcomer, reply, reached),
             Goal::Add { id, replaces, reply } => self.advance_add(id, replaces, reply, reached),
             Goal::Remove { id, reply } => self.advance_remove(id, reply, reached),
-            Goal::Transfer { .. } | Goal::HandOver { .. } => Some((goal, Waits::Leader)),
+            Goal::Transfer { .. } | Goal::HandOver { .. } => Some((goal, WaitingFor::Leader)),
         };
         if let Some((goal, waits)) = waiting {
             self.group.operations.push(Operation { goal, waits, deadline });
         }
     }
 
-    /// One of the driver's own proposals is committed.
+    /// Handles the commit of a driver proposal.
     pub(super) fn group_proposal_committed(&mut self, number: u64) {
-        if self.group.upkeep.has_ended(number) {
+        if self.group.reconciler.untrack(number) {
             return;
         }
-        if let Some(operation) = self.group.take(&Waits::Proposal(number)) {
-            self.advance(operation.goal, operation.deadline, Reached::Committed);
+        if let Some(operation) = self.group.take(&WaitingFor::Proposal(number)) {
+            self.advance(operation.goal, operation.deadline, Progress::Committed);
         }
     }
 
-    /// One of the driver's own proposals may be committed or not.
+    /// Handles a driver proposal whose outcome is unknown.
     pub(super) fn group_proposal_dropped(&mut self, number: u64) {
-        if self.group.upkeep.has_ended(number) {
-            self.group.upkeep.try_again();
+        if self.group.reconciler.untrack(number) {
+            self.group.reconciler.try_again();
             return;
         }
-        if let Some(operation) = self.group.take(&Waits::Proposal(number)) {
+        if let Some(operation) = self.group.take(&WaitingFor::Proposal(number)) {
             operation.goal.interrupted();
         }
     }
 
-    /// A change of raft's configuration is complete.
+    /// Handles a completed raft configuration change.
     pub(super) fn group_change_done(&mut self, number: u64) {
-        if let Some(operation) = self.group.take(&Waits::Change(number)) {
-            self.advance(operation.goal, operation.deadline, Reached::Changed);
+        if let Some(operation) = self.group.take(&WaitingFor::Change(number)) {
+            self.advance(operation.goal, operation.deadline, Progress::Changed);
         }
     }
 
-    /// A change of raft's configuration may take place or not.
+    /// Handles a raft configuration change whose outcome is unknown.
     pub(super) fn group_change_dropped(&mut self, number: u64) {
-        if let Some(operation) = self.group.take(&Waits::Change(number)) {
+        if let Some(operation) = self.group.take(&WaitingFor::Change(number)) {
             operation.goal.interrupted();
         }
     }
 
-    /// Somebody else leads, or nobody.
+    /// Completes pending transfers once another master is the leader.
     pub(super) fn group_leader_changed(&mut self) {
         if self.leader.is_none_or(|id| id == self.me.member) {
             return;
         }
-        while let Some(operation) = self.group.take(&Waits::Leader) {
+        while let Some(operation) = self.group.take(&WaitingFor::Leader) {
             let list = self.masters_list();
             operation.goal.handed_over(list);
         }
     }
 
-    /// Tries again what could not be done yet, and gives up what takes too long.
+    /// Retries blocked operations, and fails those that have timed out.
     pub(super) fn tick_group(&mut self) {
-        if self.group.upkeep.is_due() {
-            self.tend_group();
+        if self.group.reconciler.is_due() {
+            self.reconcile_members();
         }
         if self.group.operations.is_empty() {
             return;
@@ -223,17 +223,17 @@ impl Driver {
             .partition(|operation| operation.deadline <= now);
         let (due, waiting) = in_time
             .into_iter()
-            .partition(|operation| matches!(operation.waits, Waits::Attempt(_)));
+            .partition(|operation| matches!(operation.waits, WaitingFor::Attempt(_)));
         self.group.operations = waiting;
         for Operation { goal, waits, .. } in late {
-            goal.gives_up(waits);
+            goal.time_out(waits);
         }
         for Operation { goal, deadline, .. } in due {
-            self.advance(goal, deadline, Reached::Attempt);
+            self.advance(goal, deadline, Progress::Attempt);
         }
     }
 
-    /// Proposes a change of the registry; `None` where this master does not lead (any more).
+    /// Proposes a registry change. Returns `None` if this master is not the leader.
     pub(super) fn propose_own(&mut self, body: Body) -> Option<u64> {
         let number = self.group.next_number();
         let event = self.event_of(&body).map(Box::new);
@@ -242,33 +242,33 @@ impl Driver {
             event,
         };
         self.member
-            .propose(number | OWN, log_entry::encode(&change))
+            .propose(number | DRIVER_PROPOSAL_BIT, log_entry::encode(&change))
             .then_some(number)
     }
 
-    /// The registry knows the member, or raft does.
+    /// Returns true if the registry or raft knows the member.
     fn is_known(&self, id: u64) -> bool {
         self.master.members().contains_key(&id) || self.member.status().members().any(|member| member == id)
     }
 }
 
 impl Goal {
-    /// Its last step may have been done or not.
+    /// Fails the operation with an unknown outcome.
     fn interrupted(self) {
         self.fail(MastersError::Uncertain(
-            "the leadership was lost meanwhile: look whether the change took place, and ask again if not".to_owned(),
+            "leadership was lost during the change: check whether it took effect, and retry if not".to_owned(),
         ));
     }
 
-    fn gives_up(self, waits: Waits) {
+    fn time_out(self, waits: WaitingFor) {
         self.fail(match waits {
-            Waits::Attempt(reason) => MastersError::Refused(reason),
-            Waits::Leader => MastersError::Refused(
-                "no other master took the leadership over in time; see that one has the whole log, and try again"
-                    .to_owned(),
+            WaitingFor::Attempt(reason) => MastersError::Refused(reason),
+            WaitingFor::Leader => MastersError::Refused(
+                "leadership transfer timed out; make sure that another master has caught up, and try again".to_owned(),
             ),
-            Waits::Proposal(_) | Waits::Change(_) => MastersError::Uncertain(
-                "the change is not committed in time: a majority of the masters may be down. It may still take place"
+            WaitingFor::Proposal(_) | WaitingFor::Change(_) => MastersError::Uncertain(
+                "timed out waiting for the change to commit: a majority of the masters may be down. The change \
+                 may still take effect"
                     .to_owned(),
             ),
         });
@@ -277,7 +277,7 @@ impl Goal {
     fn handed_over(self, list: MastersList) {
         match self {
             Goal::Transfer { reply } => {
-                // Whoever did not wait does not need the answer; so everywhere here.
+                // The caller may have disconnected, here and below.
                 let _ = reply.send(Ok(list));
             }
             Goal::HandOver { reply } => {

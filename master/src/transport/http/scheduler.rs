@@ -19,7 +19,7 @@ use super::older::Forms;
 use super::records::{self, Records};
 use super::subscriptions::Subscription;
 use super::{Api, Cut};
-use crate::driver::{self, Ended};
+use crate::driver::{self, ClosedStream};
 use crate::stream_queue::outbox;
 use crate::transport::{CALL_BYTES_MAX, STREAM_ID, identify};
 
@@ -96,7 +96,7 @@ impl Api {
         let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), text.clone());
         let (outbox, reader) = outbox(self.bounds, move || {
             subscriptions.remove(&own);
-            handle.end(Ended::Scheduler(stream));
+            handle.end(ClosedStream::Scheduler(stream));
         });
         self.subscriptions.put(&text, forms.clone());
         Cut::with(head, &outbox);

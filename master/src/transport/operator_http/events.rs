@@ -25,7 +25,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use super::{Context, ask, rendering};
-use crate::driver::{Ended, Request};
+use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{Encoded, WAITING_BYTES_MAX};
 use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
 use crate::transport::http::Cut;
@@ -54,7 +54,7 @@ pub(in crate::transport) async fn subscribe(
 ) -> Result<(Arc<View>, Events), Refusal> {
     let stream = context.handle.new_stream();
     let handle = context.handle.clone();
-    let (outbox, reader) = outbox(BOUNDS, move || handle.end(Ended::Operator(stream)));
+    let (outbox, reader) = outbox(BOUNDS, move || handle.end(ClosedStream::Operator(stream)));
     prepare(&outbox);
     let (reply, answered) = oneshot::channel();
     let request = Request::OperatorSubscribe {

@@ -9,7 +9,7 @@ use proffer_proto::v1::master::response::{self, GetFlags, GetLoggingLevel, GetMe
 use proffer_proto::v1::master::{Call, Response};
 
 use super::{Context, metrics};
-use crate::driver::deeds;
+use crate::driver::audit_events;
 use crate::logging;
 
 /// The answer, and none to a call that orders something; `None` where the core answers the call.
@@ -39,7 +39,7 @@ pub(in crate::transport) async fn answer(context: &Context, call: &Call) -> Opti
             ..of(response::Type::GetLoggingLevel)
         },
         Type::SetLoggingLevel => {
-            deeds::note_call(call);
+            audit_events::record_call(call);
             return Some(set_level(call.set_logging_level.as_ref()).map(|()| None));
         }
         Type::ListFiles => {

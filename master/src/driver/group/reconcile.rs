@@ -1,4 +1,4 @@
-//! What a leader keeps up by itself: the members' records, and the registry's level.
+//! The leader's reconciliation of member records and the registry's compatibility level.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,24 +11,24 @@ use crate::driver::Driver;
 use crate::peers::PROTOCOL;
 use crate::work_directory::CLOSED_FROM_LEVEL;
 
-/// The first level has no records of members.
+/// Level 1 has no member records.
 const LEVEL_MIN: u32 = 1;
-/// Up to this level a group may be without a key.
+/// The highest level that a group without a cluster key can reach.
 const LEVEL_WITHOUT_KEY: u32 = CLOSED_FROM_LEVEL - 1;
 
-/// What is on its way.
+/// The reconciliation state.
 #[derive(Debug, Default)]
-pub(super) struct Upkeep {
-    /// What members last said of themselves.
+pub(super) struct Reconciler {
+    /// The latest introduction of each member.
     announced: BTreeMap<u64, Member>,
     /// The proposals that are not yet committed.
     proposed: BTreeSet<u64>,
     is_due: bool,
 }
 
-impl Upkeep {
-    /// True if the proposal is one of these; it is not waited for any more.
-    pub(super) fn has_ended(&mut self, number: u64) -> bool {
+impl Reconciler {
+    /// Stops tracking a proposal. Returns true if it was tracked.
+    pub(super) fn untrack(&mut self, number: u64) -> bool {
         self.proposed.remove(&number)
     }
 
@@ -36,7 +36,7 @@ impl Upkeep {
         self.is_due = true;
     }
 
-    /// True where something is to be tried again at the next tick.
+    /// Returns true if a retry is due at the next tick.
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }
@@ -47,13 +47,13 @@ impl Upkeep {
 }
 
 impl Driver {
-    /// Another master says who it is, and is told who this one is.
+    /// Handles another master's introduction, and returns this master's.
     pub(in crate::driver) fn introduced(&mut self, who: Introduction) -> Introduction {
         let is_ours = who.cluster_id.as_ref() == Some(&self.me.cluster_id) && who.member != self.me.member;
         if is_ours && self.master.is_leader() && self.is_known(who.member) {
             let member = member_of(who);
-            self.group.upkeep.announced.insert(member.id, member);
-            self.tend_group();
+            self.group.reconciler.announced.insert(member.id, member);
+            self.reconcile_members();
         }
         Introduction {
             protocol: PROTOCOL,
@@ -69,18 +69,18 @@ impl Driver {
         }
     }
 
-    /// Proposes what the registry should say of the members and does not. One round at a time.
-    pub(in crate::driver) fn tend_group(&mut self) {
-        self.group.upkeep.is_due = false;
+    /// Proposes the changes that bring member records and the level up to date. One round runs at a time.
+    pub(in crate::driver) fn reconcile_members(&mut self) {
+        self.group.reconciler.is_due = false;
         if !self.master.is_leader() {
-            self.group.upkeep.announced.clear();
+            self.group.reconciler.announced.clear();
             return;
         }
-        if !self.group.upkeep.proposed.is_empty() {
+        if !self.group.reconciler.proposed.is_empty() {
             return;
         }
         let mut wanted = Vec::new();
-        let level = self.level_of_all().max(self.master.level());
+        let level = self.common_level().max(self.master.level());
         if level > self.master.level() {
             wanted.push(Body::RaiseLevel(RaiseLevel { level }));
         }
@@ -93,7 +93,7 @@ impl Driver {
             };
             let records = self.master.members();
             let differing = std::iter::once(&me)
-                .chain(self.group.upkeep.announced.values())
+                .chain(self.group.reconciler.announced.values())
                 .filter(|member| records.get(&member.id) != Some(member))
                 .map(|member| Body::PutMember(PutMember { member: member.clone() }));
             wanted.extend(differing);
@@ -101,21 +101,21 @@ impl Driver {
         for body in wanted {
             match self.propose_own(body) {
                 Some(number) => {
-                    self.group.upkeep.proposed.insert(number);
+                    self.group.reconciler.proposed.insert(number);
                 }
-                None => self.group.upkeep.is_due = true,
+                None => self.group.reconciler.is_due = true,
             }
         }
     }
 
-    /// The newest level in which every member can take part. The levels from which on groups are closed want more than a record: each
-    /// member has to prove to this leader that it has the same key, which the transport looks at.
-    fn level_of_all(&self) -> u32 {
+    /// Returns the highest level that all members support. For the levels with authentication, a record is not enough:
+    /// each member must prove to this leader that it has the same key, which the transport checks.
+    fn common_level(&self) -> u32 {
         let status = self.member.status();
         let records = self.master.members();
         let has_key = self.master.level() > LEVEL_WITHOUT_KEY;
-        // At the first level nothing that a member says of itself is recorded: what it said last counts.
-        let announced = &self.group.upkeep.announced;
+        // Level 1 has no member records, so the latest introduction is used.
+        let announced = &self.group.reconciler.announced;
         let recorded = |id: u64| {
             let level = records.get(&id)?.level;
             Some(if has_key { level } else { level.min(LEVEL_WITHOUT_KEY) })
@@ -133,7 +133,7 @@ impl Driver {
             .unwrap_or(LEVEL_MIN)
     }
 
-    /// Tells everyone who must know it who is in the group.
+    /// Propagates a membership change to the peer connections and the transport.
     pub(in crate::driver) fn group_changed(&mut self) {
         let members = self.master.members();
         let addresses = members
@@ -144,7 +144,7 @@ impl Driver {
         self.peers
             .set_removed(self.master.removed_members().iter().copied().collect());
         let known = |id: &u64| self.master.members().contains_key(id);
-        self.group.upkeep.announced.retain(|id, _| known(id));
-        self.tell_leader();
+        self.group.reconciler.announced.retain(|id, _| known(id));
+        self.publish_leader();
     }
 }

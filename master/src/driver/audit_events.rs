@@ -1,7 +1,7 @@
 //! Audit events: the changes that requests ask for.
 //!
-//! Handlers need not know of them, because a request is recorded on its way to the driver. An event names what is changed. It
-//! never holds a request body, a secret or the value of a query parameter.
+//! Requests are recorded on their way to the driver, so handlers need no audit code. An event names the changed object.
+//! It never contains a request body, a secret or the value of a query parameter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,31 +22,31 @@ use super::{MastersCall, Request};
 
 /// The size above which the lists in an object are shortened.
 const OBJECT_BYTES_MAX: usize = 4096;
-/// The length to which the texts in such an object are cut.
+/// The length to which strings in such an object are truncated.
 const TEXT_BYTES_MAX: usize = 256;
 /// The number of entries that a map in such an object keeps.
 const ENTRIES_MAX: usize = 16;
 
 tokio::task_local! {
-    /// The recorder of the request that this task answers.
+    /// The recorder of the request that this task handles.
     static RECORDER: Recorder;
 }
 
-/// A change that a request asks for.
+/// An audited action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Deed {
+pub struct AuditAction {
     /// The name of the call.
     pub call: String,
-    /// What it changes.
+    /// The object that it changes.
     pub object: Value,
 }
 
 /// The audit event of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recorded {
-    /// The call.
-    pub deed: Deed,
-    /// The HTTP status with which a scheduler answered it.
+pub struct AuditEvent {
+    /// The action.
+    pub action: AuditAction,
+    /// The HTTP status of the scheduler's response, for a proxied request.
     pub status: Option<u32>,
     /// The call is a read that was denied. A change in the same request replaces it.
     is_read: bool,
@@ -54,10 +54,10 @@ pub struct Recorded {
 
 /// Collects the audit event of one request. Its clones share the event.
 #[derive(Debug, Clone, Default)]
-pub struct Recorder(Arc<Mutex<Option<Recorded>>>);
+pub struct Recorder(Arc<Mutex<Option<AuditEvent>>>);
 
-impl Deed {
-    /// An event whose object is shortened if it is large.
+impl AuditAction {
+    /// Creates an action, and shortens a large object.
     pub(super) fn new(call: &str, mut object: Value) -> Self {
         let is_large = |object: &Value| object.to_string().len() > OBJECT_BYTES_MAX;
         if is_large(&object) {
@@ -73,29 +73,33 @@ impl Deed {
 }
 
 impl Recorder {
-    /// Records what the handler of a request asks for.
+    /// Runs a request handler and records its action.
     pub async fn record<T>(&self, handler: impl Future<Output = T>) -> T {
         RECORDER.scope(self.clone(), handler).await
     }
 
     /// Takes the event, if there is one.
-    pub fn take(&self) -> Option<Recorded> {
+    pub fn take(&self) -> Option<AuditEvent> {
         self.0.lock().take()
     }
 
     /// Keeps the first change of a request, or else its first denied read.
-    fn put(&self, deed: Deed, status: Option<u32>, is_read: bool) {
+    fn put(&self, action: AuditAction, status: Option<u32>, is_read: bool) {
         let mut recorded = self.0.lock();
         if recorded.as_ref().is_none_or(|first| first.is_read && !is_read) {
-            *recorded = Some(Recorded { deed, status, is_read });
+            *recorded = Some(AuditEvent {
+                action,
+                status,
+                is_read,
+            });
         }
     }
 
-    /// Records a request to a scheduler, and intercepts the answer for its status.
+    /// Records a request that is proxied to a scheduler, and intercepts the response to record its status.
     fn follow(&self, ask: &Ask, reply: &mut Reply) {
-        let (deed, is_read) = (of_ask(ask), matches!(&*ask.method, "GET" | "HEAD"));
+        let (action, is_read) = (describe_proxied(ask), matches!(&*ask.method, "GET" | "HEAD"));
         if !is_read {
-            self.put(deed.clone(), None, false);
+            self.put(action.clone(), None, false);
         }
         let (interceptor, answered) = oneshot::channel();
         let (recorder, reply) = (self.clone(), std::mem::replace(reply, interceptor));
@@ -106,8 +110,8 @@ impl Recorder {
                 _ => None,
             };
             if is_read && (matches!(status, Some(401 | 403)) || matches!(answer, Answer::Forbidden(_))) {
-                recorder.put(deed, status, true);
-            } else if let Some(recorded) = recorder.0.lock().as_mut().filter(|recorded| recorded.deed == deed) {
+                recorder.put(action, status, true);
+            } else if let Some(recorded) = recorder.0.lock().as_mut().filter(|recorded| recorded.action == action) {
                 recorded.status = status;
             }
             // The caller may have disconnected.
@@ -119,14 +123,14 @@ impl Recorder {
 /// Records a request to the driver, if it changes something. Outside of a handler it does nothing.
 pub fn note(request: &mut Request) {
     let _ = RECORDER.try_with(|recorder| {
-        let deed = match request {
+        let action = match request {
             Request::Operator { call, reply, .. } => match &call.ask {
                 Some(ask) if call.r#type() == Type::Ask => return recorder.follow(ask, reply),
-                _ => of_operator(call),
+                _ => describe_operator_call(call),
             },
-            Request::Access { call, .. } => call.body.as_ref().and_then(of_access),
-            Request::Masters { call, .. } => of_masters(call),
-            Request::Backup { .. } => Some(Deed::new("TAKE_BACKUP", json!({}))),
+            Request::Access { call, .. } => call.body.as_ref().and_then(describe_access_call),
+            Request::Masters { call, .. } => describe_masters_call(call),
+            Request::Backup { .. } => Some(AuditAction::new("TAKE_BACKUP", json!({}))),
             Request::Subscribe { call, .. } => call.subscribe.as_ref().map(|subscribe| {
                 let info = &subscribe.framework_info;
                 let roles: Vec<&str> = framework_roles(info).collect();
@@ -134,30 +138,31 @@ pub fn note(request: &mut Request) {
                 if let Some(id) = &info.id {
                     object["framework_id"] = json!(id.value);
                 }
-                Deed::new("SUBSCRIBE", object)
+                AuditAction::new("SUBSCRIBE", object)
             }),
             _ => None,
         };
-        if let Some(deed) = deed {
-            recorder.put(deed, None, false);
+        if let Some(action) = action {
+            recorder.put(action, None, false);
         }
     });
 }
 
-/// Records a call that the master carries out without its driver.
-pub fn note_call(call: &Call) {
-    if let Some(deed) = of_operator(call) {
-        let _ = RECORDER.try_with(|recorder| recorder.put(deed, None, false));
+/// Records a call that is handled outside the driver.
+pub fn record_call(call: &Call) {
+    if let Some(action) = describe_operator_call(call) {
+        let _ = RECORDER.try_with(|recorder| recorder.put(action, None, false));
     }
 }
 
 /// Records a call about the whole cluster that does not reach the core.
-pub fn note_name(call: &str) {
-    let _ = RECORDER.try_with(|recorder| recorder.put(Deed::new(call, json!({})), None, false));
+pub fn record_call_name(call: &str) {
+    let _ = RECORDER.try_with(|recorder| recorder.put(AuditAction::new(call, json!({})), None, false));
 }
 
-/// The path names the service or the job. Of the query only switches are kept, such as `new=true`.
-fn of_ask(ask: &Ask) -> Deed {
+/// Describes a proxied request. The path names the service or job. Only boolean query parameters, such as `new=true`,
+/// are kept.
+fn describe_proxied(ask: &Ask) -> AuditAction {
     let (path, query) = ask.path.split_once('?').unwrap_or((&ask.path, ""));
     let mut object = json!({ "framework_id": ask.framework_id.value, "method": ask.method, "path": path });
     let is_switch = |pair: &&str| matches!(pair.split_once('='), Some((_, "true" | "false")));
@@ -165,10 +170,10 @@ fn of_ask(ask: &Ask) -> Deed {
     if !switches.is_empty() {
         object["query"] = json!(switches.join("&"));
     }
-    Deed::new("ASK", object)
+    AuditAction::new("ASK", object)
 }
 
-fn of_operator(call: &Call) -> Option<Deed> {
+fn describe_operator_call(call: &Call) -> Option<AuditAction> {
     let kind = call.r#type();
     let name = kind.as_str_name();
     let only_reads = match kind {
@@ -182,7 +187,7 @@ fn of_operator(call: &Call) -> Option<Deed> {
             fields.retain(|field, _| field.eq_ignore_ascii_case(name));
         }
         remove_volume_sources(&mut object);
-        Deed::new(name, object)
+        AuditAction::new(name, object)
     })
 }
 
@@ -198,7 +203,7 @@ fn remove_volume_sources(value: &mut Value) {
     }
 }
 
-/// The value with short texts, and with at most so many items in each list.
+/// Truncates strings, and limits each list to `items_max` items.
 fn shortened(value: &Value, items_max: usize) -> Value {
     let cut = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
     let omitted = |count: usize, max: usize| (count > max).then(|| json!(format!("and {} more", count - max)));
@@ -218,8 +223,8 @@ fn shortened(value: &Value, items_max: usize) -> Value {
     }
 }
 
-/// Tokens are made by whoever asks for them, and not even what the masters know of one is told here.
-fn of_access(body: &access::Body) -> Option<Deed> {
+/// Describes an access call. Token ids and hashes are never logged.
+fn describe_access_call(body: &access::Body) -> Option<AuditAction> {
     use access::Body;
     let (call, object) = match body {
         Body::Whoami(_) | Body::Show(_) | Body::Task(_) => return None,
@@ -245,7 +250,7 @@ fn of_access(body: &access::Body) -> Option<Deed> {
         Body::Switch(switch) if switch.closed => ("CLOSE_CLUSTER", json!({ "force": switch.force() })),
         Body::Switch(_) => ("OPEN_CLUSTER", json!({})),
         Body::Page(_) => ("OPEN_PAGES", json!({})),
-        // One without a right only asks for a certificate, which is no secret.
+        // A request without a permission only fetches a certificate, which is public.
         Body::Pass(PassRequest { right: None, .. }) => return None,
         Body::Pass(pass) => {
             let object = json!({
@@ -257,10 +262,10 @@ fn of_access(body: &access::Body) -> Option<Deed> {
             ("ISSUE_PASS", object)
         }
     };
-    Some(Deed::new(call, object))
+    Some(AuditAction::new(call, object))
 }
 
-/// Grants as files have them.
+/// Formats grants as in a permissions file.
 fn show(grants: &Grants) -> Value {
     let rights = grants.rights.iter();
     let mut all: BTreeMap<String, &[String]> = rights
@@ -274,12 +279,12 @@ fn show(grants: &Grants) -> Value {
     json!(all)
 }
 
-fn of_masters(call: &MastersCall) -> Option<Deed> {
+fn describe_masters_call(call: &MastersCall) -> Option<AuditAction> {
     let (call, object) = match call {
         MastersCall::List => return None,
         MastersCall::Add(add) => ("ADD_MASTER", format!("{add:?}")),
         MastersCall::Remove(remove) => ("REMOVE_MASTER", format!("{remove:?}")),
         MastersCall::Transfer(transfer) => ("TRANSFER_LEADERSHIP", format!("{transfer:?}")),
     };
-    Some(Deed::new(call, json!(object)))
+    Some(AuditAction::new(call, json!(object)))
 }

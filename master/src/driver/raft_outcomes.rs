@@ -1,4 +1,4 @@
-//! What happened in the group, and what the member asks for.
+//! Handling of the raft member's outputs: commits, leadership changes and snapshots.
 
 use std::sync::Arc;
 
@@ -11,8 +11,7 @@ use super::{Driver, Error, group, log_entry};
 use crate::faults;
 
 impl Driver {
-    /// Carries one outcome out.
-    pub(super) fn replicated(&mut self, outcome: Outcome) -> Result<(), Error> {
+    pub(super) fn handle_raft_outcome(&mut self, outcome: Outcome) -> Result<(), Error> {
         match outcome {
             Outcome::Send(message) => self.peers.send(*message),
             Outcome::Write(write) => self.writer.write(write),
@@ -30,42 +29,42 @@ impl Driver {
                 }
             },
             Outcome::Led { term } => {
-                tracing::info!(term, "this master leads");
-                // One term has one leader, so no two masters of the cluster make the same ids.
+                tracing::info!(term, "elected as leader");
+                // A term has one leader, so ids are unique across masters.
                 let cluster = self.me.cluster_id.split('-').next().unwrap_or_default();
                 let incarnation = format!("{cluster}-{term}");
                 self.step(Input::BecameLeader { incarnation });
-                self.tell_leader();
+                self.publish_leader();
                 self.note_election();
-                self.tend_group();
+                self.reconcile_members();
             }
             Outcome::LostLeadership => {
-                tracing::info!("this master leads no more");
+                tracing::info!("lost leadership");
                 self.step(Input::LostLeadership);
                 // Their callers have been answered.
                 self.proposals.clear();
-                self.tell_leader();
+                self.publish_leader();
             }
             Outcome::Leader { id } => {
                 match id {
-                    Some(id) if id != self.me.member => tracing::info!(member = id, "another master leads"),
+                    Some(id) if id != self.me.member => tracing::info!(member = id, "another master is the leader"),
                     Some(_) => {}
-                    None => tracing::info!("no master is known to lead"),
+                    None => tracing::info!("no leader is known"),
                 }
                 self.leader = id;
                 self.peers.leader(id);
-                self.tell_leader();
+                self.publish_leader();
                 self.group_leader_changed();
             }
             Outcome::Restored { index, data } => self.restored(index, data)?,
             Outcome::Readable { read } => self.inputs.push_back(Input::Readable { read: ReadId(read) }),
             Outcome::Unreadable { read } => self.inputs.push_back(Input::Unreadable { read: ReadId(read) }),
             Outcome::GroupChanged { index, joint } => {
-                tracing::info!(index, joint, "the group of masters has changed");
+                tracing::info!(index, joint, "group membership changed");
                 if joint {
                     faults::GROUP_JOINT.pass();
                 }
-                self.tend_group();
+                self.reconcile_members();
             }
             Outcome::ChangeDone { change } => self.group_change_done(change),
             Outcome::ChangeDropped { change } => self.group_change_dropped(change),
@@ -84,7 +83,7 @@ impl Driver {
             self.master.recall(index, &change);
             return Ok(());
         }
-        self.keeper.apply(index, data);
+        self.registry_writer.apply(index, data);
         let own = proposal.and_then(group::own);
         let proposal = proposal.filter(|_| own.is_none()).map(ProposalId);
         let is_of_group = matches!(
@@ -95,7 +94,7 @@ impl Driver {
             Some(Body::SpendToken(spend)) => Some((spend.id.clone(), self.uses_of_token(&spend.id))),
             _ => None,
         };
-        // At once, and not with the inputs that wait: a snapshot may replace the registry in the next outcome.
+        // Applied immediately rather than queued, because the next outcome may replace the registry with a snapshot.
         self.step(Input::Committed {
             index,
             proposal,
@@ -105,7 +104,7 @@ impl Driver {
             self.check_level()?;
             self.group_changed();
         }
-        self.tell_access();
+        self.publish_access();
         if let Some(number) = own {
             if let Some((id, uses)) = token {
                 self.token_spent(number, self.uses_of_token(&id) > uses);
@@ -113,7 +112,7 @@ impl Driver {
             self.group_proposal_committed(number);
         }
         if is_of_group {
-            self.tend_group();
+            self.reconcile_members();
         }
         Ok(())
     }
@@ -122,32 +121,32 @@ impl Driver {
         tracing::info!(
             index,
             bytes = data.len(),
-            "the registry is replaced by the leader's snapshot"
+            "restoring the registry from the leader's snapshot"
         );
         self.snapshots.last_bytes = data.len() as u64;
         let registry = log_entry::decode_registry(data)?;
         self.restored = index;
         self.master.restore(registry);
-        self.keeper.rebuild(index, self.master.image());
+        self.registry_writer.rebuild(index, self.master.image());
         self.check_level()?;
-        self.tell_access();
+        self.publish_access();
         self.group_changed();
         Ok(())
     }
 
-    /// Tells the transport who may call, where that has changed.
-    pub(super) fn tell_access(&self) {
+    /// Publishes changed access rules to the transport.
+    pub(super) fn publish_access(&self) {
         let access = self.master.access();
-        self.access.send_if_modified(|told| {
-            let is_other = !Arc::ptr_eq(told, access);
+        self.access.send_if_modified(|current| {
+            let is_other = !Arc::ptr_eq(current, access);
             if is_other {
-                *told = access.clone();
+                *current = access.clone();
             }
             is_other
         });
     }
 
-    /// Refuses to go on with a registry that this version does not understand, or that this master does not belong to.
+    /// Fails if the registry's level is unsupported, or if this master was removed from the group.
     pub(super) fn check_level(&self) -> Result<(), Error> {
         let (level, understood) = (self.master.level(), self.me.level);
         if level > understood {
@@ -160,8 +159,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells the callers of this master where the leader is. This master itself is named once it takes calls.
-    pub(super) fn tell_leader(&self) {
+    /// Publishes the leader's address. This master's own address is published only once it accepts calls.
+    pub(super) fn publish_leader(&self) {
         let address = match self.leader {
             Some(id) if id == self.me.member => self.master.is_leader().then(|| self.me.address.clone()),
             Some(id) => self.master.members().get(&id).map(|member| member.address.clone()),
@@ -169,10 +168,10 @@ impl Driver {
         };
         let leads = address.as_ref() == Some(&self.me.address);
         self.leads
-            .send_if_modified(|told| std::mem::replace(told, leads) != leads);
-        self.leader_address.send_if_modified(|told| {
-            let is_other = *told != address;
-            *told = address;
+            .send_if_modified(|current| std::mem::replace(current, leads) != leads);
+        self.leader_address.send_if_modified(|current| {
+            let is_other = *current != address;
+            *current = address;
             is_other
         });
     }
