@@ -1,4 +1,4 @@
-//! `proffer agents`.
+//! `proffer agents`: lists, drains, deactivates and removes agents.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,16 @@ use crate::times::format_time;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AgentsCommand {
-    /// End all tasks of an agent and stop offering its resources.
+    /// Stop all tasks on an agent and stop offering its resources.
     Drain {
         #[command(flatten)]
         cluster: ClusterArgs,
         /// Agent: its id, a unique prefix of the id, or its host name.
         agent: String,
-        /// Longest grace period of tasks, in seconds; shorter ones of their own apply.
+        /// Maximum grace period of tasks, in seconds; a task's own shorter period still applies.
         #[arg(long, value_name = "SECONDS")]
         grace: Option<u32>,
-        /// Remove the agent from the cluster for good once it is drained.
+        /// Remove the agent from the cluster permanently once it is drained.
         #[arg(long)]
         mark_gone: bool,
         /// Return immediately instead of waiting until all tasks have ended.
@@ -69,7 +69,7 @@ struct AgentRow {
     /// The part of `total` that is reserved, by role.
     reserved: BTreeMap<String, Totals>,
     attributes: BTreeMap<String, Dual<Typed>>,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     unreachable_since_ms: Option<i64>,
     /// The agent starts no tasks, because its disk is full.
     disk_full: bool,
@@ -109,7 +109,7 @@ impl Row for AgentRow {
     }
 }
 
-/// The address at which an agent serves, from its registration.
+/// Returns the address that an agent registered with.
 pub(crate) fn address(agent: &Agent) -> String {
     match agent.pid().rsplit_once('@') {
         Some((_, address)) => address.to_owned(),
@@ -117,7 +117,7 @@ pub(crate) fn address(agent: &Agent) -> String {
     }
 }
 
-/// Changes how one agent is used.
+/// Drains, deactivates, reactivates or removes one agent.
 pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
     let (cluster, agent) = match &command {
         AgentsCommand::Drain { cluster, agent, .. }
@@ -128,7 +128,7 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
     let id = match &command {
-        // Of two agents of one name it must be clear which is given up.
+        // Removal is permanent, so a host name must be unique among unreachable agents too.
         AgentsCommand::Gone { .. } => choose(all(&agents), agent),
         _ => find_any(&agents, agent),
     }?;
@@ -149,14 +149,14 @@ pub(crate) async fn run(command: AgentsCommand) -> Result<(), Failure> {
                 "agent {id} is unreachable and will be drained when it returns; `proffer agents gone {id}` removes it"
             );
         }
-        AgentsCommand::Drain { no_wait: false, .. } => drained(&cluster, &mut operator, &id).await?,
+        AgentsCommand::Drain { no_wait: false, .. } => wait_until_drained(&cluster, &mut operator, &id).await?,
         _ => {}
     }
     Ok(())
 }
 
-/// Waits until nothing is left on an agent.
-async fn drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
+/// Waits until an agent is drained or gone.
+async fn wait_until_drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &AgentId) -> Result<(), Failure> {
     loop {
         let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
         let known = |agent: &&Agent| agent.agent_info.id.as_ref() == Some(id);
@@ -183,26 +183,26 @@ async fn drained(cluster: &ClusterArgs, operator: &mut OperatorClient, id: &Agen
     }
 }
 
-/// What all agents say of themselves.
+/// Returns all agents, including unreachable ones.
 pub(crate) fn all(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
-    attached(agents).chain(unreachable(agents))
+    not_unreachable(agents).chain(unreachable(agents))
 }
 
-fn attached(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
-    let attached = agents.agents.iter().map(|agent| &agent.agent_info);
-    attached.chain(&agents.recovered_agents)
+fn not_unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
+    let not_unreachable = agents.agents.iter().map(|agent| &agent.agent_info);
+    not_unreachable.chain(&agents.recovered_agents)
 }
 
 fn unreachable(agents: &GetAgents) -> impl Iterator<Item = &AgentInfo> {
     agents.unreachable_agents.iter().map(|agent| &agent.agent_info)
 }
 
-/// The one agent that a text names, of those that are not unreachable.
+/// Resolves an id, id prefix or host name, ignoring unreachable agents.
 pub(crate) fn find(agents: &GetAgents, text: &str) -> Result<AgentId, Failure> {
-    choose(attached(agents), text)
+    choose(not_unreachable(agents), text)
 }
 
-/// The one agent that a text names; one that is unreachable if no other has the name.
+/// Like [`find`], but falls back to unreachable agents.
 pub(crate) fn find_any(agents: &GetAgents, text: &str) -> Result<AgentId, Failure> {
     find(agents, text).or_else(|failure| match failure.kind {
         FailureKind::NotFound => choose(unreachable(agents), text),
@@ -210,7 +210,7 @@ pub(crate) fn find_any(agents: &GetAgents, text: &str) -> Result<AgentId, Failur
     })
 }
 
-/// The one of these agents that a text names.
+/// Resolves an id, id prefix or host name among `agents`.
 fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result<AgentId, Failure> {
     let all: Vec<&AgentInfo> = agents.collect();
     let id_of = |info: &&AgentInfo| info.id.clone().unwrap_or_default();
@@ -230,13 +230,16 @@ fn choose<'a>(agents: impl Iterator<Item = &'a AgentInfo>, text: &str) -> Result
         )),
         several => {
             let ids: Vec<String> = several.iter().take(8).map(|info| id_of(info).value).collect();
-            let text = format!("`{text}` names {} agents: {}; use an id", several.len(), ids.join(", "));
+            let text = format!(
+                "`{text}` matches {} agents: {}; use an id",
+                several.len(),
+                ids.join(", ")
+            );
             Err(Failure::new(FailureKind::Usage, text))
         }
     }
 }
 
-/// Lists the agents.
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
@@ -265,7 +268,7 @@ pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs) -> Result<(
     Ok(())
 }
 
-/// How an agent is used, in one word.
+/// Returns the value of the STATE column.
 fn state(agent: &Agent) -> &'static str {
     if agent.unreachable_time.is_some() {
         return "unreachable";
@@ -296,7 +299,7 @@ fn row(agent: &Agent) -> AgentRow {
     }
 }
 
-/// The attributes, typed and in the form in which an agent is given them.
+/// Converts attributes to typed values that display in the syntax of `--attributes`.
 fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<Typed>> {
     let value = |attribute: &Attribute| match (&attribute.text, &attribute.scalar, &attribute.set) {
         (Some(text), ..) => Dual::new(Typed::Text(text.value.clone()), &text.value),

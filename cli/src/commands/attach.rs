@@ -1,4 +1,4 @@
-//! `proffer attach`.
+//! `proffer attach`: connects the terminal to a running task.
 
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::exec::Asked;
+use super::exec::Signals;
 use super::session::stdio::{self, WriteError};
 use super::session::{self, TargetArgs, rejected};
 use super::terminal::{self, RawTerminal};
@@ -25,15 +25,15 @@ pub(crate) struct AttachArgs {
     #[arg(long)]
     no_stdin: bool,
     /// Keys that detach from the task, such as `ctrl-p,ctrl-q`, `ctrl-]` or `q`.
-    #[arg(long, default_value = "ctrl-p,ctrl-q", value_name = "KEYS", value_parser = Keys::parse)]
-    detach_keys: Keys,
+    #[arg(long, default_value = "ctrl-p,ctrl-q", value_name = "KEYS", value_parser = DetachKeys::parse)]
+    detach_keys: DetachKeys,
 }
 
-/// A sequence of keys.
+/// The key sequence that detaches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Keys(Vec<u8>);
+struct DetachKeys(Vec<u8>);
 
-impl Keys {
+impl DetachKeys {
     fn parse(text: &str) -> Result<Self, String> {
         let key = |name: &str| match (
             name.strip_prefix("ctrl-").unwrap_or(name).as_bytes(),
@@ -46,18 +46,18 @@ impl Keys {
                 "`{name}` is not a key; expected a character, or ctrl- with one of a-z @ [ \\ ] ^ _"
             )),
         };
-        text.split(',').map(key).collect::<Result<_, _>>().map(Keys)
+        text.split(',').map(key).collect::<Result<_, _>>().map(DetachKeys)
     }
 }
 
-/// Finds the keys in what is typed, also when they come one by one.
-struct Detach {
+/// Detects the detach keys in the input, even if they span several reads.
+struct DetachFilter {
     keys: Vec<u8>,
     matched: usize,
 }
 
-impl Detach {
-    /// What is to be passed on, and whether the keys are complete. A beginning that goes on otherwise is passed on later.
+impl DetachFilter {
+    /// Returns the bytes to forward, and true if the sequence is complete. A partial match is held back until it fails.
     fn filter(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
         let mut passed = Vec::with_capacity(bytes.len() + self.matched);
         for byte in bytes {
@@ -100,19 +100,19 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
     }
     let (calls, outbound) = mpsc::channel(CALLS_MAX);
     let feeding = tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await });
-    let keys = Detach {
+    let keys = DetachFilter {
         keys: args.detach_keys.0.clone(),
         matched: 0,
     };
     let detached = async {
-        if fed && feed(tty, id, keys, calls).await? {
+        if fed && forward_input(tty, id, keys, calls).await? {
             return Ok::<(), Failure>(());
         }
-        // Nobody types the keys once input is not forwarded.
+        // Input is no longer forwarded, so the detach keys cannot arrive.
         std::future::pending().await
     };
     tokio::pin!(feeding, detached);
-    let mut asked = Asked::new()?;
+    let mut signals = Signals::new()?;
     let mut refused = false;
     let ended = loop {
         tokio::select! {
@@ -123,7 +123,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
                     Err(WriteError::Failed(failure)) => break Err(failure),
                 },
                 Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent: {}", status.message()))),
+                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent's output stream failed: {}", status.message()))),
             },
             fed_so_far = &mut feeding, if fed && !refused => {
                 refused = true;
@@ -132,7 +132,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
                 }
             }
             result = &mut detached => break result.map(|()| false),
-            _signal = asked.next() => break Ok(false),
+            _signal = signals.next() => break Ok(false),
         }
     };
     drop(raw);
@@ -146,7 +146,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
 }
 
 /// Sends the input and the terminal's size. Returns true when the detach keys are typed, and false at the end of the input.
-async fn feed(tty: bool, id: ContainerId, mut keys: Detach, calls: mpsc::Sender<Call>) -> Result<bool, Failure> {
+async fn forward_input(
+    tty: bool,
+    id: ContainerId,
+    mut keys: DetachFilter,
+    calls: mpsc::Sender<Call>,
+) -> Result<bool, Failure> {
     let _ = calls.send(session::attach(id)).await;
     let size = terminal::size();
     if tty && size.window_size.is_some() {
@@ -160,7 +165,7 @@ async fn feed(tty: bool, id: ContainerId, mut keys: Detach, calls: mpsc::Sender<
                 let chunk = chunk?;
                 match keys.filter(&chunk) {
                     (_, true) => return Ok(true),
-                    // Nothing at all would be the end.
+                    // An empty chunk would signal the end of input.
                     (passed, false) if passed.is_empty() && !chunk.is_empty() => continue,
                     (passed, false) => session::typed(&passed),
                 }
@@ -174,7 +179,7 @@ async fn feed(tty: bool, id: ContainerId, mut keys: Detach, calls: mpsc::Sender<
     }
 }
 
-/// How the task ended, as far as the master knows.
+/// Waits for the task's terminal state at the master, and converts it to an exit code.
 async fn outcome(cluster: &ClusterArgs, task: &Task) -> Result<ExitCode, Failure> {
     let mut operator = cluster.operator();
     loop {
@@ -183,7 +188,7 @@ async fn outcome(cluster: &ClusterArgs, task: &Task) -> Result<ExitCode, Failure
             .into_iter()
             .find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id);
         match now {
-            // Its output ends a moment before its end is told.
+            // The output ends shortly before the terminal status arrives.
             Some(now) if is_active(&now) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
             Some(now) if state_name(now.state()) == "FINISHED" => {
                 return logs::check_loss(&now).map(|()| ExitCode::SUCCESS);
@@ -205,13 +210,13 @@ mod tests {
 
     #[test]
     fn keys_are_found_however_they_are_typed() {
-        let keys = |text| Keys::parse(text).map(|keys| keys.0);
+        let keys = |text| DetachKeys::parse(text).map(|keys| keys.0);
         assert_eq!(keys("ctrl-p,ctrl-q"), Ok(vec![16, 17]));
         assert_eq!(keys("ctrl-],q"), Ok(vec![29, b'q']));
         for bad in ["", "ctrl-", "ctrl-1", "ab", "a,,b"] {
             assert!(keys(bad).is_err(), "{bad}");
         }
-        let mut detach = Detach {
+        let mut detach = DetachFilter {
             keys: vec![16, 17],
             matched: 0,
         };

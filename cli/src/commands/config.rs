@@ -1,4 +1,4 @@
-//! `proffer config`: files of settings, and what a program makes of them.
+//! `proffer config`: checks settings files and shows effective settings.
 
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -18,19 +18,19 @@ use crate::settings;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Check a file of settings. Nothing is started or changed.
+    /// Validate a settings file without starting or changing anything.
     Check {
-        /// The file.
+        /// Settings file to validate.
         file: PathBuf,
-        /// Program that the file is for; by default the one that knows its settings.
+        /// Program that the file is for; by default it is detected from the settings in the file.
         #[arg(long = "for", value_name = "PROGRAM", value_parser = PROGRAMS.to_vec())]
         program: Option<String>,
     },
-    /// Show the settings that a program would have here, and where each comes from.
+    /// Show a program's effective settings and the source of each.
     Show {
         #[command(flatten)]
         output: OutputArgs,
-        /// Which program.
+        /// Program whose settings to show.
         #[arg(value_parser = PROGRAMS.to_vec())]
         program: String,
         /// Flags that the program would be started with, such as `--config FILE`.
@@ -49,7 +49,7 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
 fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
     let program = match program {
         Some(program) => program,
-        None => guess(file)?.to_owned(),
+        None => detect_program(file)?.to_owned(),
     };
     let settings = proffer_settings::check(&settings::program(&program), file).map_err(failure)?;
     let text = format!(
@@ -60,8 +60,8 @@ fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
     Ok(output::text(&text)?)
 }
 
-/// The program that knows most names of the file; of several the one after which the file is called.
-fn guess(file: &Path) -> Result<&'static str, Failure> {
+/// Returns the program that recognizes the most settings in the file. The file name breaks a tie.
+fn detect_program(file: &Path) -> Result<&'static str, Failure> {
     let count = |name: &&'static str| (proffer_settings::known(&settings::program(name), file), *name);
     let known: Vec<_> = PROGRAMS.iter().map(count).collect();
     let most = known.iter().map(|(count, _)| *count).max();
@@ -78,7 +78,7 @@ fn guess(file: &Path) -> Result<&'static str, Failure> {
         _ if !file.exists() => Ok(PROGRAMS[0]),
         (several, None) => {
             let text = format!(
-                "{} may be for {}: say which one with --for PROGRAM",
+                "{} could be for {}; choose one with --for PROGRAM",
                 file.display(),
                 several.join(" or ")
             );
@@ -103,7 +103,7 @@ struct SettingRow {
     from: String,
 }
 
-/// The value of a setting, typed as its flag is. Durations and sizes with a unit stay strings.
+/// Converts a setting's value to the JSON type of its flag. Durations and sizes with a unit stay strings.
 fn typed(flag: &Arg, matches: &ArgMatches, setting: &Effective) -> Value {
     let id = flag.get_id().as_str();
     if let Ok(Some(switch)) = matches.try_get_one::<bool>(id) {

@@ -42,10 +42,10 @@ struct ContextRow {
 }
 
 impl Row for ContextRow {
-    const TITLES: &'static [&'static str] = &["CURRENT", "NAME", "USER", "MASTERS", "TOKEN ENDS"];
+    const TITLES: &'static [&'static str] = &["CURRENT", "NAME", "USER", "MASTERS", "EXPIRES"];
 
     fn cells(&self) -> Vec<String> {
-        let never = if self.has_token { "never" } else { "has none" };
+        let never = if self.has_token { "never" } else { "no token" };
         vec![
             if self.current { "*" } else { "" }.to_owned(),
             self.name.clone(),
@@ -76,7 +76,7 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
         ContextCommand::Use { name } => {
             Contexts::update(|contexts| contexts.select(&name))?;
             eprintln!("the current context is `{name}`");
-            warn_of_variables();
+            warn_about_overrides();
             Ok(())
         }
         ContextCommand::Rm { name } => Contexts::update(|contexts| {
@@ -87,7 +87,8 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
         ContextCommand::Rename { name, new_name } => Contexts::update(|contexts| {
             credentials::check_name(&new_name)?;
             if contexts.get(&new_name).is_ok() {
-                let text = format!("the context `{new_name}` exists; `proffer context rm {new_name}` removes it");
+                let text =
+                    format!("the context `{new_name}` already exists; `proffer context rm {new_name}` removes it");
                 return Err(Failure::new(FailureKind::Usage, text));
             }
             contexts.get_mut(&name)?.name = new_name;
@@ -96,8 +97,8 @@ pub(crate) fn run(command: ContextCommand) -> Result<(), Failure> {
     }
 }
 
-/// Names the variables that take precedence over the current context.
-pub(super) fn warn_of_variables() {
+/// Warns about environment variables that override the current context.
+pub(super) fn warn_about_overrides() {
     for name in ["PROFFER_CONTEXT", "PROFFER_MASTER", proffer_sdk::CREDENTIAL_VARIABLE] {
         if std::env::var_os(name).is_some_and(|value| !value.is_empty()) {
             eprintln!("{name} is set, and takes precedence over the current context");

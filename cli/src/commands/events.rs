@@ -1,4 +1,4 @@
-//! `proffer events`.
+//! `proffer events`: lists and follows cluster events.
 
 use std::time::Duration;
 
@@ -13,15 +13,16 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Growing, Row};
 use crate::times::format_time;
 
-/// How long the master waits for the next event before it says that there is none.
-const WAIT: Duration = Duration::from_secs(5);
-/// How long a leader is looked for while events are followed.
-const SEARCH: Duration = Duration::from_secs(60);
-
+/// Timeout of one long poll for new events.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `--follow` waits for a leading master.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Part of the rejection with which released masters answer an unknown call. They send no error code for it.
+const UNKNOWN_CALL_TEXT: &str = "no type of call";
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct EventsArgs {
-    /// Show only events of this period, such as 30m, 1h or 2d.
-    #[arg(long, value_name = "SPAN", value_parser = proffer_settings::duration)]
+    /// Show only events newer than this duration, such as 30m, 1h or 2d.
+    #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration)]
     since: Option<Duration>,
     /// Keep printing new events until Ctrl-C. JSON has one line per event, and YAML one document.
     #[arg(long, short)]
@@ -31,7 +32,7 @@ pub(crate) struct EventsArgs {
 #[derive(Debug, Serialize)]
 struct EventRow {
     number: u64,
-    /// Milliseconds since 1970.
+    /// Unix time in milliseconds.
     time_ms: i64,
     time: String,
     event: String,
@@ -43,7 +44,7 @@ struct EventRow {
 }
 
 impl Row for EventRow {
-    const TITLES: &'static [&'static str] = &["TIME", "EVENT", "OF", "MESSAGE"];
+    const TITLES: &'static [&'static str] = &["TIME", "EVENT", "OBJECT", "MESSAGE"];
 
     fn cells(&self) -> Vec<String> {
         let subject = match &self.framework {
@@ -65,9 +66,9 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
         nanoseconds: i64::try_from(unix_time::now().saturating_sub(span).as_nanos()).unwrap_or(i64::MAX),
     });
     let failure = |error| match error {
-        CallError::Rejected(text) if text.contains("no type of call") => Failure::new(
+        CallError::Rejected(text) if text.contains(UNKNOWN_CALL_TEXT) => Failure::new(
             FailureKind::Unsupported,
-            "the leading master runs a version without events",
+            "the leading master's version does not support events; upgrade the masters",
         ),
         error => cluster.failure(error),
     };
@@ -77,10 +78,10 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
         return Ok(output::print(output.output, &rows)?);
     }
     let mut listing = Growing::default();
-    let mut operator = operator.timeout(SEARCH);
+    let mut operator = operator.timeout(LEADER_TIMEOUT);
     let (mut rows, mut last) = (rows, known.last);
     while listing.print(output.output, &rows)? {
-        let new = operator.get_events(last, None, WAIT).await.map_err(failure)?;
+        let new = operator.get_events(last, None, POLL_TIMEOUT).await.map_err(failure)?;
         rows = new.events.iter().map(row).collect();
         last = new.last;
     }

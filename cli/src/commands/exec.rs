@@ -1,4 +1,4 @@
-//! `proffer exec`.
+//! `proffer exec`: runs a program in a task's container.
 
 use std::process::ExitCode;
 
@@ -16,7 +16,7 @@ use super::session::{self, TargetArgs, rejected};
 use super::terminal::{self, RawTerminal};
 use crate::exit::{Failure, FailureKind};
 
-/// Calls that wait to be sent; who types faster waits.
+/// Capacity of the queue of input calls; a full queue applies backpressure.
 const CALLS_MAX: usize = 4;
 
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) struct ExecArgs {
     program: ProgramArgs,
 }
 
-/// What is run, and how.
+/// The program to run, with its options.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProgramArgs {
     /// Forward standard input; without this flag it is empty.
@@ -76,10 +76,10 @@ pub(crate) async fn run_in(
         let mut agent = agent.clone();
         tokio::spawn(async move { agent.input(ReceiverStream::new(outbound)).await })
     };
-    let mut feeder = tokio::spawn(feed(args.interactive, args.tty, id.clone(), calls));
-    let mut asked = Asked::new()?;
+    let mut feeder = tokio::spawn(forward_input(args.interactive, args.tty, id.clone(), calls));
+    let mut signals = Signals::new()?;
     let mut is_feeding = true;
-    // Whether all output was written.
+    // True if all output was written.
     let ended = loop {
         tokio::select! {
             message = messages.message() => match message {
@@ -89,7 +89,7 @@ pub(crate) async fn run_in(
                     Err(WriteError::Failed(failure)) => break Err(failure),
                 },
                 Ok(None) => break Ok(true),
-                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent: {}", status.message()))),
+                Err(status) => break Err(Failure::new(FailureKind::Unreachable, format!("the agent's output stream failed: {}", status.message()))),
             },
             fed = &mut feeder, if is_feeding => {
                 is_feeding = false;
@@ -97,21 +97,21 @@ pub(crate) async fn run_in(
                     break Err(failure);
                 }
             }
-            signal = asked.next() => kill(&mut agent, &id, signal).await,
+            signal = signals.next() => kill(&mut agent, &id, signal).await,
             fed = &mut feeding, if !feeding.is_finished() => {
                 if let Ok(Err(error)) = fed && error.is_rejection() {
-                    tracing::debug!(%error, "the input is not taken any more");
+                    tracing::debug!(%error, "the agent no longer accepts input");
                 }
             }
         }
     };
     feeder.abort();
     feeding.abort();
-    // Nobody may be left in front of a terminal that echoes nothing.
+    // Restore the terminal before any early return.
     drop(raw);
     let is_complete = ended?;
     drop(messages);
-    let code = exit_of(&mut agent, id).await?;
+    let code = wait_for_exit(&mut agent, id).await?;
     Ok(if is_complete {
         code
     } else {
@@ -119,7 +119,7 @@ pub(crate) async fn run_in(
     })
 }
 
-/// A name that no other session has.
+/// Returns a unique id for the session's nested container.
 fn nested(parent: ContainerId) -> ContainerId {
     let now = unix_time::now().as_nanos();
     ContainerId {
@@ -163,8 +163,13 @@ fn launch(args: &ProgramArgs, container_id: ContainerId) -> Call {
     call
 }
 
-/// Sends what is typed and how big the terminal is, until nobody takes it any more.
-async fn feed(interactive: bool, tty: bool, id: ContainerId, calls: mpsc::Sender<Call>) -> Result<(), Failure> {
+/// Forwards standard input and terminal size changes until the agent stops accepting them.
+async fn forward_input(
+    interactive: bool,
+    tty: bool,
+    id: ContainerId,
+    calls: mpsc::Sender<Call>,
+) -> Result<(), Failure> {
     let _ = calls.send(session::attach(id)).await;
     let mut typed = if interactive {
         stdio::read_input()
@@ -188,16 +193,17 @@ async fn feed(interactive: bool, tty: bool, id: ContainerId, calls: mpsc::Sender
     }
 }
 
-/// What a person or a program asks of this command is asked of the program; in raw mode the keys are the terminal's there.
-pub(crate) struct Asked {
+/// Receives the signals that are forwarded to the remote program. In raw mode, keys such as Ctrl-C go to the remote
+/// terminal instead.
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Signal,
 }
 
-impl Asked {
+impl Signals {
     pub(crate) fn new() -> Result<Self, Failure> {
-        Ok(Asked {
+        Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hang_up: signal(SignalKind::hangup())?,
@@ -227,8 +233,8 @@ async fn kill(agent: &mut AgentClient, id: &ContainerId, signal: i32) {
     }
 }
 
-/// The program's exit code, or 128 and the signal that ended it, as shells have it.
-async fn exit_of(agent: &mut AgentClient, id: ContainerId) -> Result<ExitCode, Failure> {
+/// Waits for the program and returns its exit code, or 128 plus the signal number, as shells do.
+async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitCode, Failure> {
     let mut wait = Call {
         wait_container: Some(call::WaitContainer {
             container_id: id.clone(),

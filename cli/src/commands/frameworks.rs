@@ -1,4 +1,4 @@
-//! `proffer frameworks`.
+//! `proffer frameworks`: lists and removes frameworks.
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -14,7 +14,7 @@ use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum FrameworksCommand {
-    /// Remove a framework and end all its tasks. Its id cannot be used again.
+    /// Remove a framework and kill all its tasks. Its id cannot be used again.
     Rm {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -54,7 +54,7 @@ impl Row for FrameworkRow {
     }
 }
 
-/// Ends a framework.
+/// Removes a framework.
 pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
     let FrameworksCommand::Rm {
         cluster,
@@ -74,14 +74,14 @@ pub(crate) async fn run(command: FrameworksCommand) -> Result<(), Failure> {
         let tasks = tasks.iter().filter(|task| task.framework_id == id && is_active(task));
         warn_incomplete(&operator);
         confirm(&format!(
-            "End the framework {framework} ({id}) with its {} tasks?",
+            "Remove the framework {framework} ({id}) and kill its {} tasks?",
             tasks.count()
         ))?;
     }
     operator.teardown(id).await.map_err(|error| cluster.failure(error))
 }
 
-/// Asks a person; where there is none, `--yes` is needed.
+/// Asks for confirmation. Without a terminal, `--yes` is required.
 fn confirm(question: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         let text = "--yes is needed if standard input is not a terminal";
@@ -93,11 +93,11 @@ fn confirm(question: &str) -> Result<(), Failure> {
     std::io::stdin().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err(Failure::new(FailureKind::Failed, "nothing was changed")),
+        _ => Err(Failure::new(FailureKind::Failed, "cancelled; nothing was changed")),
     }
 }
 
-/// The framework that a text names, if it names one.
+/// Resolves a framework id, name or id prefix.
 pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<FrameworkId>, Failure> {
     let infos = || frameworks.frameworks.iter().map(|framework| &framework.framework_info);
     let id_of = |info: &FrameworkInfo| info.id.clone().unwrap_or_default();
@@ -114,7 +114,7 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
         several => {
             let ids: Vec<&str> = several.iter().take(8).map(|id| id.value.as_str()).collect();
             let text = format!(
-                "`{text}` names {} frameworks: {}; use an id",
+                "`{text}` matches {} frameworks: {}; use an id",
                 several.len(),
                 ids.join(", ")
             );
@@ -123,7 +123,6 @@ pub(crate) fn find(frameworks: &GetFrameworks, text: &str) -> Result<Option<Fram
     }
 }
 
-/// Lists the frameworks.
 pub(crate) async fn list(cluster: &ClusterArgs, output: &OutputArgs, all: bool) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let frameworks = operator.get_frameworks().await;

@@ -1,4 +1,4 @@
-//! `proffer kill`.
+//! `proffer kill`: kills a task and waits for it to terminate.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
     let tasks = operator.get_tasks().await.map_err(|error| cluster.failure(error))?;
     let task = find_task(&all_tasks(tasks), &args.task, args.framework.as_deref())?;
     if !is_active(&task) {
-        let text = format!("task {} has ended already ({})", task.task_id, state_name(task.state()));
+        let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
         return Err(Failure::new(FailureKind::NotFound, text));
     }
     let kill_policy = args.grace.map(|seconds| KillPolicy {
@@ -58,7 +58,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &KillArgs) -> Result<(), Fa
             Some(now) if is_active(now) => tokio::time::sleep(Duration::from_millis(50)).await,
             ended => {
                 let state = ended.map_or("ended", |task| state_name(task.state()));
-                eprintln!("task {} of {}: {state}", task.task_id, task.framework_id);
+                eprintln!("task {} of framework {}: {state}", task.task_id, task.framework_id);
                 return Ok(());
             }
         }

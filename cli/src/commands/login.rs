@@ -9,14 +9,14 @@ use proffer_sdk::operator::GroupClient;
 use proffer_units::format_timestamp;
 use serde::Serialize;
 
-use super::context::warn_of_variables;
+use super::context::warn_about_overrides;
 use super::{ClusterArgs, DEFAULT_MASTER, FormatArgs, access};
 use crate::credentials::{self, Context, Contexts, LOCAL};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format, Row};
 use crate::target::{Refresh, Selection};
 
-/// Far more than a token has.
+/// Input limit, far above the size of any token.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
 /// Reads a token from standard input, verifies it, and stores it in a context, which becomes the current one. An argument would stay in
@@ -36,7 +36,7 @@ pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
     let mut context = Context::new("", cluster.master.addresses());
     (context.token, context.user) = (Some(token), me.name.clone());
     context.expires = me.ends_ms.map(|ends| ends / 1000);
-    // A token without any `list` may not see the group.
+    // Listing the masters fails for a token without the `list` permission.
     let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
     let group = group.list().await.unwrap_or_default();
     context.learn(&group);
@@ -53,14 +53,14 @@ pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
             until.unwrap_or_default(),
             file.display()
         ),
-        format!("{} may: {}", me.name(), access::grants::show(&me.grants)),
+        format!("permissions of {}: {}", me.name(), access::grants::show(&me.grants)),
         format!("the current context is `{name}`, with the masters {addresses}"),
     ];
     eprintln!("{}", lines.join("\n"));
     if administrators::find(&[DEFAULT_MASTER.to_owned()]).is_some() {
-        eprintln!("`proffer context use {LOCAL}` makes you the administrator of this machine's master again");
+        eprintln!("`proffer context use {LOCAL}` switches back to the administrator of the master on this machine");
     }
-    warn_of_variables();
+    warn_about_overrides();
     Ok(())
 }
 
@@ -85,7 +85,7 @@ fn store(contexts: &mut Contexts, mut new: Context, name: Option<&str>, cluster:
     Ok(name)
 }
 
-/// One line from a terminal, everything from a file or a pipe.
+/// Reads the token: one line from a terminal, or all input from a file or pipe.
 fn read() -> Result<String, Failure> {
     let mut text = String::new();
     if std::io::stdin().is_terminal() {
@@ -104,7 +104,7 @@ pub(crate) fn logout(selection: &Selection) -> Result<(), Failure> {
         .stored(&Contexts::load()?)?
         .map(|context| context.name.clone())
     else {
-        let text = "you are not logged in there; `proffer context ls` lists the contexts";
+        let text = "not logged in to that cluster; `proffer context ls` lists the contexts";
         return Err(Failure::new(FailureKind::NotFound, text));
     };
     Contexts::update(|contexts| {
@@ -118,7 +118,7 @@ pub(crate) fn logout(selection: &Selection) -> Result<(), Failure> {
 
 #[derive(Debug, Serialize)]
 struct CallerRow {
-    /// Absent without a credential, in an open cluster.
+    /// Absent for an unauthenticated caller.
     name: Option<String>,
     /// Absent if the token is not from a context.
     context: Option<String>,
@@ -129,7 +129,7 @@ struct CallerRow {
 }
 
 impl Row for CallerRow {
-    const TITLES: &'static [&'static str] = &["NAME", "CONTEXT", "MASTERS", "RIGHTS", "USERS", "TOKEN ENDS"];
+    const TITLES: &'static [&'static str] = &["NAME", "CONTEXT", "MASTERS", "PERMISSIONS", "USERS", "EXPIRES"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -143,7 +143,7 @@ impl Row for CallerRow {
     }
 }
 
-/// Prints who the caller is to the masters.
+/// Prints the caller's identity and permissions.
 pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result<(), Failure> {
     let me = cluster.whoami().await?;
     let row = CallerRow {

@@ -1,4 +1,4 @@
-//! `proffer logs`.
+//! `proffer logs`: prints and follows the output of a task.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::session::stdio::{Stream, WriteError, warn};
 use super::{ClusterArgs, agents, all_tasks, is_active, session};
 use crate::exit::{Failure, FailureKind};
 
-/// How much is read at a time, bytes.
+/// Size of one read.
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// How often a followed file is looked at.
+/// Polling interval for a followed file.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a master may take to say whether the task has ended, until it is asked again.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for asking the master whether the task has ended; the request is then retried.
+const TASK_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogsArgs {
@@ -28,12 +28,12 @@ pub(crate) struct LogsArgs {
     #[arg(long)]
     framework: Option<String>,
     #[command(flatten)]
-    part: PartArgs,
+    part: LogOptions,
 }
 
-/// Which part of what a task wrote.
+/// Selects which of a task's output to print.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct PartArgs {
+pub(crate) struct LogOptions {
     /// Keep printing until the task has ended.
     #[arg(long, short)]
     pub(crate) follow: bool,
@@ -46,15 +46,15 @@ pub(crate) struct PartArgs {
     /// Print another file of the sandbox.
     #[arg(long, value_name = "PATH")]
     file: Option<String>,
-    /// Start with this number of last lines of each stream.
+    /// Start with the last LINES lines of each stream.
     #[arg(long, value_name = "LINES")]
     pub(crate) tail: Option<u64>,
-    /// File with the token of the task's agent; only needed inside containers, and by callers without a credential.
+    /// File with the agent's token; needed only inside containers and for unauthenticated callers.
     #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
 }
 
-impl PartArgs {
+impl LogOptions {
     /// The files to print, each with its destination.
     fn files(&self) -> Vec<(&str, Stream)> {
         match &self.file {
@@ -74,7 +74,7 @@ pub(crate) enum CopyError {
 }
 
 impl CopyError {
-    /// A closed pipe is no failure.
+    /// A closed pipe is not a failure.
     pub(crate) fn into_result(self) -> Result<(), Failure> {
         match self {
             CopyError::Read(failure) | CopyError::Write(WriteError::Failed(failure)) => Err(failure),
@@ -89,7 +89,7 @@ impl From<Failure> for CopyError {
     }
 }
 
-/// Whether the sandbox of a task is in that of its pod.
+/// Returns true if the task's sandbox is nested in that of a pod.
 fn is_in_pod(task: &Task) -> bool {
     let mut statuses = task
         .statuses
@@ -115,20 +115,20 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &LogsArgs) -> Result<(), Fa
 pub(crate) async fn copy(
     cluster: &ClusterArgs,
     task: &Task,
-    args: &PartArgs,
+    args: &LogOptions,
     mut write: impl FnMut(Stream, &[u8]) -> Result<(), WriteError>,
 ) -> Result<(), CopyError> {
     let mut operator = cluster.operator();
     let passes = session::passes(cluster, task);
-    let mut agent = agent_of(cluster, &mut operator, task, &passes).await?;
+    let mut agent = connect_to_agent(cluster, &mut operator, task, &passes).await?;
     if let Some(path) = &args.token_file {
         agent = agent
             .token(&session::read_token(path)?)
             .map_err(|error| session::rejected(&error))?;
     } else {
-        // Later, a refused pass could not be told from a missing file.
+        // Fetch the scoped token first: later, a denial would look like a missing file.
         let pass = passes.token(Right::Read).await;
-        pass.map_err(|error| session::refused(&error))?;
+        pass.map_err(|error| session::read_failure(&error))?;
     }
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
     let within = if is_in_pod(task) {
@@ -148,7 +148,7 @@ pub(crate) async fn copy(
             Err(failure) if destination == Stream::Stderr && failure.kind == FailureKind::NotFound => continue,
             offset => offset?,
         };
-        readers.push(Reader {
+        readers.push(FileReader {
             description: format!("{name} of task {}", task.task_id),
             path,
             destination,
@@ -158,7 +158,7 @@ pub(crate) async fn copy(
         });
     }
     // While no master leads, the agent still serves the output.
-    let mut operator = operator.timeout(LOOK_TIMEOUT);
+    let mut operator = operator.timeout(TASK_STATE_TIMEOUT);
     let mut is_outage_reported = false;
     let mut task = task.clone();
     loop {
@@ -172,7 +172,7 @@ pub(crate) async fn copy(
             Err(error) => {
                 if !std::mem::replace(&mut is_outage_reported, true) {
                     warn(format_args!(
-                        "no master leads, so the end of the task will be noticed later ({error})"
+                        "no leading master, so the end of the task will be noticed late ({error})"
                     ));
                 }
                 false
@@ -211,18 +211,18 @@ pub(crate) fn check_loss(task: &Task) -> Result<(), Failure> {
     }
 }
 
-/// The position in one file.
-struct Reader {
+/// Reads one sandbox file incrementally.
+struct FileReader {
     description: String,
     path: String,
     destination: Stream,
     offset: u64,
-    /// Whether a read has succeeded.
+    /// True after the first successful read.
     has_begun: bool,
     has_gap: bool,
 }
 
-impl Reader {
+impl FileReader {
     /// Copies up to the present end of the file, and returns whether the file has grown meanwhile.
     async fn catch_up(
         &mut self,
@@ -232,7 +232,7 @@ impl Reader {
         let mut end = None;
         loop {
             let part = agent.read_file(&self.path, self.offset, Some(CHUNK_BYTES)).await;
-            let part = part.map_err(|error| refused(&self.path, error))?;
+            let part = part.map_err(|error| read_failure(&self.path, error))?;
             let end = *end.get_or_insert(part.size);
             if part.size < self.offset {
                 warn(format_args!(
@@ -256,7 +256,7 @@ impl Reader {
         }
     }
 
-    /// Rotation before the first read is the log's retention. Later it leaves a gap.
+    /// Skips bytes removed by log rotation. Before the first read that is normal retention; afterwards it is a gap.
     fn skip_to(&mut self, kept_from: u64) {
         let (bytes, file) = (kept_from.saturating_sub(self.offset), &self.description);
         match self.has_begun {
@@ -270,7 +270,7 @@ impl Reader {
     }
 }
 
-pub(crate) async fn agent_of(
+pub(crate) async fn connect_to_agent(
     cluster: &ClusterArgs,
     operator: &mut OperatorClient,
     task: &Task,
@@ -284,25 +284,26 @@ pub(crate) async fn agent_of(
         .ok_or_else(|| {
             Failure::new(
                 FailureKind::NotFound,
-                format!("agent {} of the task is not connected", task.agent_id),
+                format!("the task's agent {} is not connected", task.agent_id),
             )
         })?;
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, passes.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
-        true => session::refused(&error),
+        true => session::read_failure(&error),
         false => Failure::new(
             FailureKind::Unreachable,
-            format!("agent {} does not answer at {address}: {error}", task.agent_id),
+            format!("agent {} does not respond at {address}: {error}", task.agent_id),
         ),
     })
 }
 
-/// The offset of the last lines of a file, which is read backwards; 0 without a number of lines. It fails if there is no such file.
+/// Returns the offset of the last `lines` lines, reading the file backwards, or 0 without a limit. Fails if the file
+/// does not exist.
 async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> Result<u64, Failure> {
     let read = async |agent: &mut AgentClient, offset, length| {
         let part = agent.read_file(path, offset, Some(length)).await;
-        part.map_err(|error| refused(path, error))
+        part.map_err(|error| read_failure(path, error))
     };
     let mut end = read(agent, 0, 0).await?.size;
     let Some(lines) = lines else { return Ok(0) };
@@ -310,7 +311,7 @@ async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> 
     while end > 0 {
         let begin = end.saturating_sub(CHUNK_BYTES);
         let part = read(agent, begin, end - begin).await?;
-        // What comes before was removed, or was longer when its size was asked for.
+        // Earlier data was rotated away, or the file has shrunk since its size was read.
         if let Some(kept_from) = part.kept_from.filter(|kept_from| *kept_from < end) {
             let part = read(agent, kept_from, end - kept_from).await?;
             return Ok(kept_from + counter.find_in(&part.data).unwrap_or(0) as u64);
@@ -326,11 +327,11 @@ async fn last_lines(agent: &mut AgentClient, path: &str, lines: Option<u64>) -> 
     Ok(0)
 }
 
-/// Looks for where the last lines begin, in one piece after the other from the end on.
+/// Finds the start of the last lines in chunks that are read from the end of a file.
 struct LastLines {
-    /// How many ends of lines may still be passed.
+    /// Number of newlines still to skip.
     left: u64,
-    /// Whether the last byte of all was seen, which ends a line and begins none.
+    /// True once the file's last byte was seen. A newline there does not start a line.
     begun: bool,
 }
 
@@ -342,7 +343,7 @@ impl LastLines {
         }
     }
 
-    /// Where in this piece the lines begin, if it is in this one.
+    /// Returns the offset in this chunk at which the lines start, if they start in it.
     fn find_in(&mut self, piece: &[u8]) -> Option<usize> {
         for (place, byte) in piece.iter().enumerate().rev() {
             let is_last = !std::mem::replace(&mut self.begun, true);
@@ -360,18 +361,18 @@ impl LastLines {
     }
 }
 
-/// Also updates the task.
+/// Returns true if the task has ended, and refreshes `task`.
 async fn has_ended(operator: &mut OperatorClient, task: &mut Task) -> Result<bool, CallError> {
     let mut tasks = all_tasks(operator.get_tasks().await?).into_iter();
     let Some(now) = tasks.find(|other| other.task_id == task.task_id && other.framework_id == task.framework_id) else {
-        // A new leader knows the tasks of an agent when that is back.
+        // A new leader does not know an agent's tasks until the agent reregisters.
         return Ok(operator.incomplete().is_none());
     };
     *task = now;
     Ok(!is_active(task))
 }
 
-fn refused(path: &str, error: CallError) -> Failure {
+fn read_failure(path: &str, error: CallError) -> Failure {
     let kind = if error.is_rejection() {
         FailureKind::NotFound
     } else {
@@ -384,7 +385,7 @@ fn refused(path: &str, error: CallError) -> Failure {
 mod tests {
     use super::*;
 
-    /// The last lines of a text that comes in pieces of this size.
+    /// Returns the last lines of a text that is read in chunks of `size`.
     fn last(text: &str, lines: u64, size: usize) -> &str {
         let mut counter = LastLines::new(lines);
         let mut end = text.len();

@@ -1,4 +1,4 @@
-//! `proffer access add`.
+//! `proffer access add`: creates a principal and prints its token.
 
 use std::time::Duration;
 
@@ -10,31 +10,33 @@ use super::{ALL, AccessArgs, grants};
 use crate::exit::Failure;
 use crate::output;
 
-/// The default lifetime of a token that runs nothing and scrapes no metrics. For the others an expiry would be an outage.
+/// Default lifetime of a token. Tokens that run workloads or scrape metrics do not expire by default, since that would
+/// cause an outage.
 const DEFAULT_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AddArgs {
-    /// Name of the person or program.
+    /// Name of the principal: a user or a program.
     name: String,
-    /// Roles for which it gets `run`, `read` and `exec`, separated by commas; `all` for every role.
+    /// Roles for which to grant `run`, `read` and `exec`, separated by commas; `all` for every role.
     #[arg(long = "role", value_name = "ROLE,...", value_delimiter = ',')]
     roles: Vec<String>,
     /// Add a shared scheduler: it gets only `run`, by default for every role and every Unix user but root.
     #[arg(long)]
     scheduler: bool,
-    /// Unix users as which its tasks may run, the default first; `nobody` if there is none.
+    /// Unix users that its tasks may run as, the default first; `nobody` if omitted.
     #[arg(long = "user", value_name = "USER,...", value_delimiter = ',')]
     users: Vec<String>,
-    /// Namespaces in which its frameworks keep state; by default those of the bundled schedulers of its name.
+    /// State namespaces that its frameworks may use; by default those of bundled schedulers with the principal's name.
     #[arg(long = "namespace", value_name = "NAME,...", value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// Right with the roles that it is for, such as `read=web,db` or `operate`. Repeat the flag for more.
+    /// Permission and its roles, such as `read=web,db` or `operate`; can be repeated.
     ///
-    /// Without any right the principal may list everything.
-    #[arg(long = "grant", value_name = "RIGHT=ROLE,...", value_parser = grants::grant)]
+    /// If no permission is given, the principal may list everything.
+    #[arg(long = "grant", value_name = "PERMISSION=ROLE,...", value_parser = grants::grant)]
     grants: Vec<Grant>,
-    /// Lifetime of the token, or `none`. The default is a year, but `none` with --role, --scheduler or the right `metrics`.
+    /// Lifetime of the token, or `none`. The default is one year, or `none` with --role, --scheduler or the permission
+    /// `metrics`.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration_or_none)]
     ttl: Option<OrNever>,
 }
@@ -82,16 +84,17 @@ pub(super) async fn run(access: &AccessArgs, args: &AddArgs) -> Result<(), Failu
     let grants = args.grants();
     let added = access.client().add(&args.name, grants.clone(), valid).await;
     let token = added.map_err(|error| access.cluster.failure(error))?;
-    hand_out(&args.name, &token)?;
-    eprintln!("{} may: {}", args.name, grants::show(&grants));
+    print_token(&args.name, &token)?;
+    eprintln!("permissions of {}: {}", args.name, grants::show(&grants));
     Ok(())
 }
 
-/// The token alone goes to standard output, so that it can go into a file or another program.
-pub(super) fn hand_out(name: &str, token: &str) -> Result<(), Failure> {
+/// Prints only the token on standard output, so that it can be redirected.
+pub(super) fn print_token(name: &str, token: &str) -> Result<(), Failure> {
     output::text(&format!("{token}\n"))?;
     eprintln!(
-        "This is the only time that the token of {name} is shown. People give it to `proffer login`, programs have it in PROFFER_CREDENTIAL."
+        "The token of {name} is shown only once. Users pass it to `proffer login`; programs read it from \
+         PROFFER_CREDENTIAL."
     );
     Ok(())
 }

@@ -7,18 +7,18 @@ use crate::exit::{Failure, FailureKind};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ChangeArgs {
-    /// Name of the person or program.
+    /// Name of the principal.
     name: String,
-    /// Right: list, read, exec, run, manage, operate, admin or metrics.
-    #[arg(value_parser = grants::right, required_unless_present_any = ["users", "namespaces"])]
+    /// Permission: list, read, exec, run, manage, operate, admin or metrics.
+    #[arg(value_name = "PERMISSION", value_parser = grants::right, required_unless_present_any = ["users", "namespaces"])]
     right: Option<Right>,
-    /// Roles that the right is for, with the roles below them; `all` for every role.
+    /// Roles that the permission applies to, including their child roles; `all` for every role.
     #[arg(value_name = "ROLE")]
     roles: Vec<String>,
-    /// Unix users as which tasks may run, separated by commas.
+    /// Unix users that tasks may run as, separated by commas.
     #[arg(long = "user", value_name = "USER,...", value_delimiter = ',')]
     users: Vec<String>,
-    /// Namespaces in which frameworks may keep state, separated by commas.
+    /// State namespaces that frameworks may use, separated by commas.
     #[arg(long = "namespace", value_name = "NAME,...", value_delimiter = ',')]
     namespaces: Vec<String>,
 }
@@ -27,7 +27,7 @@ impl ChangeArgs {
     fn grants(&self) -> Result<Grants, Failure> {
         let grant = |right: Right| {
             if self.roles.is_empty() && !right.is_cluster_wide() {
-                let text = format!("`{}` needs one role or more, or `{ALL}`", right.name());
+                let text = format!("the permission `{}` needs at least one role, or `{ALL}`", right.name());
                 return Err(Failure::new(FailureKind::Usage, text));
             }
             Ok(Grant {

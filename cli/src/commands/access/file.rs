@@ -1,4 +1,4 @@
-//! `proffer access export` and `proffer access apply`: principals and permissions as a file, for those who keep it in git.
+//! `proffer access export` and `proffer access apply`: principals and permissions as a file, for version control.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use proffer_sdk::{CallError, yaml};
 use serde_json::json;
 
 use super::AccessArgs;
-use super::grants::{Entries, Entry};
+use super::grants::{PrincipalEntry, PrincipalsFile};
 use crate::commands::FormatArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
@@ -28,8 +28,8 @@ pub(super) async fn export(access: &AccessArgs, format: Format) -> Result<(), Fa
     let state = access.client().show().await;
     let state = state.map_err(|error| access.cluster.failure(error))?;
     let entries = state.principals.iter();
-    let entries: Entries = entries
-        .map(|principal| (principal.name.clone(), Entry::from(&principal.grants)))
+    let entries: PrincipalsFile = entries
+        .map(|principal| (principal.name.clone(), PrincipalEntry::from(&principal.grants)))
         .collect();
     let format = if format == Format::Table { Format::Yaml } else { format };
     Ok(output::document(format, &entries)?)
@@ -63,7 +63,7 @@ pub(super) async fn apply(access: &AccessArgs, args: &ApplyArgs) -> Result<(), F
         }
     }
     if !args.dry_run && !changes.added.is_empty() {
-        eprintln!("who is new has no token yet: `proffer access renew NAME` makes one");
+        eprintln!("new principals have no token yet; `proffer access renew NAME` issues one");
     }
     Ok(())
 }
@@ -79,8 +79,8 @@ fn read(file: &Path) -> Result<String, Failure> {
     read.map_err(|error| Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", file.display())))
 }
 
-fn parse(file: &Path, text: &str) -> Result<Entries, Failure> {
-    let entries = yaml::from_str::<Option<Entries>>(text).map_err(|error| {
+fn parse(file: &Path, text: &str) -> Result<PrincipalsFile, Failure> {
+    let entries = yaml::from_str::<Option<PrincipalsFile>>(text).map_err(|error| {
         let line = match &error {
             yaml::YamlError::Invalid { line: Some(line), .. } => format!(":{line}"),
             _ => String::new(),
@@ -90,7 +90,7 @@ fn parse(file: &Path, text: &str) -> Result<Entries, Failure> {
     entries.map(Option::unwrap_or_default)
 }
 
-/// The line of the entry that a rejection names by its index.
+/// Returns the line of the file's entry that a rejection refers to as `principals[INDEX]`.
 fn line_of(rejection: &str, names: &[String], text: &str) -> Option<usize> {
     let (_, rest) = rejection.split_once("principals[")?;
     let (index, _) = rest.split_once(']')?;

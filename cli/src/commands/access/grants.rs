@@ -1,4 +1,4 @@
-//! Permissions as people write them, on command lines and in files.
+//! Syntax of permissions on the command line and in files.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,16 @@ const RIGHTS: [Right; 8] = [
     Right::Metrics,
 ];
 
-/// The roles of each right, or true for a right without roles; as a string, `list=all read=web`.
+/// The roles of each permission, or true for a cluster-wide one. Displayed as `list=all read=web`.
 pub(in crate::commands) type RightsField = Dual<BTreeMap<String, Value>>;
 
-/// Reads the name of a right.
+/// Parses the name of a permission.
 pub(super) fn right(text: &str) -> Result<Right, String> {
     let found = RIGHTS.into_iter().find(|right| right.name() == text);
-    found.ok_or_else(|| format!("one of {} is accepted", RIGHTS.map(Right::name).join(", ")))
+    found.ok_or_else(|| format!("expected one of {}", RIGHTS.map(Right::name).join(", ")))
 }
 
-/// A right with its roles, as `read=web,db`, or one for the whole cluster, as `operate`.
+/// Parses a permission with its roles, such as `read=web,db`, or a cluster-wide one, such as `operate`.
 pub(super) fn grant(text: &str) -> Result<Grant, String> {
     let (right, roles) = match text.split_once('=') {
         Some((name, roles)) => (right(name)?, roles.split(',').map(str::to_owned).collect()),
@@ -45,10 +45,10 @@ pub(super) fn grant(text: &str) -> Result<Grant, String> {
     })
 }
 
-/// What one principal may do, as files have it.
+/// The permissions of one principal, in the file format.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Entry {
+pub(super) struct PrincipalEntry {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     list: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -71,14 +71,14 @@ pub(super) struct Entry {
     namespaces: Vec<String>,
 }
 
-/// All principals by their names.
-pub(super) type Entries = BTreeMap<String, Entry>;
+/// Principals by name.
+pub(super) type PrincipalsFile = BTreeMap<String, PrincipalEntry>;
 
 fn is_false(value: &bool) -> bool {
     !value
 }
 
-impl Entry {
+impl PrincipalEntry {
     fn roles(&mut self, right: Right) -> Option<&mut Vec<String>> {
         match right {
             Right::List => Some(&mut self.list),
@@ -91,12 +91,12 @@ impl Entry {
     }
 }
 
-impl From<&Grants> for Entry {
+impl From<&Grants> for PrincipalEntry {
     fn from(grants: &Grants) -> Self {
-        let mut entry = Entry {
+        let mut entry = PrincipalEntry {
             users: grants.users.clone(),
             namespaces: grants.namespaces.clone(),
-            ..Entry::default()
+            ..PrincipalEntry::default()
         };
         for grant in &grants.rights {
             let right = grant.right();
@@ -111,9 +111,9 @@ impl From<&Grants> for Entry {
     }
 }
 
-impl From<Entry> for Grants {
-    fn from(mut entry: Entry) -> Self {
-        let is_granted = |right: Right, entry: &Entry| match right {
+impl From<PrincipalEntry> for Grants {
+    fn from(mut entry: PrincipalEntry) -> Self {
+        let is_granted = |right: Right, entry: &PrincipalEntry| match right {
             Right::Operate => entry.operate,
             Right::Metrics => entry.metrics,
             _ => entry.admin,
@@ -137,7 +137,7 @@ impl From<Entry> for Grants {
     }
 }
 
-/// The rights as a field of a row.
+/// Converts permissions to an output field.
 pub(in crate::commands) fn field(grants: &Grants) -> RightsField {
     let rights = grants.rights.iter().map(|grant| {
         let roles = match grant.right().is_cluster_wide() {
@@ -149,7 +149,7 @@ pub(in crate::commands) fn field(grants: &Grants) -> RightsField {
     Dual::new(rights.collect(), show(grants))
 }
 
-/// The rights in one line, as `list=all read=web operate`.
+/// Formats permissions on one line: `list=all read=web operate`.
 pub(in crate::commands) fn show(grants: &Grants) -> String {
     let one = |grant: &Grant| match grant.roles.is_empty() {
         true => grant.right().name(),
@@ -176,10 +176,13 @@ mod tests {
             namespaces: vec!["services/web".to_owned()],
         };
         assert_eq!(show(&grants), "list=all run=db,web operate");
-        let entry = Entry::from(&grants);
+        let entry = PrincipalEntry::from(&grants);
         let text = serde_json::to_string(&entry).unwrap();
         assert!(text.contains(r#""operate":true"#) && !text.contains("admin"), "{text}");
-        assert_eq!(Grants::from(serde_json::from_str::<Entry>(&text).unwrap()), grants);
+        assert_eq!(
+            Grants::from(serde_json::from_str::<PrincipalEntry>(&text).unwrap()),
+            grants
+        );
     }
 
     #[test]

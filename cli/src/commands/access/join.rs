@@ -1,4 +1,4 @@
-//! `proffer access join`.
+//! `proffer access join`: issues a join token for agents or a master.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -15,27 +15,27 @@ use crate::commands::{DEFAULT_MASTER, OutputArgs};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
-/// Where a master that was installed as a package keeps the key.
+/// Path of the cluster key in a packaged installation.
 pub(super) const KEY: &str = "/var/lib/proffer/master/cluster.key";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JoinArgs {
-    /// Let a master join; by default agents do.
+    /// Issue the token for a master instead of agents.
     #[arg(long)]
     masters: bool,
-    /// Time for which the token is valid, or `none` for ever; by default 24 hours for agents, and one hour for a master.
+    /// Lifetime of the token, or `none`; by default 24 hours for agents and one hour for a master.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration_or_none)]
     ttl: Option<OrNever>,
     /// Number of machines that may join with the token; by default any number of agents, and one master.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     uses: Option<u16>,
-    /// Print the token alone, for a file or a secret store.
+    /// Print only the token, for a file or a secret store.
     #[arg(long)]
     token: bool,
-    /// File of the cluster's key; by default that of the master that runs here.
+    /// Cluster key file; by default that of the master on this machine.
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Addresses of the masters to name in the command, as `host:port`, separated by commas.
+    /// Master addresses to put in the printed command, as `host:port`, separated by commas.
     #[arg(long, short = 'm', env = "PROFFER_MASTER", default_value = DEFAULT_MASTER, value_name = "ADDRESSES")]
     master: Masters,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub(crate) struct JoinArgs {
 impl JoinArgs {
     fn key(&self) -> PathBuf {
         let beside_token = || {
-            // The link of a master leads to its work directory.
+            // The administrator token is a symlink into the master's work directory.
             let token = administrators::find(self.master.addresses())?.canonicalize().ok()?;
             Some(token.with_file_name(keys::FILE)).filter(|key| key.exists())
         };
@@ -53,14 +53,14 @@ impl JoinArgs {
     }
 }
 
-/// What programs read.
+/// The machine-readable output.
 #[derive(Debug, Serialize)]
 struct JoinRow {
     token: String,
     command: String,
-    /// When the token ends; none if it does not.
+    /// Expiry time, if any.
     ends: Option<String>,
-    /// How many machines may use it; none for any number.
+    /// Number of machines that may use the token; `None` for no limit.
     uses: Option<u16>,
 }
 
@@ -100,7 +100,8 @@ fn show(time: SystemTime) -> String {
 pub(super) fn authority(path: &Path) -> Result<Authority, Failure> {
     let fail = |kind, problem: String| Failure::new(kind, format!("{}: {problem}", path.display()));
     let text = std::fs::read_to_string(path).map_err(|error| {
-        let hint = "masters keep the key as `cluster.key` in their work directory, and only its owner can read it; --key names another file";
+        let hint = "the cluster key is `cluster.key` in a master's work directory, readable only by its owner; use --key \
+         for another path";
         fail(FailureKind::NotFound, format!("{error}; {hint}"))
     })?;
     Authority::from_pem(&text).map_err(|error| fail(FailureKind::Failed, error.to_string()))

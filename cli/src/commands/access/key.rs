@@ -1,4 +1,4 @@
-//! `proffer access key`.
+//! `proffer access key`: generates a cluster key.
 
 use proffer_identity::Authority;
 

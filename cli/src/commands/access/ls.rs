@@ -1,4 +1,4 @@
-//! `proffer access ls`.
+//! `proffer access ls`: lists principals.
 
 use proffer_proto::access::Principal;
 use proffer_units::format_timestamp;
@@ -15,14 +15,13 @@ struct PrincipalRow {
     rights: grants::RightsField,
     users: Vec<String>,
     namespaces: Vec<String>,
-    /// Whether it has a token at all.
     has_token: bool,
-    /// When its latest token ends; none if it does not.
+    /// Expiry time of the latest token, if it expires.
     token_ends: Option<String>,
 }
 
 impl Row for PrincipalRow {
-    const TITLES: &'static [&'static str] = &["NAME", "RIGHTS", "USERS", "NAMESPACES", "TOKEN ENDS"];
+    const TITLES: &'static [&'static str] = &["NAME", "PERMISSIONS", "USERS", "NAMESPACES", "EXPIRES"];
 
     fn cells(&self) -> Vec<String> {
         let list = |names: &[String]| match names.is_empty() {
@@ -32,7 +31,7 @@ impl Row for PrincipalRow {
         let ends = match (&self.token_ends, self.has_token) {
             (Some(ends), _) => ends.clone(),
             (None, true) => "never".to_owned(),
-            (None, false) => "has none".to_owned(),
+            (None, false) => "no token".to_owned(),
         };
         vec![
             self.name.clone(),

@@ -1,4 +1,4 @@
-//! `proffer access`: who belongs to a cluster, and who may do what.
+//! `proffer access`: manages principals, permissions, join tokens and the cluster key.
 
 mod add;
 mod change;
@@ -22,63 +22,63 @@ use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Add a person or a program, and print its token.
+    /// Add a principal (a user or a program) and print its token.
     Add {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         args: add::AddArgs,
     },
-    /// Remove a person or a program: its tokens are refused, and its connections end.
+    /// Remove a principal, invalidate its tokens and close its connections.
     Rm {
         #[command(flatten)]
         access: AccessArgs,
-        /// Name of the person or program.
+        /// Name of the principal.
         name: String,
     },
-    /// Grant a right to a person or a program.
+    /// Grant a permission to a principal.
     Grant {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         args: change::ChangeArgs,
     },
-    /// Take a right away.
+    /// Revoke a permission from a principal.
     Revoke {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         args: change::ChangeArgs,
     },
-    /// Print another token for a person or a program.
+    /// Issue a new token for a principal.
     Renew {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         args: renew::RenewArgs,
     },
-    /// List people and programs, and what they may do.
+    /// List principals and their permissions.
     Ls {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Tell whether the cluster is closed, and list callers without a credential.
+    /// Show whether authentication is required, and list unauthenticated callers.
     Status {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Print who may do what, as YAML by default.
+    /// Print all principals and permissions, as YAML by default.
     Export {
         #[command(flatten)]
         access: AccessArgs,
         #[command(flatten)]
         format: FormatArgs,
     },
-    /// Make people, programs and their rights as a file says. Who is not in the file is removed.
+    /// Apply a file of principals and permissions. Principals that are not in the file are removed.
     Apply {
         #[command(flatten)]
         access: AccessArgs,
@@ -90,7 +90,7 @@ pub(crate) enum AccessCommand {
     RequireAuth {
         #[command(flatten)]
         access: AccessArgs,
-        /// Close it although callers without a credential came within a day; they are refused from now on.
+        /// Proceed even if there were unauthenticated callers in the last 24 hours; they will be rejected.
         #[arg(long)]
         force: bool,
     },
@@ -100,38 +100,40 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         access: AccessArgs,
     },
-    /// Make a new cluster's key and print it, for masters that form a group with --peers.
+    /// Generate and print a cluster key, for masters that form a group with --peers.
     ///
-    /// Each of them needs a copy, as `cluster.key` in its work directory. Whoever has this file controls the cluster.
+    /// Each master needs a copy as `cluster.key` in its work directory. The key gives full control of the cluster.
     Key,
-    /// Give the running cluster a new key, so that the present one is of no use to whoever has seen it.
+    /// Replace the key of a running cluster, for example after a leak.
     ///
-    /// All masters must be up. They start again, which is like an election. Connected agents and programs go on by themselves.
+    /// All masters must be up. They restart, with the same effect as an election. Connected agents and programs get new
+    /// credentials automatically.
     RotateKey {
         #[command(flatten)]
         access: AccessArgs,
     },
-    /// Print the certificate of the cluster's authority, as `curl --cacert` and `ca_file` of Prometheus want it.
+    /// Print the cluster's CA certificate, for `curl --cacert` or `ca_file` in Prometheus.
     ///
-    /// It is no secret. Such programs ask masters for `master.proffer.internal` and agents for `agent.proffer.internal`, or for a host name of
-    /// a master.
+    /// The certificate is public. Clients verify masters as `master.proffer.internal` or by host name, and agents as
+    /// `agent.proffer.internal`.
     Ca {
         #[command(flatten)]
         access: AccessArgs,
-        /// Print a request instead, with which another authority certifies that of the cluster, for `--ca-cert` of the masters.
+        /// Print a certificate signing request instead, so that another CA can sign the cluster's CA for the masters'
+        /// `--ca-cert`.
         #[arg(long)]
         request: bool,
-        /// File of the cluster's key, from which the request is made.
+        /// Cluster key file, from which the request is generated.
         #[arg(long, value_name = "FILE", default_value = join::KEY, requires = "request")]
         key: PathBuf,
     },
-    /// Print the command with which agents, or a master, join the cluster.
+    /// Print the command that joins agents or a master to the cluster.
     ///
-    /// It needs the cluster's key and no running master, so it can be used before the first one starts.
+    /// It needs only the cluster key, so it also works before the first master starts.
     Join(join::JoinArgs),
 }
 
-/// Which cluster a command is about.
+/// Selects the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct AccessArgs {
     #[command(flatten)]
@@ -175,7 +177,7 @@ pub(crate) async fn run(command: AccessCommand) -> Result<(), Failure> {
         AccessCommand::AllowAnonymous { access } => {
             let opened = access.client().open().await;
             opened.map_err(|error| access.cluster.failure(error))?;
-            eprintln!("callers without a credential may do everything now");
+            eprintln!("authentication is no longer required: unauthenticated callers have all permissions");
             Ok(())
         }
         AccessCommand::Key => key::run(),

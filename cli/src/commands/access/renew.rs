@@ -1,21 +1,21 @@
-//! `proffer access renew`.
+//! `proffer access renew`: issues a new token for a principal.
 
 use std::time::Duration;
 
 use proffer_settings::OrNever;
 
 use super::AccessArgs;
-use super::add::hand_out;
+use super::add::print_token;
 use crate::exit::Failure;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RenewArgs {
-    /// Name of the person or program.
+    /// Name of the principal.
     name: String,
-    /// Time for which the new token is valid, or `none` for no limit; as long as the one before by default.
+    /// Lifetime of the new token, or `none`; by default the same as that of the previous token.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration_or_none)]
     ttl: Option<OrNever>,
-    /// Time for which the earlier tokens stay valid.
+    /// How long the previous tokens stay valid.
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = proffer_settings::duration)]
     grace: Duration,
 }
@@ -36,5 +36,5 @@ pub(super) async fn run(access: &AccessArgs, args: &RenewArgs) -> Result<(), Fai
     };
     let renewed = client.renew(&args.name, valid, args.grace).await;
     let token = renewed.map_err(|error| access.cluster.failure(error))?;
-    hand_out(&args.name, &token)
+    print_token(&args.name, &token)
 }

@@ -1,4 +1,4 @@
-//! `proffer access rotate-key`.
+//! `proffer access rotate-key`: replaces the cluster key.
 
 use proffer_sdk::CallError;
 
@@ -22,29 +22,29 @@ pub(super) async fn run(access: &AccessArgs) -> Result<(), Failure> {
     }
     let rotated = rotated?;
     let mut text = format!(
-        "the cluster has a new key; agents that got a certificate of it: {}\n",
+        "the cluster has a new key; agents with a new certificate: {}\n",
         rotated.certified
     );
     if rotated.missed > 0 {
         text += &format!(
-            "agents that were away and need a new join token: {}; `proffer access status` names them\n",
+            "disconnected agents that need a new join token: {}; `proffer access status` lists them\n",
             rotated.missed
         );
     }
-    text +=
-        "people and programs that were not connected need `proffer access renew NAME`\nback up the new cluster.key\n";
+    text += "users and programs that were not connected need `proffer access renew NAME`\nback up the new \
+         cluster.key\n";
     Ok(output::text(&suggestion::text(&text))?)
 }
 
-/// Finds out which key the masters have after a rotation that was not answered.
+/// Builds the failure for a rotation that got no response, by checking which key the masters use now.
 async fn interrupted(access: &AccessArgs, before: Option<String>, error: &CallError) -> Failure {
     let outcome = match access.client().whoami().await {
         Ok(me) if me.pin == before => {
             "The key has not changed at the master that answers now. When all masters are back, run the command again"
         }
         Ok(_) => {
-            "The cluster has a new key: back up the new cluster.key. `proffer access status` names the agents that need a new \
-             join token"
+            "The cluster has a new key: back up the new cluster.key. `proffer access status` lists the agents \
+             that need a new join token"
         }
         Err(_) => {
             "It is not known whether the key has changed, because no master answers. It has if the cluster.key of a master differs \

@@ -1,4 +1,4 @@
-//! `proffer access status`.
+//! `proffer access status`: the authentication mode, unauthenticated callers, and agents with outdated certificates.
 
 use proffer_proto::access::{OutdatedAgent, UnknownCaller};
 use proffer_units::format_timestamp;
@@ -12,12 +12,12 @@ use crate::suggestion;
 
 #[derive(Debug, Serialize)]
 struct StatusObject {
-    /// Whether every caller needs a credential.
+    /// True if authentication is required.
     closed: bool,
     principals: usize,
-    /// Callers without a credential of the last day.
-    unknown: Vec<UnknownRow>,
-    /// Agents whose certificate is of an earlier key of the cluster.
+    /// Unauthenticated callers of the last 24 hours.
+    unknown: Vec<UnauthenticatedRow>,
+    /// Agents whose certificate was signed with a previous cluster key.
     outdated: Vec<OutdatedRow>,
 }
 
@@ -28,7 +28,7 @@ struct OutdatedRow {
 }
 
 impl Row for OutdatedRow {
-    const TITLES: &'static [&'static str] = &["AGENT OF AN EARLIER KEY", "HOST"];
+    const TITLES: &'static [&'static str] = &["AGENT WITH OUTDATED CERTIFICATE", "HOST"];
 
     fn cells(&self) -> Vec<String> {
         vec![self.id.clone(), self.hostname.clone()]
@@ -36,15 +36,15 @@ impl Row for OutdatedRow {
 }
 
 #[derive(Debug, Serialize)]
-struct UnknownRow {
+struct UnauthenticatedRow {
     name: String,
     address: Option<String>,
     connected: bool,
     last: String,
 }
 
-impl Row for UnknownRow {
-    const TITLES: &'static [&'static str] = &["WITHOUT CREDENTIAL", "ADDRESS", "LAST"];
+impl Row for UnauthenticatedRow {
+    const TITLES: &'static [&'static str] = &["UNAUTHENTICATED CALLER", "ADDRESS", "LAST SEEN"];
 
     fn cells(&self) -> Vec<String> {
         let last = if self.connected { "connected" } else { &self.last };
@@ -53,7 +53,7 @@ impl Row for UnknownRow {
     }
 }
 
-impl From<UnknownCaller> for UnknownRow {
+impl From<UnknownCaller> for UnauthenticatedRow {
     fn from(caller: UnknownCaller) -> Self {
         Self {
             name: caller.name,
@@ -71,7 +71,7 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
     let status = StatusObject {
         closed: state.closed,
         principals: state.principals.len(),
-        unknown: state.unknown.into_iter().map(UnknownRow::from).collect(),
+        unknown: state.unknown.into_iter().map(UnauthenticatedRow::from).collect(),
         outdated: outdated
             .map(|OutdatedAgent { id, hostname }| OutdatedRow { id, hostname })
             .collect(),
@@ -84,7 +84,7 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
             }
             if !status.outdated.is_empty() {
                 output::print(Format::Table, &status.outdated)?;
-                output::text("restart these agents with a token of `proffer access join`\n")?;
+                output::text("restart these agents with a new token from `proffer access join`\n")?;
             }
             Ok(())
         }
@@ -94,7 +94,7 @@ pub(super) async fn run(access: &AccessArgs, output: &OutputArgs) -> Result<(), 
 
 fn mode(closed: bool) -> &'static str {
     match closed {
-        true => "closed: every caller needs a credential\n",
-        false => "open: callers without a credential may do everything; `proffer access require-auth` ends that\n",
+        true => "closed: authentication is required\n",
+        false => "open: unauthenticated callers have all permissions; `proffer access require-auth` changes that\n",
     }
 }

@@ -15,7 +15,7 @@ use proffer_services::ServiceSpec;
 use serde_json::{Value, json};
 
 use crate::commands::exec::{self, ProgramArgs};
-use crate::commands::logs::PartArgs;
+use crate::commands::logs::LogOptions;
 use crate::commands::session::TargetArgs;
 use crate::commands::workload::client::Client;
 use crate::commands::workload::instances::{self, MemberArgs, Named};
@@ -90,7 +90,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         member: MemberArgs,
         #[command(flatten)]
-        part: PartArgs,
+        part: LogOptions,
     },
     /// Run a program in the container of an instance.
     Exec {

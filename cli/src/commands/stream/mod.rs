@@ -11,7 +11,7 @@ mod top;
 
 use serde_json::{Value, json};
 
-use crate::commands::logs::PartArgs;
+use crate::commands::logs::LogOptions;
 use crate::commands::workload::SchedulerArgs;
 use crate::commands::workload::client::Client;
 use crate::commands::workload::instances::{MemberArgs, Named};
@@ -72,7 +72,7 @@ pub(crate) enum StreamCommand {
         #[arg(value_name = "NAME[.N]")]
         worker: Named,
         #[command(flatten)]
-        part: PartArgs,
+        part: LogOptions,
     },
     /// Show live figures for each step of a job.
     Top {

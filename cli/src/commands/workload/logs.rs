@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::SchedulerArgs;
 use super::instances::{MemberArgs, Named, tasks};
-use crate::commands::logs::{CopyError, PartArgs, copy};
+use crate::commands::logs::{CopyError, LogOptions, copy};
 use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(
     services: &SchedulerArgs,
     named: &Named,
     member: &MemberArgs,
-    part: &PartArgs,
+    part: &LogOptions,
 ) -> Result<(), Failure> {
     let mut known = BTreeSet::new();
     let mut copies: JoinSet<Result<(), CopyError>> = JoinSet::new();
@@ -73,7 +73,12 @@ async fn all(copies: &mut JoinSet<Result<(), CopyError>>) -> Result<(), Failure>
     last.map_or(Ok(()), Err)
 }
 
-async fn copy_one(services: SchedulerArgs, task: Task, part: PartArgs, name: Option<String>) -> Result<(), CopyError> {
+async fn copy_one(
+    services: SchedulerArgs,
+    task: Task,
+    part: LogOptions,
+    name: Option<String>,
+) -> Result<(), CopyError> {
     let Some(name) = name else {
         return copy(&services.cluster, &task, &part, Stream::write).await;
     };
