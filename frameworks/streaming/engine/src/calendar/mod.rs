@@ -3,68 +3,29 @@
 
 mod pattern;
 
+pub(crate) use proffer_units::calendar::Date;
+
 pub use self::pattern::TimePattern;
 
 pub(crate) const DAY: i64 = 86_400_000;
-/// 400 years have so many days, and then all begins again.
-const ERA: i64 = 146_097;
-/// From the first of March of the year 0 to the Unix epoch.
-const BEFORE_EPOCH: i64 = 719_468;
 
-/// A day of the calendar.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Date {
-    pub(crate) year: i64,
-    /// From 1.
-    pub(crate) month: i64,
-    /// From 1.
-    pub(crate) day: i64,
+/// Returns the first day of a month, in days since the Unix epoch.
+pub(crate) fn first_of_month(year: i64, month: i64) -> i64 {
+    Date { year, month, day: 1 }.to_days()
 }
 
-impl Date {
-    /// The date of a day, which is numbered since the Unix epoch. Years begin in March here, so that the day that not every
-    /// year has is the last.
-    pub(crate) fn of(number: i64) -> Date {
-        let shifted = number + BEFORE_EPOCH;
-        let (era, day) = (shifted.div_euclid(ERA), shifted.rem_euclid(ERA));
-        let year = (day - day / 1_460 + day / 36_524 - day / (ERA - 1)) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let early = month >= 10;
-        Date {
-            year: year + era * 400 + i64::from(early),
-            month: if early { month - 9 } else { month + 3 },
-            day: day - (153 * month + 2) / 5 + 1,
-        }
-    }
+/// Returns the number of months from the year 0 to the month of `date`.
+pub(crate) fn month_number(date: Date) -> i64 {
+    date.year * 12 + date.month - 1
+}
 
-    /// Its number since the Unix epoch.
-    pub(crate) fn number(self) -> i64 {
-        let early = self.month <= 2;
-        let year = self.year - i64::from(early);
-        let (era, year) = (year.div_euclid(400), year.rem_euclid(400));
-        let month = if early { self.month + 9 } else { self.month - 3 };
-        let day = (153 * month + 2) / 5 + self.day - 1;
-        era * ERA + year * 365 + year / 4 - year / 100 + day - BEFORE_EPOCH
-    }
-
-    pub(crate) fn first_of_month(year: i64, month: i64) -> Date {
-        Date { year, month, day: 1 }
-    }
-
-    /// Months since the year 0.
-    pub(crate) fn months(self) -> i64 {
-        self.year * 12 + self.month - 1
-    }
-
-    /// A date of the month with a number: its last day where it has not so many.
-    pub(crate) fn within(months: i64, day: i64) -> Date {
-        let first = |months: i64| Date::first_of_month(months.div_euclid(12), months.rem_euclid(12) + 1);
-        let days = first(months + 1).number() - first(months).number();
-        Date {
-            day: day.min(days),
-            ..first(months)
-        }
+/// Returns a date in the month with this [`month_number`]. `day` is clamped to the last day of that month.
+pub(crate) fn clamped_date(months: i64, day: i64) -> Date {
+    let first = |months: i64| first_of_month(months.div_euclid(12), months.rem_euclid(12) + 1);
+    Date {
+        year: months.div_euclid(12),
+        month: months.rem_euclid(12) + 1,
+        day: day.min(first(months + 1) - first(months)),
     }
 }
 
@@ -160,21 +121,21 @@ pub(crate) fn part_of(part: Part, moment: i64) -> i64 {
         Part::EpochMs => moment,
         Part::DayOfWeek => (of_week + 1) % 7,
         Part::IsoDayOfWeek => of_week + 1,
-        Part::DayOfYear => day - Date::first_of_month(Date::of(day).year, 1).number() + 1,
+        Part::DayOfYear => day - first_of_month(Date::from_days(day).year, 1) + 1,
         Part::Of(unit) => match unit {
             Unit::Millisecond => of_day % 1_000,
             Unit::Second => of_day / 1_000 % 60,
             Unit::Minute => of_day / 60_000 % 60,
             Unit::Hour => of_day / 3_600_000,
-            Unit::Day => Date::of(day).day,
+            Unit::Day => Date::from_days(day).day,
             // A week belongs to the year of its Thursday.
             Unit::Week => {
                 let thursday = day - of_week + 3;
-                (thursday - Date::first_of_month(Date::of(thursday).year, 1).number()) / 7 + 1
+                (thursday - first_of_month(Date::from_days(thursday).year, 1)) / 7 + 1
             }
-            Unit::Month => Date::of(day).month,
-            Unit::Quarter => (Date::of(day).month + 2) / 3,
-            Unit::Year => Date::of(day).year,
+            Unit::Month => Date::from_days(day).month,
+            Unit::Quarter => (Date::from_days(day).month + 2) / 3,
+            Unit::Year => Date::from_days(day).year,
         },
     }
 }

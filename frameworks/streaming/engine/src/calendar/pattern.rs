@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{DAY, Date, Part, Unit, part_of};
+use super::{DAY, Date, Part, Unit, clamped_date, month_number, part_of};
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -159,7 +159,7 @@ impl TimePattern {
 
     /// Reads a moment. What the pattern does not name is that of the Unix epoch. A weekday must be one, and says nothing.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
-        let (mut date, mut of_day, mut zone_ms) = (Date::first_of_month(1970, 1), 0, 0);
+        let (mut date, mut of_day, mut zone_ms) = (Date::from_days(0), 0, 0);
         let (mut half_hour, mut afternoon) = (None, false);
         let mut rest = text.trim();
         for (place, field) in self.fields.iter().enumerate() {
@@ -215,8 +215,8 @@ impl TimePattern {
         if let Some(hour) = half_hour {
             of_day += (hour + if afternoon { 12 } else { 0 }) * 3_600_000;
         }
-        let whole = rest.is_empty() && Date::within(date.months(), date.day) == date;
-        whole.then(|| date.number() * DAY + of_day - zone_ms)
+        let whole = rest.is_empty() && clamped_date(month_number(date), date.day) == date;
+        whole.then(|| date.to_days() * DAY + of_day - zone_ms)
     }
 }
 

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
+use crate::calendar::Date;
 use crate::intake::Unfit;
 use crate::options::{OptionError, Options};
 
@@ -279,29 +280,10 @@ fn begin_date(text: &[u8]) -> Option<(i64, &[u8])> {
     let year = integer(&text[begin..begin + digits])? * if text[0] == b'-' { -1 } else { 1 };
     let (month, rest) = two(text[begin + digits..].strip_prefix(b"-")?, 12)?;
     let (day, rest) = two(rest.strip_prefix(b"-")?, 31)?;
-    let days = days(year, month, day);
+    let date = Date { year, month, day };
+    let days = date.to_days();
     // A day that its month does not have would be one of the next.
-    (month > 0 && day > 0 && civil(days) == (year, month, day)).then_some((days, rest))
-}
-
-/// Days since 1 January 1970. Years begin in March here, so that the day which is put in is the last.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// Year, month and day.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year + era * 400 + i64::from(month <= 2), month, day)
+    (month > 0 && day > 0 && Date::from_days(days) == date).then_some((days, rest))
 }
 
 /// Appends a whole number.
@@ -373,7 +355,7 @@ pub(crate) fn write_double(number: f64, bytes: &mut Vec<u8>) {
 
 /// Appends a date of ISO 8601.
 pub(crate) fn write_date(days: i64, bytes: &mut Vec<u8>) {
-    let (year, month, day) = civil(days);
+    let Date { year, month, day } = Date::from_days(days);
     if !(0..=9_999).contains(&year) {
         bytes.push(if year < 0 { b'-' } else { b'+' });
     }

@@ -10,7 +10,7 @@ use arrow_array::{Array, ArrayRef, Int64Array, TimestampMillisecondArray, new_nu
 
 use super::{Operand, moments};
 use crate::batch::DataType;
-use crate::calendar::{DAY, Date, TimePattern, Unit, part_of};
+use crate::calendar::{DAY, Date, TimePattern, Unit, clamped_date, first_of_month, month_number, part_of};
 use crate::expr::function::Function;
 
 pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> ArrayRef {
@@ -49,23 +49,23 @@ pub(super) fn call(function: &Function, operands: &[Operand], rows: usize) -> Ar
 
 fn floored(unit: Unit, moment: i64) -> Option<i64> {
     let day = moment.div_euclid(DAY);
-    let date = Date::of(day);
+    let date = Date::from_days(day);
     let day = match unit {
         Unit::Week => day - (day + 3).rem_euclid(7),
-        Unit::Month => Date::first_of_month(date.year, date.month).number(),
-        Unit::Quarter => Date::first_of_month(date.year, (date.month - 1) / 3 * 3 + 1).number(),
-        Unit::Year => Date::first_of_month(date.year, 1).number(),
+        Unit::Month => first_of_month(date.year, date.month),
+        Unit::Quarter => first_of_month(date.year, (date.month - 1) / 3 * 3 + 1),
+        Unit::Year => first_of_month(date.year, 1),
         _ => return moment.checked_sub(moment.rem_euclid(unit.length().ok()?)),
     };
     day.checked_mul(DAY)
 }
 
 fn later(moment: i64, months: i64) -> Option<i64> {
-    let date = Date::of(moment.div_euclid(DAY));
-    let months = date.months().checked_add(months)?;
+    let date = Date::from_days(moment.div_euclid(DAY));
+    let months = month_number(date).checked_add(months)?;
     // Beyond that nothing can be told in milliseconds.
     let sane = months.unsigned_abs() < 1 << 40;
-    let day = sane.then(|| Date::within(months, date.day))?.number();
+    let day = sane.then(|| clamped_date(months, date.day))?.to_days();
     day.checked_mul(DAY)?.checked_add(moment.rem_euclid(DAY))
 }
 
@@ -74,8 +74,8 @@ fn between(unit: Unit, from: i64, to: i64) -> Option<i64> {
         Ok(length) => return Some(to.checked_sub(from)? / length),
         Err(months) => months,
     };
-    let date = |moment: i64| Date::of(moment.div_euclid(DAY));
-    let count = date(to).months() - date(from).months();
+    let date = |moment: i64| Date::from_days(moment.div_euclid(DAY));
+    let count = month_number(date(to)) - month_number(date(from));
     // The last of them may not be whole.
     let reached = later(from, count)?;
     let count = match count {
@@ -164,8 +164,8 @@ mod tests {
     proptest! {
         #[test]
         fn days_and_dates_are_one_to_one(day in -4_000_000_i64..4_000_000) {
-            let (date, next) = (Date::of(day), Date::of(day + 1));
-            prop_assert_eq!(date.number(), day);
+            let (date, next) = (Date::from_days(day), Date::from_days(day + 1));
+            prop_assert_eq!(date.to_days(), day);
             let same_month = (next.year, next.month) == (date.year, date.month);
             prop_assert_eq!(next.day, if same_month { date.day + 1 } else { 1 });
         }
