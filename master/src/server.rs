@@ -612,7 +612,7 @@ fn start(
         agent_reregister_timeout: config.agent_reregister_timeout,
         framework_resubscribe_timeout: config.framework_resubscribe_timeout,
         offer_timeout: config.offer_timeout,
-        offer_patience: config.offer_patience,
+        contended_offer_timeout: config.offer_patience,
         gang_wait_max: config.gang_wait_max,
         idle_after: config.idle_after,
         revocable_grace: config.revocable_grace,

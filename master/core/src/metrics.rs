@@ -196,8 +196,8 @@ impl Master {
         }
         Some(PendingMetrics {
             metrics,
-            agents: leader.agents.picture(),
-            tasks: leader.tasks.picture(),
+            agents: leader.agents.snapshot(),
+            tasks: leader.tasks.snapshot(),
             ping_interval: self.config.ping_interval,
         })
     }

@@ -76,9 +76,9 @@ pub(crate) fn refresh(allocation: &mut Allocation, slot: AgentSlot) {
     let total = &allocation.base.agents[slot].total;
     let own = &mut allocation.agent_usage[slot];
     if own.lends() {
-        own.back(total);
+        own.add_backing(total);
         allocation.revocable.lending.insert(slot);
-        revocable::tell_lent(allocation, slot);
+        revocable::update_lent(allocation, slot);
     }
     let free = free(allocation, slot);
     allocation.allocator.set_free(slot, free);

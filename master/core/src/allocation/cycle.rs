@@ -3,7 +3,7 @@
 //! A policy never offers the resources that it frees. It returns true, and this module offers them.
 
 use crate::allocation::allocator::Decision;
-use crate::allocation::offers::{self, Made};
+use crate::allocation::offers::{self, NewOffers};
 use crate::allocation::{Allocation, evacuation, gangs, offer_hoarding, optimistic, quota, revocable};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
@@ -19,23 +19,23 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
     quota::review(allocation, step);
     revocable::prepare(allocation, step);
     gangs::review(allocation, step);
-    let mut made = Made::new();
+    let mut made = NewOffers::new();
     offer(allocation, step, &mut made);
     let demand_changed = allocation.allocator.take_demand_changed();
     let mut held = offer_hoarding::find(allocation, step, demand_changed);
-    while offer_hoarding::take_back(allocation, step, &mut held) {
+    while offer_hoarding::rescind_next(allocation, step, &mut held) {
         gangs::review(allocation, step);
         offer(allocation, step, &mut made);
     }
     optimistic::review(allocation, step, demand_changed, &mut made);
-    if let Some(look) = revocable::begin(allocation, step, demand_changed) {
-        if revocable::free(allocation, step, &look) {
+    if let Some(scan) = revocable::begin(allocation, step, demand_changed) {
+        if revocable::free(allocation, step, &scan) {
             offer(allocation, step, &mut made);
         }
-        if revocable::take_back(allocation, step, &look) {
+        if revocable::preempt(allocation, step, &scan) {
             offer(allocation, step, &mut made);
         }
-        if revocable::lend(allocation, step, &look, &mut made) {
+        if revocable::lend(allocation, step, &scan, &mut made) {
             // Quota may now cut other ports or set items for the other frameworks, which their filters do not cover.
             offer(allocation, step, &mut made);
         }
@@ -45,7 +45,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
 }
 
 /// Turns the allocator's decisions into offers.
-fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut Made) {
+fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut NewOffers) {
     let mut decisions = std::mem::take(&mut allocation.decisions);
     allocation.allocator.allocate(&mut decisions);
     for decision in decisions.drain(..) {
@@ -69,7 +69,7 @@ fn offer(allocation: &mut Allocation, step: &mut Step<'_>, made: &mut Made) {
     allocation.decisions = decisions;
 }
 
-fn send_offers(allocation: &Allocation, step: &mut Step<'_>, made: Made) {
+fn send_offers(allocation: &Allocation, step: &mut Step<'_>, made: NewOffers) {
     for (framework, mut offers) in made {
         while !offers.is_empty() {
             let rest = offers.split_off(offers.len().min(OFFERS_IN_EVENT_MAX));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_proto::v1;
 
-use crate::allocation::inverse_offers::{self, About};
+use crate::allocation::inverse_offers::{self, Cause};
 use crate::allocation::{Allocation, offers};
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
@@ -41,7 +41,7 @@ pub(crate) fn plan(
 ) {
     // Outstanding offers carry the old window.
     offers::rescind_agent(allocation, step, slot);
-    inverse_offers::rescind_agent(allocation, step, slot, About::Maintenance);
+    inverse_offers::rescind_agent(allocation, step, slot, Cause::Maintenance);
     match window {
         Some(window) => allocation.evacuations.windows.insert(slot, window),
         None => allocation.evacuations.windows.remove(&slot),
@@ -58,7 +58,7 @@ pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
 
 /// Handles the expiry of an inverse offer filter: the framework gets a new inverse offer.
 pub(crate) fn expired(allocation: &mut Allocation, agent: AgentSlot, framework: FrameworkSlot) {
-    inverse_offers::forget(allocation, (agent, framework, About::Maintenance));
+    inverse_offers::forget(allocation, (agent, framework, Cause::Maintenance));
     touch(allocation, agent);
 }
 
@@ -83,13 +83,13 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
             .iter()
             .map(|task| &allocation.tasks[*task]);
         let users: BTreeSet<FrameworkSlot> = tasks.filter(|task| task.held).map(|task| task.framework).collect();
-        for framework in inverse_offers::asked_on(allocation, agent, About::Maintenance) {
+        for framework in inverse_offers::asked_on(allocation, agent, Cause::Maintenance) {
             if !users.contains(&framework) {
-                inverse_offers::rescind(allocation, step, (agent, framework, About::Maintenance));
+                inverse_offers::rescind(allocation, step, (agent, framework, Cause::Maintenance));
             }
         }
         for framework in users {
-            let key = (agent, framework, About::Maintenance);
+            let key = (agent, framework, Cause::Maintenance);
             let connected = allocation.frameworks[framework].stream().is_some();
             if connected && !inverse_offers::is_asked(allocation, key) {
                 let offer = inverse_offers::ask(allocation, step.now, key, window, Vec::new());
@@ -104,7 +104,7 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
 
 /// Drops the state of a removed agent.
 pub(crate) fn forget_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
-    inverse_offers::rescind_agent(allocation, step, agent, About::Maintenance);
+    inverse_offers::rescind_agent(allocation, step, agent, Cause::Maintenance);
     allocation.evacuations.windows.remove(&agent);
     allocation.evacuations.dirty.remove(&agent);
 }

@@ -7,7 +7,7 @@ use proffer_proto::v1;
 
 use crate::allocation::demand::Demand;
 use crate::allocation::offer_hoarding::{self, Trust};
-use crate::allocation::offer_preferences::{self, Terms};
+use crate::allocation::offer_preferences::{self, SubscriptionOptions};
 use crate::allocation::{Allocation, optimistic};
 use crate::state::framework::FrameworkRole;
 use crate::state::sequence_numbers::OfferNumber;
@@ -18,26 +18,36 @@ use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 pub(crate) struct FrameworkAllocation {
     pub(crate) offers: BTreeSet<OfferNumber>,
     pub(crate) trust: Trust,
-    pub(crate) terms: Terms,
+    pub(crate) options: SubscriptionOptions,
     /// The demand declared by REQUEST, if any.
     pub(crate) demand: Option<Demand>,
 }
 
 /// Handles a new subscription: clears the demand and the offer filters of the previous scheduler.
-pub(crate) fn begin(allocation: &mut Allocation, slot: FrameworkSlot, info: v1::FrameworkInfo, terms: Terms) {
+pub(crate) fn begin(
+    allocation: &mut Allocation,
+    slot: FrameworkSlot,
+    info: v1::FrameworkInfo,
+    options: SubscriptionOptions,
+) {
     allocation.framework_allocations[slot].demand = None;
-    describe(allocation, slot, info, terms);
+    describe(allocation, slot, info, options);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
         allocation.allocator.revive(*framework_role);
     }
 }
 
 /// Applies a new `FrameworkInfo`. A role that the framework has left keeps its allocation, but gets no more offers.
-pub(crate) fn describe(allocation: &mut Allocation, slot: FrameworkSlot, info: v1::FrameworkInfo, terms: Terms) {
+pub(crate) fn describe(
+    allocation: &mut Allocation,
+    slot: FrameworkSlot,
+    info: v1::FrameworkInfo,
+    options: SubscriptionOptions,
+) {
     let roles = offer_preferences::roles_of(&info);
-    let suppressed = terms.suppressed.clone();
+    let suppressed = options.suppressed.clone();
     allocation.frameworks[slot].info = info;
-    allocation.framework_allocations[slot].terms = terms;
+    allocation.framework_allocations[slot].options = options;
     let base = &mut allocation.base;
     for framework_role in base.frameworks[slot].framework_roles.values() {
         base.framework_roles[*framework_role].subscribed = false;

@@ -1,8 +1,9 @@
-//! Inverse offers: each asks one framework to give back what it has on one agent: all, because the agent's machine will not be
-//! available, or some of it, because it was lent and is wanted back.
+//! Inverse offers: requests that a framework release resources on one agent, for maintenance (all of them) or
+//! preemption (revocable ones).
 //!
-//! A framework is asked once for an agent and a reason. An inverse offer ends by its answer, is rescinded when there is no
-//! reason any more or nothing of the framework runs there, and ends without a word with the framework's stream.
+//! There is at most one inverse offer per agent, framework and cause. It ends when it is answered. It is rescinded when
+//! the cause disappears or the framework has no tasks left on the agent, and dropped silently when the framework
+//! disconnects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,32 +23,32 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// Why a framework is asked.
+/// The cause of an inverse offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum About {
-    /// The agent's machine will not be available.
+pub(crate) enum Cause {
+    /// The agent has a maintenance window.
     Maintenance,
-    /// What was lent is wanted back.
-    Recall,
+    /// Revocable resources are being preempted.
+    Preemption,
 }
 
-/// Who is asked for what: each at most once at a time.
-pub(crate) type Key = (AgentSlot, FrameworkSlot, About);
+/// Identifies an inverse offer. Only one exists per key at a time.
+pub(crate) type Key = (AgentSlot, FrameworkSlot, Cause);
 
-/// Numbers the inverse offers of one incarnation.
+/// The sequence number of an inverse offer within one incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Number(u64);
+struct InverseOfferNumber(u64);
 
-/// How far a framework has been asked for what it has on an agent.
+/// The state of an inverse offer, and the time of its last change.
 #[derive(Debug, Clone)]
-struct Asked {
+struct InverseOffer {
     at: Timestamp,
     state: State,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    Open(Number),
+    Open(InverseOfferNumber),
     Accepted,
     Declined,
 }
@@ -56,19 +57,21 @@ enum State {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct InverseOffers {
     made: u64,
-    asked: BTreeMap<Key, Asked>,
-    open: BTreeMap<Number, Key>,
+    asked: BTreeMap<Key, InverseOffer>,
+    open: BTreeMap<InverseOfferNumber, Key>,
 }
 
-/// Says what is inconsistent: everybody who is asked is there, and so is the agent.
+/// Checks that every inverse offer refers to an existing agent and framework.
 ///
 /// # Errors
-/// A sentence about the first thing that does not hold.
+/// A description of the first violation.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     let inverse = &allocation.inverse;
     for key @ (agent, framework, _) in inverse.asked.keys() {
         if allocation.agents.get(*agent).is_none() || allocation.frameworks.get(*framework).is_none() {
-            return Err(format!("who is gone is asked: {key:?}"));
+            return Err(format!(
+                "an inverse offer refers to a removed agent or framework: {key:?}"
+            ));
         }
     }
     let open = inverse
@@ -77,11 +80,11 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         .filter(|asked| matches!(asked.state, State::Open(_)));
     match open.count() == inverse.open.len() {
         true => Ok(()),
-        false => Err("an inverse offer that has ended is still open".to_owned()),
+        false => Err("the index of open inverse offers is inconsistent".to_owned()),
     }
 }
 
-/// Makes an inverse offer, which the framework is to be told.
+/// Creates an inverse offer. The caller sends it.
 pub(crate) fn ask(
     allocation: &mut Allocation,
     now: Timestamp,
@@ -91,10 +94,10 @@ pub(crate) fn ask(
 ) -> v1::InverseOffer {
     let inverse = &mut allocation.inverse;
     inverse.made += 1;
-    let number = Number(inverse.made);
+    let number = InverseOfferNumber(inverse.made);
     inverse.open.insert(number, key);
     let state = State::Open(number);
-    inverse.asked.insert(key, Asked { at: now, state });
+    inverse.asked.insert(key, InverseOffer { at: now, state });
     let known = &allocation.agents[key.0];
     v1::InverseOffer {
         id: id(allocation, number),
@@ -106,27 +109,27 @@ pub(crate) fn ask(
     }
 }
 
-fn id(allocation: &Allocation, number: Number) -> v1::OfferId {
+fn id(allocation: &Allocation, number: InverseOfferNumber) -> v1::OfferId {
     v1::OfferId::from(format!("{}-I{}", allocation.incarnation, number.0))
 }
 
-/// Whether the framework has been asked.
+/// Returns true if an inverse offer exists, answered or not.
 pub(crate) fn is_asked(allocation: &Allocation, key: Key) -> bool {
     allocation.inverse.asked.contains_key(&key)
 }
 
-/// Who has been asked for what it has on an agent.
-pub(crate) fn asked_on(allocation: &Allocation, agent: AgentSlot, about: About) -> Vec<FrameworkSlot> {
+/// Returns the frameworks that have an inverse offer for an agent.
+pub(crate) fn asked_on(allocation: &Allocation, agent: AgentSlot, cause: Cause) -> Vec<FrameworkSlot> {
     let asked = allocation.inverse.asked.keys();
     asked
-        .filter(|(on, _, why)| *on == agent && *why == about)
+        .filter(|(on, _, why)| *on == agent && *why == cause)
         .map(|(_, framework, _)| *framework)
         .collect()
 }
 
-/// The framework may be asked again.
+/// Drops an inverse offer silently, so that a new one can be made.
 pub(crate) fn forget(allocation: &mut Allocation, key: Key) {
-    if let Some(Asked {
+    if let Some(InverseOffer {
         state: State::Open(number),
         ..
     }) = allocation.inverse.asked.remove(&key)
@@ -135,7 +138,7 @@ pub(crate) fn forget(allocation: &mut Allocation, key: Key) {
     }
 }
 
-/// Takes an inverse offer back, and says so if it is open.
+/// Drops an inverse offer, and notifies the framework if it was unanswered.
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, key: Key) {
     allocation.timers.cancel(Timer::InverseOffer(key.0, key.1));
     if let Some(asked) = allocation.inverse.asked.remove(&key)
@@ -147,15 +150,15 @@ pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, key: Key
     }
 }
 
-/// Takes all inverse offers for an agent back that have this reason.
-pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, about: About) {
-    for framework in asked_on(allocation, agent, about) {
-        rescind(allocation, step, (agent, framework, about));
+/// Rescinds all inverse offers for an agent that have this cause.
+pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, cause: Cause) {
+    for framework in asked_on(allocation, agent, cause) {
+        rescind(allocation, step, (agent, framework, cause));
     }
 }
 
-/// A framework's stream ended, or is new: what it was asked on the old one is to be asked again on the new one. Says on which
-/// agents that was.
+/// Drops a framework's inverse offers when its stream ends or is replaced, so that they are sent again on the new
+/// stream. Returns the affected agents.
 pub(crate) fn withdraw(allocation: &mut Allocation, framework: FrameworkSlot) -> Vec<AgentSlot> {
     let asked = allocation.inverse.asked.keys();
     let asked: Vec<Key> = asked.filter(|(_, of, _)| *of == framework).copied().collect();
@@ -166,7 +169,8 @@ pub(crate) fn withdraw(allocation: &mut Allocation, framework: FrameworkSlot) ->
     asked.into_iter().map(|(agent, ..)| agent).collect()
 }
 
-/// A scheduler's answer, and how long it is not to be asked again where it refuses. An inverse offer that has ended meanwhile is no fault of the caller.
+/// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. After a decline, the framework is not asked again for
+/// `refusal`. An inverse offer that has already ended is not an error.
 pub(crate) fn answer(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -199,9 +203,12 @@ pub(crate) fn answer(
             true => State::Accepted,
             false => State::Declined,
         };
-        allocation.inverse.asked.insert(key, Asked { at: step.now, state });
-        // What was lent is taken back all the same.
-        if !accepted && key.2 == About::Maintenance {
+        allocation
+            .inverse
+            .asked
+            .insert(key, InverseOffer { at: step.now, state });
+        // Declining does not stop a preemption.
+        if !accepted && key.2 == Cause::Maintenance {
             let again = step.now.plus(refusal.max(step.config.decline_pause));
             allocation.timers.set(Timer::InverseOffer(key.0, key.1), again);
         }
@@ -209,21 +216,21 @@ pub(crate) fn answer(
     Ok(())
 }
 
-/// The open inverse offer of an id from outside; `None` where it has ended.
+/// Looks up an inverse offer by its id. Returns `None` if it has ended.
 fn find(
     allocation: &Allocation,
     slot: FrameworkSlot,
     index: usize,
     wanted: &v1::OfferId,
-) -> Result<Option<Number>, Rejection> {
+) -> Result<Option<InverseOfferNumber>, Rejection> {
     let unknown = || {
-        let problem = format!("is {:?}, which names no inverse offer to this framework", wanted.value);
+        let problem = format!("is {:?}, which is not an inverse offer to this framework", wanted.value);
         let accepted = "the id of an inverse offer from an INVERSE_OFFERS event";
         Rejection::new(format!("inverse_offer_ids[{index}]"), problem, accepted)
     };
     let (incarnation, number) = wanted.value.rsplit_once("-I").ok_or_else(unknown)?;
     let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
-    let number = Number(canonical.ok_or_else(unknown)?);
+    let number = InverseOfferNumber(canonical.ok_or_else(unknown)?);
     if incarnation != allocation.incarnation {
         return Ok(None);
     }
@@ -235,10 +242,10 @@ fn find(
     }
 }
 
-/// What frameworks said of the agents that will not be available.
+/// Returns the frameworks' responses to maintenance inverse offers.
 pub(crate) fn statuses(allocation: &Allocation, on: impl Fn(AgentSlot) -> bool) -> Vec<InverseOfferStatus> {
     let asked = allocation.inverse.asked.iter();
-    let status_of = |(key, asked): (&Key, &Asked)| InverseOfferStatus {
+    let status_of = |(key, asked): (&Key, &InverseOffer)| InverseOfferStatus {
         status: match asked.state {
             State::Open(_) => Status::Unknown,
             State::Accepted => Status::Accept,
@@ -251,7 +258,7 @@ pub(crate) fn statuses(allocation: &Allocation, on: impl Fn(AgentSlot) -> bool) 
         },
     };
     asked
-        .filter(|(key, _)| key.2 == About::Maintenance && on(key.0))
+        .filter(|(key, _)| key.2 == Cause::Maintenance && on(key.0))
         .map(status_of)
         .collect()
 }

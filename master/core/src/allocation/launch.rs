@@ -1,10 +1,10 @@
-//! Launches tasks on resources that are free.
+//! Launches validated tasks: allocates their resources and sends them to the agent.
 
 use proffer_proto::link::{self, master_message};
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, TaskState};
 
-use crate::allocation::gangs::Loan;
+use crate::allocation::gangs::BackfillLease;
 use crate::allocation::{Allocation, task_resources};
 use crate::state::config::PlantedBug;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
@@ -12,19 +12,19 @@ use crate::state::step::Step;
 use crate::state::task::Lent;
 use crate::state::time::Timestamp;
 
-/// The offers of an ACCEPT, and who it is that accepts them.
+/// The state of one ACCEPT on one agent: the framework, and the resources that remain of its offers.
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) framework: FrameworkSlot,
     pub(crate) agent: AgentSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
     pub(crate) role: String,
-    /// Without allocation role.
+    /// The remaining resources, without an allocation role.
     pub(crate) left: Resources,
-    /// Whether anything was, or was made of the resources.
+    /// True if a task was launched or an operation was applied.
     pub(crate) launched: bool,
-    /// The offers are of what is lent, and when they were accepted.
-    pub(crate) loan: Option<(Loan, Timestamp)>,
+    /// Set for backfill offers: the lease, and the time of the ACCEPT.
+    pub(crate) backfill: Option<(BackfillLease, Timestamp)>,
 }
 
 impl Launcher {
@@ -42,11 +42,11 @@ impl Launcher {
             role: allocation.framework_roles[framework_role].role.clone(),
             left,
             launched: false,
-            loan: None,
+            backfill: None,
         }
     }
 
-    /// Launches members of a gang that were checked, on resources of the agent that are free.
+    /// Launches validated gang members on free resources of the agent.
     pub(crate) fn launch_members(
         allocation: &mut Allocation,
         step: &mut Step<'_>,
@@ -64,7 +64,7 @@ impl Launcher {
         launcher.send(allocation, step, batch);
     }
 
-    /// One task has what it needs, and is known from now on. The agent is to be told.
+    /// Allocates a task's resources and records the task. The caller sends it to the agent.
     pub(crate) fn launch_task(
         &mut self,
         allocation: &mut Allocation,
@@ -96,7 +96,7 @@ impl Launcher {
             limits: info.limits.clone(),
             ..v1::Task::default()
         };
-        let lent = self.loan.map(|_| Lent::Out);
+        let lent = self.backfill.map(|_| Lent::Out);
         task_resources::launch(
             allocation,
             self.framework,
@@ -108,7 +108,7 @@ impl Launcher {
         info
     }
 
-    /// Tells the agent to launch these tasks.
+    /// Sends the launch message to the agent.
     pub(crate) fn send(&mut self, allocation: &Allocation, step: &mut Step<'_>, launch: link::Launch) {
         if launch.tasks.is_empty() {
             return;

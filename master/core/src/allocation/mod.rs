@@ -1,6 +1,6 @@
-//! Who is offered what: offers, resources in use, quota, gangs, lending and inverse offers.
+//! Resource allocation: offers, resource accounting, quota, gangs, revocable resources and inverse offers.
 //!
-//! The market is told facts, such as [`agent_left`], and never asks for their cause.
+//! The layers above report events, such as [`agent_left`]. This layer never needs to know their cause.
 
 pub(crate) mod agent_usage;
 pub mod allocator;
@@ -31,7 +31,7 @@ use crate::state::agent::Agent;
 use crate::state::config::Config;
 use crate::state::framework::Framework;
 use crate::state::sequence_numbers::{OfferNumber, ParkedNumber};
-use crate::state::slots::{AgentSlot, Beside, FrameworkSlot};
+use crate::state::slots::{AgentSlot, FrameworkSlot, SideTable};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 use agent_usage::AgentUsage;
@@ -43,20 +43,20 @@ use inverse_offers::InverseOffers;
 use offer_clock::OfferClock;
 use offer_hoarding::Hoarding;
 use offers::Offer;
-use optimistic::Optimistic;
+use optimistic::OptimisticOffers;
 use parked_resources::ParkedResources;
-use quota::Unheard;
-use revocable::Revocable;
+use quota::RecoveredCapacity;
+use revocable::RevocableState;
 
 pub(crate) use cycle::{review, set_timers};
 
-/// What is free, what is held, and for whom. It stands on the ground, which it lends to whoever has the market.
+/// The allocation state. It contains the [`BaseState`] and dereferences to it.
 #[derive(Debug)]
 pub(crate) struct Allocation {
     pub(crate) base: BaseState,
     allocator: HierarchicalAllocator,
-    pub(crate) agent_usage: Beside<AgentSlot, AgentUsage>,
-    pub(crate) framework_allocations: Beside<FrameworkSlot, FrameworkAllocation>,
+    pub(crate) agent_usage: SideTable<AgentSlot, AgentUsage>,
+    pub(crate) framework_allocations: SideTable<FrameworkSlot, FrameworkAllocation>,
     pub(crate) offers: BTreeMap<OfferNumber, Offer>,
     pub(crate) offer_clock: OfferClock,
     pub(crate) parked: BTreeMap<ParkedNumber, ParkedResources>,
@@ -64,9 +64,9 @@ pub(crate) struct Allocation {
     inverse: InverseOffers,
     pub(crate) evacuations: Evacuations,
     hoarding: Hoarding,
-    revocable: Revocable,
-    optimistic: Optimistic,
-    unheard: Unheard,
+    revocable: RevocableState,
+    optimistic: OptimisticOffers,
+    recovered_capacity: RecoveredCapacity,
     /// A reused buffer.
     decisions: Vec<Decision>,
 }
@@ -93,8 +93,8 @@ impl Allocation {
         Allocation {
             base,
             allocator,
-            agent_usage: Beside::default(),
-            framework_allocations: Beside::default(),
+            agent_usage: SideTable::default(),
+            framework_allocations: SideTable::default(),
             offers: BTreeMap::new(),
             offer_clock: OfferClock::default(),
             parked: BTreeMap::new(),
@@ -102,35 +102,35 @@ impl Allocation {
             inverse: InverseOffers::default(),
             evacuations: Evacuations::default(),
             hoarding: Hoarding::default(),
-            revocable: Revocable::default(),
-            optimistic: Optimistic::default(),
-            unheard: Unheard::default(),
+            revocable: RevocableState::default(),
+            optimistic: OptimisticOffers::default(),
+            recovered_capacity: RecoveredCapacity::default(),
             decisions: Vec::new(),
         }
     }
 
-    /// What readers need of it, as it is now: nothing that decides. What is large is shared.
-    pub(crate) fn picture(&self) -> Self {
+    /// Returns a cheap snapshot for read-only views. It shares large tables and omits the allocator.
+    pub(crate) fn snapshot(&self) -> Self {
         Allocation {
-            agent_usage: self.agent_usage.picture(),
-            framework_allocations: self.framework_allocations.picture(),
+            agent_usage: self.agent_usage.snapshot(),
+            framework_allocations: self.framework_allocations.snapshot(),
             offers: self.offers.clone(),
             parked: self.parked.clone(),
             inverse: self.inverse.clone(),
             evacuations: self.evacuations.clone(),
-            revocable: self.revocable.picture(),
-            optimistic: self.optimistic.picture(),
-            ..Allocation::new(self.base.picture(), &Config::default())
+            revocable: self.revocable.snapshot(),
+            optimistic: self.optimistic.snapshot(),
+            ..Allocation::new(self.base.snapshot(), &Config::default())
         }
     }
 
-    /// For those who ask why something is offered, or is not.
+    /// Returns the allocator, for EXPLAIN and other queries.
     pub(crate) fn allocator(&self) -> &HierarchicalAllocator {
         &self.allocator
     }
 }
 
-/// An agent is in the registry.
+/// Adds an agent that is in the registry.
 pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot {
     let id = agent.id.clone();
     let slot = allocation.agents.insert(agent);
@@ -139,7 +139,7 @@ pub(crate) fn add_agent(allocation: &mut Allocation, agent: Agent) -> AgentSlot 
     slot
 }
 
-/// An agent is heard of, or has changed.
+/// Sends an agent's current resources and attributes to the allocator.
 pub(crate) fn describe_agent(allocation: &mut Allocation, slot: AgentSlot) {
     let agent = &allocation.base.agents[slot];
     let description = AgentDescription {
@@ -151,26 +151,26 @@ pub(crate) fn describe_agent(allocation: &mut Allocation, slot: AgentSlot) {
     allocation.allocator.put_agent(slot, &description);
 }
 
-/// Nothing of an agent is to be offered any more. What runs there goes on.
+/// Stops offering an agent and rescinds its offers. Its tasks keep running.
 pub(crate) fn agent_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     allocation.allocator.set_agent_active(slot, false);
     gangs::leave_agent(allocation, slot);
     offers::rescind_agent(allocation, step, slot);
 }
 
-/// An agent is there again: what is free of it is offered, if its operators let it be.
-pub(crate) fn agent_came_back(allocation: &mut Allocation, slot: AgentSlot) {
+/// Resumes offering an agent, unless an operator has deactivated it.
+pub(crate) fn agent_returned(allocation: &mut Allocation, slot: AgentSlot) {
     let offered = allocation.agents[slot].takes_tasks();
     allocation.allocator.set_agent_active(slot, offered);
 }
 
-/// An agent that holds nothing any more is not counted on.
+/// Removes an agent from the allocator. All its resources must have been released.
 pub(crate) fn agent_lost(allocation: &mut Allocation, slot: AgentSlot) {
     allocation.allocator.remove_agent(slot);
-    quota::heard(allocation, slot);
+    quota::agent_resolved(allocation, slot);
 }
 
-/// An agent that holds nothing any more is not in the registry.
+/// Removes an agent that has left the registry. All its resources must have been released.
 pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Option<Agent> {
     agent_lost(allocation, slot);
     demand::forget_agent(allocation, slot);
@@ -180,7 +180,7 @@ pub(crate) fn remove_agent(allocation: &mut Allocation, slot: AgentSlot) -> Opti
     Some(agent)
 }
 
-/// A framework is in the registry.
+/// Adds a framework that is in the registry.
 pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -> FrameworkSlot {
     let id = framework.id.clone();
     let slot = allocation.frameworks.insert(framework);
@@ -189,13 +189,13 @@ pub(crate) fn add_framework(allocation: &mut Allocation, framework: Framework) -
     slot
 }
 
-/// A framework has no scheduler that could hear of its offers.
+/// Withdraws the offers and gangs of a framework whose scheduler disconnected.
 pub(crate) fn framework_left(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     offers::withdraw_framework(allocation, step, slot);
     gangs::end_framework(allocation, step, slot);
 }
 
-/// A framework that holds nothing any more is not in the registry.
+/// Removes a framework that has left the registry. All its resources must have been released.
 pub(crate) fn remove_framework(allocation: &mut Allocation, slot: FrameworkSlot) -> Option<Framework> {
     allocation.timers.cancel(Timer::Trust(slot));
     optimistic::forget(allocation, slot);

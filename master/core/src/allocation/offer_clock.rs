@@ -1,15 +1,15 @@
-//! The clock that ages offers. It does not count time in which offers and answers wait in the master.
+//! The clock that ages offers. It excludes the time that offers and responses spend queued in the master.
 //!
-//! The driver sends probes along the path of a scheduler's answer: through the transport's runtime and the request queue. A probe
-//! starts one interval after the previous one has arrived, and advances this clock by that interval, however long it took. So the clock
-//! keeps pace with real time on an idle master, and stands still while the master is paused or works off a backlog.
+//! The driver sends probes along the path of a scheduler's response: through the transport's runtime and the request
+//! queue. A probe starts one interval after the previous one arrived, and advances this clock by that interval, however
+//! long it took. So the clock follows real time on an idle master, and stops while the master is paused or overloaded.
 
 use std::time::Duration;
 
 use crate::state::config::Config;
 use crate::state::time::Timestamp;
 
-/// The longest time between probes, as a fraction of [`AGE_MIN`] or of a shorter `offer_patience`.
+/// The number of probes per [`AGE_MIN`], or per `contended_offer_timeout` if that is shorter.
 const PROBES: u32 = 20;
 /// The clock runs for at least this long after each offer: the age at which a gang may have an offer rescinded.
 pub(crate) const AGE_MIN: Duration = Duration::from_secs(1);
@@ -35,23 +35,24 @@ impl OfferClock {
         self.reading += interval(config);
     }
 
-    /// The pause before the next probe, if one is needed.
+    /// Returns the delay before the next probe, if one is needed.
     pub(crate) fn next_probe(&self, config: &Config) -> Option<Duration> {
         (config.probes && self.reading <= self.needed_until).then(|| interval(config))
     }
 
-    /// Whether more than `age` has passed since an earlier reading. Always true without probes, where real time alone decides.
+    /// Returns true if more than `age` has passed since an earlier reading. Always true without probes, where only real
+    /// time counts.
     pub(crate) fn has_passed(&self, config: &Config, since: Duration, age: Duration) -> bool {
         !config.probes || self.reading.saturating_sub(since) > age
     }
 }
 
-/// The earliest time at which the clock can have advanced.
+/// Returns the earliest time at which the clock can advance.
 pub(crate) fn next_reading(config: &Config, now: Timestamp) -> Timestamp {
     now.plus(interval(config))
 }
 
 fn interval(config: &Config) -> Duration {
-    let shortest = config.offer_patience.unwrap_or(AGE_MIN).min(AGE_MIN);
+    let shortest = config.contended_offer_timeout.unwrap_or(AGE_MIN).min(AGE_MIN);
     (shortest / PROBES).max(Duration::from_millis(1))
 }

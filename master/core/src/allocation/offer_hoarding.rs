@@ -1,22 +1,23 @@
-//! Offers that are held too long, and what who holds them is trusted with.
+//! Offer hoarding: rescinds contended offers that are held too long, and penalizes the frameworks that hold them.
 //!
-//! An offer is held *patiently* for a short time, `offer_patience`: who answers does so in milliseconds. After that it is
-//! rescinded as soon as a framework waits for it that does answer: one that would be given what is in the offer if it were
-//! free, that is served in its turn, and that holds no such offer itself. Where nobody waits nothing is rescinded before
-//! its deadline. What a framework has of weights, guarantees or shares does not protect an offer that it does not answer;
-//! what quota keeps from the others does, because then they do not wait.
+//! A responsive scheduler answers within milliseconds. After `contended_offer_timeout`, an offer is rescinded as soon
+//! as another framework waits for it. A framework *waits* if it would be granted the offer's resources, is not
+//! penalized, and hoards no offer itself. An uncontended offer lasts until its deadline. Weights, guarantees and shares
+//! do not protect an unanswered offer. Quota that keeps the resources from other frameworks does, because those do not
+//! wait.
 //!
-//! Who let an offer be rescinded in this way comes last from then on: it is offered what no other wants.
+//! A framework whose offer is rescinded this way is penalized: it is served last, and gets only what no other framework
+//! wants.
 //!
 //! ```text
-//! Trusted --rescinded early--> Last --30 times what it held--> Trial --answers in time--> Trusted
+//! Trusted --rescinded early--> Last --30 x the time it held---> Trial --answers in time--> Trusted
 //!                                ^------- rescinded, or answered late --+
 //! ```
 //!
-//! On trial it is offered one agent in its turn. Each time it fails there it is given twice the time for the next trial,
-//! up to 32 times the patience, and pays thirty times as much: so it costs others less than one part in thirty of *one
-//! agent*, and still a framework that needs long to decide gets its turns. All trials together cost less than one part in
-//! thirty of the cluster: they begin only so often.
+//! On trial, the framework is offered one contended agent at regular priority. Each failed trial doubles the time
+//! allowed for the next, up to 32 times the timeout, and the penalty is 30 times that allowance. So a hoarder costs the
+//! others less than 1/30 of *one agent*, while a slow scheduler still gets offers. Trials are also rate-limited, so
+//! that together they cost less than 1/30 of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -33,25 +34,25 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// A framework comes last for so many times as long as it held what others waited for.
-const PRICE: u32 = 30;
-/// The time of a trial is doubled up to this many times.
+/// The length of a penalty, as a multiple of the time for which the contended offer was held.
+const PENALTY_FACTOR: u32 = 30;
+/// The cap on strikes, which limits how often a trial's allowance doubles.
 const STRIKES_MAX: u32 = 6;
-/// So long after it was last trusted again, what a framework did before is forgotten.
-const FORGIVEN: Duration = Duration::from_secs(600);
+/// A framework's strikes are reset once it has been trusted for this long.
+const STRIKE_RESET_AFTER: Duration = Duration::from_secs(600);
 
-/// What is known of offers that are held long.
+/// The state of the search for hoarded offers.
 #[derive(Debug)]
 pub(crate) struct Hoarding {
-    /// Offers up to this one have been held for the patience, or a trial's part of it.
+    /// All offers up to this number are older than the contended offer timeout.
     aged: OfferNumber,
-    /// Somebody may wait for them since they were looked at.
+    /// Demand may have grown since the last scan.
     demand_changed: bool,
-    /// They are not looked at again before this for that.
+    /// The earliest time of the next scan for changed demand.
     next: Timestamp,
-    /// The first trial that is held longer than the patience ends then.
+    /// The earliest end of a trial whose offer is older than the timeout.
     trial_ends: Option<Timestamp>,
-    /// No trial begins before this.
+    /// The earliest start of the next trial.
     next_trial: Timestamp,
 }
 
@@ -67,58 +68,59 @@ impl Default for Hoarding {
     }
 }
 
-/// What a framework is trusted with, where others want the same.
+/// A framework's hoarding record.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Trust {
-    standing: Standing,
-    /// How often in a row it let an offer be rescinded.
+    level: TrustLevel,
+    /// The number of consecutive early rescinds.
     strikes: u32,
-    /// When it was trusted again.
+    /// The time at which the framework last became trusted.
     restored: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Standing {
+enum TrustLevel {
     #[default]
     Trusted,
-    /// It comes after all others, until then.
+    /// Served last until this time.
     Last(Timestamp),
-    /// It is offered one agent in its turn; here the offer, once it is made.
+    /// Offered one agent at regular priority. Holds the offer once it is made.
     Trial(Option<OfferNumber>),
 }
 
 impl Trust {
-    /// Until when the framework is offered only what no other wants.
+    /// Returns the end of the framework's penalty, if it has one.
     pub(crate) fn last_until(&self) -> Option<Timestamp> {
-        match self.standing {
-            Standing::Last(until) => Some(until),
-            Standing::Trusted | Standing::Trial(_) => None,
+        match self.level {
+            TrustLevel::Last(until) => Some(until),
+            TrustLevel::Trusted | TrustLevel::Trial(_) => None,
         }
     }
 
-    fn turn(&self) -> OfferPriority {
-        match self.standing {
-            Standing::Trusted => OfferPriority::Regular,
-            Standing::Trial(None) => OfferPriority::Once,
-            Standing::Last(_) | Standing::Trial(Some(_)) => OfferPriority::Last,
+    fn priority(&self) -> OfferPriority {
+        match self.level {
+            TrustLevel::Trusted => OfferPriority::Regular,
+            TrustLevel::Trial(None) => OfferPriority::Once,
+            TrustLevel::Last(_) | TrustLevel::Trial(Some(_)) => OfferPriority::Last,
         }
     }
 
-    /// For how long it may hold the offer of a trial.
-    fn allowance(&self, patience: Duration) -> Duration {
-        patience * (1 << self.strikes.saturating_sub(1).min(STRIKES_MAX - 1))
+    /// Returns how long the framework may hold a trial offer.
+    fn allowance(&self, timeout: Duration) -> Duration {
+        timeout * (1 << self.strikes.saturating_sub(1).min(STRIKES_MAX - 1))
     }
 }
 
-/// Tells the allocator when the framework's claims are served.
+/// Sets the priority of the framework's roles in the allocator.
 pub(crate) fn apply(allocation: &mut Allocation, slot: FrameworkSlot) {
-    let turn = allocation.framework_allocations[slot].trust.turn();
+    let priority = allocation.framework_allocations[slot].trust.priority();
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
-        allocation.allocator.set_priority(*framework_role, turn);
+        allocation.allocator.set_priority(*framework_role, priority);
     }
 }
 
-/// An offer is made, of what another would have taken where it is the framework's turn; returns how long it may be held.
+/// Records a new offer, and returns how long it may be held under contention. `in_turn` is true if the offer used up a
+/// trial.
 pub(crate) fn made(
     allocation: &mut Allocation,
     step: &Step<'_>,
@@ -126,48 +128,48 @@ pub(crate) fn made(
     number: OfferNumber,
     in_turn: bool,
 ) -> Option<Duration> {
-    let patience = step.config.offer_patience?;
+    let timeout = step.config.contended_offer_timeout?;
     let trust = &mut allocation.framework_allocations[slot].trust;
-    if !in_turn || trust.standing != Standing::Trial(None) {
-        return Some(patience);
+    if !in_turn || trust.level != TrustLevel::Trial(None) {
+        return Some(timeout);
     }
-    trust.standing = Standing::Trial(Some(number));
-    let allowance = trust.allowance(patience);
+    trust.level = TrustLevel::Trial(Some(number));
+    let allowance = trust.allowance(timeout);
     apply(allocation, slot);
     Some(allowance)
 }
 
-/// The framework accepted or declined an offer.
+/// Handles an accepted or declined offer.
 pub(crate) fn answered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
-    let Some(patience) = step.config.offer_patience else {
+    let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].trust.standing != Standing::Trial(Some(number)) {
+    if allocation.framework_allocations[offer.framework].trust.level != TrustLevel::Trial(Some(number)) {
         return;
     }
-    if step.now > offer.made.plus(patience) && offers::is_held_for(allocation, step, offer, patience) {
-        return pay(allocation, step, offer, patience);
+    if step.now > offer.made.plus(timeout) && offers::is_held_for(allocation, step, offer, timeout) {
+        return penalize_trial(allocation, step, offer, timeout);
     }
     let trust = &mut allocation.framework_allocations[offer.framework].trust;
-    trust.standing = Standing::Trusted;
+    trust.level = TrustLevel::Trusted;
     trust.restored = step.now;
     allocation.hoarding.next_trial = step.now;
     apply(allocation, offer.framework);
 }
 
-/// An offer ended without an answer of the framework.
+/// Handles an offer that ended unanswered.
 pub(crate) fn unanswered(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber, offer: &Offer) {
-    let Some(patience) = step.config.offer_patience else {
+    let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
-    if allocation.framework_allocations[offer.framework].trust.standing == Standing::Trial(Some(number)) {
-        pay(allocation, step, offer, patience);
+    if allocation.framework_allocations[offer.framework].trust.level == TrustLevel::Trial(Some(number)) {
+        penalize_trial(allocation, step, offer, timeout);
     }
 }
 
-/// The deadline of an offer is over: that is early where the patience is longer, and somebody waits.
+/// Handles an offer that reached its deadline. If another framework waits for it, this counts as a strike.
 pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: OfferNumber) {
-    let Some(patience) = step.config.offer_patience else {
+    let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
     let offer = &allocation.offers[&number];
@@ -176,45 +178,45 @@ pub(crate) fn expired(allocation: &mut Allocation, step: &Step<'_>, number: Offe
         allocation.frameworks[slot].framework_roles.values().copied().collect();
     let held = [(offer.framework_role, &offer.resources)];
     if allocation.allocator.is_wanted(agent, &held, &framework_roles) {
-        strike(allocation, step, slot, number, patience);
+        strike(allocation, step, slot, number, timeout);
     }
 }
 
-/// The offer of a trial was held for longer than the patience.
-fn pay(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offer, patience: Duration) {
+/// Penalizes a framework for a failed trial.
+fn penalize_trial(allocation: &mut Allocation, step: &mut Step<'_>, offer: &Offer, timeout: Duration) {
     let held = Duration::from_millis(step.now.0.saturating_sub(offer.made.0));
     let held = held.min(
         allocation.framework_allocations[offer.framework]
             .trust
-            .allowance(patience),
+            .allowance(timeout),
     );
-    come_last(allocation, offer.framework, step.now.plus(held * PRICE));
+    penalize(allocation, offer.framework, step.now.plus(held * PENALTY_FACTOR));
 }
 
-/// An offer of the framework is rescinded early.
-fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, number: OfferNumber, patience: Duration) {
+/// Records a strike for an offer that is rescinded early.
+fn strike(allocation: &mut Allocation, step: &Step<'_>, slot: FrameworkSlot, number: OfferNumber, timeout: Duration) {
     let trust = &mut allocation.framework_allocations[slot].trust;
-    match trust.standing {
-        Standing::Trusted if step.now >= trust.restored.plus(FORGIVEN) => trust.strikes = 0,
-        Standing::Trusted => {}
-        Standing::Trial(Some(own)) if own == number => {}
-        // What it holds was offered to it because no other wanted it then.
-        Standing::Last(_) | Standing::Trial(_) => return,
+    match trust.level {
+        TrustLevel::Trusted if step.now >= trust.restored.plus(STRIKE_RESET_AFTER) => trust.strikes = 0,
+        TrustLevel::Trusted => {}
+        TrustLevel::Trial(Some(own)) if own == number => {}
+        // The offer was uncontended when it was made, so it does not count.
+        TrustLevel::Last(_) | TrustLevel::Trial(_) => return,
     }
     trust.strikes = (trust.strikes + 1).min(STRIKES_MAX);
-    let until = step.now.plus(trust.allowance(patience) * PRICE);
-    come_last(allocation, slot, until);
+    let until = step.now.plus(trust.allowance(timeout) * PENALTY_FACTOR);
+    penalize(allocation, slot, until);
 }
 
-fn come_last(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
-    allocation.framework_allocations[slot].trust.standing = Standing::Last(until);
+fn penalize(allocation: &mut Allocation, slot: FrameworkSlot, until: Timestamp) {
+    allocation.framework_allocations[slot].trust.level = TrustLevel::Last(until);
     allocation.timers.set(Timer::Trust(slot), until);
     apply(allocation, slot);
 }
 
-/// A framework has come last for long enough.
-pub(crate) fn try_again(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
-    let Some(patience) = step.config.offer_patience else {
+/// Ends a framework's penalty and starts its trial.
+pub(crate) fn start_trial(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
+    let Some(timeout) = step.config.contended_offer_timeout else {
         return;
     };
     if allocation.frameworks.get(slot).is_none() {
@@ -223,35 +225,35 @@ pub(crate) fn try_again(allocation: &mut Allocation, step: &mut Step<'_>, slot: 
     let trust = &mut allocation.framework_allocations[slot].trust;
     let next_trial = allocation.hoarding.next_trial;
     if step.now < next_trial {
-        trust.standing = Standing::Last(next_trial);
+        trust.level = TrustLevel::Last(next_trial);
         return allocation.timers.set(Timer::Trust(slot), next_trial);
     }
-    trust.standing = Standing::Trial(None);
-    let price = trust.allowance(patience) * PRICE;
+    trust.level = TrustLevel::Trial(None);
+    let price = trust.allowance(timeout) * PENALTY_FACTOR;
     let agents = u32::try_from(allocation.agents.iter().count()).unwrap_or(u32::MAX);
     allocation.hoarding.next_trial = step.now.plus(price / agents.max(1));
     apply(allocation, slot);
 }
 
-/// When offers are to be looked at next: the first deadline, or the end of a patience that somebody may wait for.
+/// Returns the time of the next check: the first offer deadline, or the next timeout of an offer that may be contended.
 pub(crate) fn due(allocation: &Allocation, step: &Step<'_>) -> Option<Timestamp> {
     let (first, offer) = allocation.offers.first_key_value()?;
     let deadline = offer.deadline.into_iter().chain(optimistic::due(allocation)).min();
     let hoarding = &allocation.hoarding;
-    let patience = step.config.offer_patience;
-    let Some(patience) = patience.filter(|_| is_contended(allocation)) else {
+    let timeout = step.config.contended_offer_timeout;
+    let Some(timeout) = timeout.filter(|_| is_contended(allocation)) else {
         return deadline;
     };
-    // After that time the offer waits for probes, and each of those is a step.
-    let young = young(allocation).map(|(_, offer)| offer.made.plus(patience));
-    let young = young.filter(|at| *at > step.now);
+    // Past that time the offer waits for probes, and every probe causes a step.
+    let oldest_unaged = oldest_unaged(allocation).map(|(_, offer)| offer.made.plus(timeout));
+    let oldest_unaged = oldest_unaged.filter(|at| *at > step.now);
     let demand_changed = (hoarding.demand_changed && *first <= hoarding.aged).then_some(hoarding.next);
-    let all = [deadline, young, demand_changed, hoarding.trial_ends];
+    let all = [deadline, oldest_unaged, demand_changed, hoarding.trial_ends];
     all.into_iter().flatten().min()
 }
 
-/// Returns whether a framework may be waiting for another's offer. The holder need not want offers itself: it may have suppressed
-/// them, or be reading too slowly.
+/// Returns true if a framework may be waiting for another's offer. The holder need not be active: it may have
+/// suppressed offers, or be reading too slowly.
 fn is_contended(allocation: &Allocation) -> bool {
     match allocation.allocator.only_active_framework_role() {
         Some(framework_role) => {
@@ -264,32 +266,32 @@ fn is_contended(allocation: &Allocation) -> bool {
     }
 }
 
-/// The first offer that has not been held for the patience.
-fn young(allocation: &Allocation) -> Option<(&OfferNumber, &Offer)> {
+/// Returns the oldest offer that has not reached the contended offer timeout.
+fn oldest_unaged(allocation: &Allocation) -> Option<(&OfferNumber, &Offer)> {
     let after = (Bound::Excluded(allocation.hoarding.aged), Bound::Unbounded);
     allocation.offers.range(after).next()
 }
 
-/// Offers that are held too long.
+/// Offers that have exceeded the contended offer timeout.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct HoardedOffers {
     by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>>,
-    /// The claims of those who hold them: they wait for nothing.
+    /// The framework roles of the holders, which do not count as waiting.
     holders: Vec<FrameworkRoleSlot>,
 }
 
-/// Finds the offers that are held too long, where that may have changed.
-pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> Held {
-    let Some(patience) = step.config.offer_patience else {
-        return Held::default();
+/// Finds the hoarded offers, if they or the demand may have changed.
+pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed: bool) -> HoardedOffers {
+    let Some(timeout) = step.config.contended_offer_timeout else {
+        return HoardedOffers::default();
     };
     allocation.hoarding.demand_changed |= demand_changed;
     if !is_contended(allocation) {
-        return Held::default();
+        return HoardedOffers::default();
     }
     let mut aged = false;
-    while let Some((number, offer)) = young(allocation)
-        && offers::is_held_for(allocation, step, offer, patience)
+    while let Some((number, offer)) = oldest_unaged(allocation)
+        && offers::is_held_for(allocation, step, offer, timeout)
     {
         allocation.hoarding.aged = *number;
         aged = true;
@@ -299,25 +301,25 @@ pub(super) fn find(allocation: &mut Allocation, step: &Step<'_>, demand_changed:
     if first.is_none_or(|first| first > hoarding.aged) {
         hoarding.demand_changed = false;
         hoarding.trial_ends = None;
-        return Held::default();
+        return HoardedOffers::default();
     }
     let trial_ended = hoarding.trial_ends.is_some_and(|at| at <= step.now);
     if !aged && !trial_ended && (!hoarding.demand_changed || step.now < hoarding.next) {
-        return Held::default();
+        return HoardedOffers::default();
     }
     hoarding.demand_changed = false;
-    hoarding.next = step.now.plus(patience / 4);
+    hoarding.next = step.now.plus(timeout / 4);
     list(allocation, step)
 }
 
-fn list(allocation: &mut Allocation, step: &Step<'_>) -> Held {
+fn list(allocation: &mut Allocation, step: &Step<'_>) -> HoardedOffers {
     let mut by_agent: BTreeMap<AgentSlot, Vec<OfferNumber>> = BTreeMap::new();
     let mut holders: BTreeSet<FrameworkSlot> = BTreeSet::new();
     let mut trial_ends: Option<Timestamp> = None;
     for (number, offer) in allocation.offers.range(..=allocation.hoarding.aged) {
         match offer.patient_until {
-            // What is lent is called back by whose it is.
-            _ if offer.loan.is_some() => {}
+            // Backfill offers are preempted by their gang.
+            _ if offer.backfill.is_some() => {}
             Some(until) if !offers::is_held_for(allocation, step, offer, until.since(offer.made)) => {
                 let until = match until > step.now {
                     true => until,
@@ -334,16 +336,16 @@ fn list(allocation: &mut Allocation, step: &Step<'_>) -> Held {
     allocation.hoarding.trial_ends = trial_ends;
     let framework_roles = |slot: &FrameworkSlot| allocation.frameworks[*slot].framework_roles.values().copied();
     let holders = holders.iter().flat_map(framework_roles).collect();
-    Held { by_agent, holders }
+    HoardedOffers { by_agent, holders }
 }
 
-/// Takes the offers back on the next agent where somebody waits for what is in them; says whether there was one.
-pub(super) fn take_back(allocation: &mut Allocation, step: &mut Step<'_>, held: &mut Held) -> bool {
-    let Some(patience) = step.config.offer_patience else {
+/// Rescinds the hoarded offers of the next contended agent. Returns false if there is none.
+pub(super) fn rescind_next(allocation: &mut Allocation, step: &mut Step<'_>, held: &mut HoardedOffers) -> bool {
+    let Some(timeout) = step.config.contended_offer_timeout else {
         return false;
     };
     while let Some((agent, mut numbers)) = held.by_agent.pop_first() {
-        // A gang may have had some of them taken back.
+        // A gang may have had some of them rescinded already.
         numbers.retain(|number| allocation.offers.contains_key(number));
         let viewers = numbers
             .iter()
@@ -359,7 +361,7 @@ pub(super) fn take_back(allocation: &mut Allocation, step: &mut Step<'_>, held: 
         }
         for number in numbers {
             let slot = allocation.offers[&number].framework;
-            strike(allocation, step, slot, number, patience);
+            strike(allocation, step, slot, number, timeout);
             offers::rescind(allocation, step, number);
         }
         return true;

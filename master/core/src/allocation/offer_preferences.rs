@@ -1,4 +1,4 @@
-//! What a framework wants to be offered, by what it says of itself.
+//! Derives a framework's offer preferences from its `FrameworkInfo` and subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,22 +15,23 @@ use crate::allocation::framework_roles::FrameworkAllocation;
 use crate::state::framework::Framework;
 use crate::state::slots::FrameworkSlot;
 
-/// What SUBSCRIBE and UPDATE_FRAMEWORK say beside the description, checked. Not in the registry: who subscribes again says it again.
+/// The validated options of SUBSCRIBE and UPDATE_FRAMEWORK other than `FrameworkInfo`. They are not in the registry,
+/// because every subscription repeats them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Terms {
+pub(crate) struct SubscriptionOptions {
     pub(crate) suppressed: BTreeSet<String>,
-    /// By role, made ready for the allocator.
+    /// The compiled offer constraints, by role.
     pub(crate) constraints: BTreeMap<String, Arc<Constraints>>,
-    /// The same as they were said.
+    /// The offer constraints as submitted.
     pub(crate) stated: Option<scheduler::OfferConstraints>,
 }
 
-/// The roles that a description names.
+/// Returns the roles named in a `FrameworkInfo`.
 pub(crate) fn roles_of(info: &v1::FrameworkInfo) -> BTreeSet<String> {
     framework_roles(info).map(str::to_owned).collect()
 }
 
-/// Makes constraints ready for the allocator.
+/// Compiles offer constraints for the allocator.
 pub(crate) fn compile(
     stated: &scheduler::OfferConstraints,
     roles: &BTreeSet<String>,
@@ -38,7 +39,7 @@ pub(crate) fn compile(
     let of = |(role, constraints): (&String, &scheduler::offer_constraints::RoleConstraints)| {
         let field = format!("role_constraints[{role:?}]");
         if !roles.contains(role) {
-            let problem = "is for no role of the framework";
+            let problem = "is not a role of the framework";
             return Err(Rejection::new(field, problem, "roles that `framework_info` names"));
         }
         let compiled = Constraints::compile(constraints).map_err(|rejection| rejection.within(field))?;
@@ -47,7 +48,7 @@ pub(crate) fn compile(
     stated.role_constraints.iter().map(of).collect()
 }
 
-/// What a framework asks an offer to hold at least; `None` for the allocator's default.
+/// Returns the framework's minimum offer size, or `None` for the allocator's default.
 pub(crate) fn minimum(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantities>>, Rejection> {
     let Some(minimum) = &filters.min_allocatable_resources else {
         return Ok(None);
@@ -65,7 +66,7 @@ pub(crate) fn minimum(filters: &v1::OfferFilters) -> Result<Option<Vec<Quantitie
     Ok(Some(list))
 }
 
-/// What the allocator has to know of a role.
+/// Returns the preferences of one role of a framework.
 pub(super) fn of_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) -> OfferPreferences {
     of(
         &allocation.frameworks[slot],
@@ -74,8 +75,8 @@ pub(super) fn of_role(allocation: &Allocation, slot: FrameworkSlot, role: &str) 
     )
 }
 
-/// The same of a framework in hand.
-pub(super) fn of(framework: &Framework, bidder: &FrameworkAllocation, role: &str) -> OfferPreferences {
+/// Like `of_role`, for a framework that is already borrowed.
+pub(super) fn of(framework: &Framework, allocation: &FrameworkAllocation, role: &str) -> OfferPreferences {
     let filters = framework.info.offer_filters.get(role);
     OfferPreferences {
         role: role.to_owned(),
@@ -84,7 +85,7 @@ pub(super) fn of(framework: &Framework, bidder: &FrameworkAllocation, role: &str
         regions: framework.has(Capability::RegionAware),
         revocable: framework.has(Capability::RevocableResources),
         no_refinement: framework.speaks_mesos() && !framework.has(Capability::ReservationRefinement),
-        constraints: bidder.terms.constraints.get(role).cloned(),
-        demand: bidder.demand.as_ref().map(|demand| demand.of(role)),
+        constraints: allocation.options.constraints.get(role).cloned(),
+        demand: allocation.demand.as_ref().map(|demand| demand.of(role)),
     }
 }

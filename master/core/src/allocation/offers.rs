@@ -1,7 +1,8 @@
-//! Offers: free resources of one agent, held for one role of one framework until it answers.
+//! The life cycle of offers. An offer holds free resources of one agent for one framework role until the framework
+//! responds.
 //!
-//! An offer ends in exactly one way: accepted, declined, rescinded (the framework hears it), or withdrawn (its framework
-//! has no stream on which it could hear it). Every way goes through [`take`].
+//! An offer ends in exactly one way: accepted, declined, rescinded (with a RESCIND event) or withdrawn (silently,
+//! because the framework is disconnected). All of these go through [`take`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,38 +20,39 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
-/// An offer that is not answered yet.
+/// An outstanding offer.
 #[derive(Debug, Clone)]
 pub(crate) struct Offer {
     pub(crate) framework: FrameworkSlot,
     pub(crate) framework_role: FrameworkRoleSlot,
     pub(crate) agent: AgentSlot,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub(crate) resources: Resources,
     pub(crate) made: Timestamp,
     /// The reading of the offer clock when it was made.
     pub(crate) made_reading: Duration,
-    /// It is rescinded then.
+    /// The time at which the offer is rescinded unconditionally.
     pub(crate) deadline: Option<Timestamp>,
-    /// From then on it is rescinded when somebody waits for it.
+    /// After this time, the offer is rescinded as soon as another framework waits for it.
     pub(crate) patient_until: Option<Timestamp>,
-    /// It is of what a gang holds, and lends.
-    pub(crate) loan: Option<BackfillLease>,
+    /// Set for a backfill offer.
+    pub(crate) backfill: Option<BackfillLease>,
 }
 
-/// Offers that were made in a step, to be told at its end.
-pub(crate) type Made = BTreeMap<FrameworkSlot, Vec<v1::Offer>>;
+/// The offers made in this step, which are sent at its end.
+pub(crate) type NewOffers = BTreeMap<FrameworkSlot, Vec<v1::Offer>>;
 
-/// Whether there is such an offer.
-pub(crate) enum Found {
+/// The result of looking up an offer id.
+pub(crate) enum OfferLookup {
     Open(OfferNumber),
-    /// It may have been, and has ended.
+    /// The id is plausible, but the offer has ended.
     Stale,
-    /// It was never made for this framework.
+    /// No such offer was made to this framework.
     Unknown,
 }
 
-/// Makes an offer of what is free, which the claim is charged for already; in its turn, where it has one only.
+/// Creates an offer of free resources that are already charged to the framework role. `in_turn` is true if the offer
+/// uses up a hoarding trial.
 pub(crate) fn make(
     allocation: &mut Allocation,
     step: &Step<'_>,
@@ -75,7 +77,7 @@ pub(crate) fn make(
         made_reading: allocation.offer_clock.start(allowance),
         deadline: step.config.offer_timeout.map(|timeout| step.now.plus(timeout)),
         patient_until: allowance.map(|allowance| step.now.plus(allowance)),
-        loan: None,
+        backfill: None,
     };
     allocation.agent_usage[agent].offers.insert(number);
     allocation.framework_allocations[framework].offers.insert(number);
@@ -84,14 +86,14 @@ pub(crate) fn make(
     number
 }
 
-/// Whether the framework has had an offer for this long, without the time that was lost in the master.
+/// Returns true if the framework has held an offer for `age`, excluding delays in the master.
 pub(crate) fn is_held_for(allocation: &Allocation, step: &Step<'_>, offer: &Offer, age: Duration) -> bool {
     offer.made.plus(age) <= step.now && allocation.offer_clock.has_passed(step.config, offer.made_reading, age)
 }
 
-/// Takes offers back whose deadline is over.
+/// Rescinds the offers that have reached their deadline.
 pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
-    // They all have the same time, so the first is the first to end.
+    // All offers have the same timeout, so the oldest expires first.
     while let Some((number, offer)) = allocation.offers.first_key_value()
         && offer.deadline.is_some_and(|deadline| deadline <= step.now)
     {
@@ -101,27 +103,27 @@ pub(crate) fn expire(allocation: &mut Allocation, step: &mut Step<'_>) {
     }
 }
 
-/// Makes an offer of what a gang lends, which the claim is charged for already. The framework is to be told.
+/// Creates a backfill offer of resources that are already charged to the framework role. The caller sends it.
 pub(crate) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
     decision: Decision,
-    loan: BackfillLease,
+    backfill: BackfillLease,
 ) -> (FrameworkSlot, v1::Offer) {
     let Decision {
         agent, framework_role, ..
     } = decision;
     let number = make(allocation, step, framework_role, agent, decision.resources, false);
     if let Some(offer) = allocation.offers.get_mut(&number) {
-        offer.loan = Some(loan);
-        // Nobody else waits for what is the gang's.
+        offer.backfill = Some(backfill);
+        // No other framework can wait for a gang's resources.
         offer.patient_until = None;
     }
     let offer = &allocation.offers[&number];
     (offer.framework, wire(allocation, number, offer))
 }
 
-/// As the framework sees it.
+/// Builds the offer's protobuf message.
 pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) -> v1::Offer {
     let agent = &allocation.agents[offer.agent];
     let role = &allocation.framework_roles[offer.framework_role].role;
@@ -142,8 +144,8 @@ pub(crate) fn wire(allocation: &Allocation, number: OfferNumber, offer: &Offer) 
         deadline: offer.deadline.map(Timestamp::to_wire),
         patient_until: offer.patient_until.map(Timestamp::to_wire),
         shared: optimistic::is_shared(allocation, offer.framework_role).then_some(true),
-        lent_until: offer.loan.map(|loan| v1::TimeInfo {
-            nanoseconds: loan.until.as_nanos_i64(),
+        lent_until: offer.backfill.map(|backfill| v1::TimeInfo {
+            nanoseconds: backfill.until.as_nanos_i64(),
         }),
     }
 }
@@ -152,7 +154,7 @@ pub(crate) fn id(allocation: &Allocation, number: OfferNumber) -> v1::OfferId {
     v1::OfferId::from(format!("{}-O{}", allocation.incarnation, number.0))
 }
 
-/// The number in an id that this master may have given in this term.
+/// Parses an offer id. Returns `None` unless it belongs to this leadership term.
 pub(crate) fn number(allocation: &Allocation, wanted: &v1::OfferId) -> Option<OfferNumber> {
     let (incarnation, number) = wanted.value.rsplit_once("-O")?;
     let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
@@ -161,27 +163,27 @@ pub(crate) fn number(allocation: &Allocation, wanted: &v1::OfferId) -> Option<Of
         .map(OfferNumber)
 }
 
-/// The offer of an id from outside.
-pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v1::OfferId) -> Found {
+/// Looks up an offer by the id in a call.
+pub(crate) fn find(allocation: &Allocation, framework: FrameworkSlot, wanted: &v1::OfferId) -> OfferLookup {
     let Some((incarnation, number)) = wanted.value.rsplit_once("-O") else {
-        return Found::Unknown;
+        return OfferLookup::Unknown;
     };
     let canonical = number.parse::<u64>().ok().filter(|parsed| parsed.to_string() == number);
     let Some(number) = canonical.map(OfferNumber) else {
-        return Found::Unknown;
+        return OfferLookup::Unknown;
     };
     if incarnation != allocation.incarnation {
         // Made by another master, or by this one in an earlier term.
-        return Found::Stale;
+        return OfferLookup::Stale;
     }
     match allocation.offers.get(&number) {
-        Some(offer) if offer.framework == framework => Found::Open(number),
-        None if number.0 > 0 && number.0 <= allocation.made.offers => Found::Stale,
-        _ => Found::Unknown,
+        Some(offer) if offer.framework == framework => OfferLookup::Open(number),
+        None if number.0 > 0 && number.0 <= allocation.made.offers => OfferLookup::Stale,
+        _ => OfferLookup::Unknown,
     }
 }
 
-/// Ends an offer. Its resources stay counted as held until [`give_back`].
+/// Removes an offer. Its resources stay in use until [`release`].
 pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<Offer> {
     let offer = allocation.offers.remove(&number)?;
     allocation.agent_usage[offer.agent].offers.remove(&number);
@@ -190,47 +192,47 @@ pub(crate) fn take(allocation: &mut Allocation, number: OfferNumber) -> Option<O
     Some(offer)
 }
 
-/// Counts the resources of an ended offer as free.
-pub(crate) fn give_back(allocation: &mut Allocation, offer: &Offer) {
+/// Frees the resources of a removed offer.
+pub(crate) fn release(allocation: &mut Allocation, offer: &Offer) {
     allocation.allocator.credit(offer.framework_role, &offer.resources);
     agent_usage::release(allocation, offer.agent, &offer.resources);
 }
 
-/// Ends offers of which nobody has heard yet.
-pub(crate) fn give_all_back(allocation: &mut Allocation, numbers: Vec<OfferNumber>) {
+/// Removes offers that have not been sent yet, and frees their resources.
+pub(crate) fn release_all(allocation: &mut Allocation, numbers: Vec<OfferNumber>) {
     for number in numbers {
         if let Some(offer) = take(allocation, number) {
-            give_back(allocation, &offer);
+            release(allocation, &offer);
         }
     }
 }
 
-/// Takes an offer back and says so.
+/// Rescinds an offer and notifies the framework.
 pub(crate) fn rescind(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) {
     let Some(offer) = take(allocation, number) else { return };
     if !step.config.plants(PlantedBug::RescindedStaysInUse) {
-        give_back(allocation, &offer);
+        release(allocation, &offer);
     }
     offer_hoarding::unanswered(allocation, step, number, &offer);
     let rescinded = scheduler_events::rescind(id(allocation, number));
     send::event(allocation, step, offer.framework, rescinded);
 }
 
-/// Takes all offers of an agent back.
+/// Rescinds all offers of an agent.
 pub(crate) fn rescind_agent(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     for number in allocation.agent_usage[slot].offers.clone() {
         rescind(allocation, step, number);
     }
 }
 
-/// Takes all offers to a framework back.
+/// Rescinds all offers to a framework.
 pub(crate) fn rescind_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     for number in allocation.framework_allocations[slot].offers.clone() {
         rescind(allocation, step, number);
     }
 }
 
-/// Takes offers back that are for roles which the framework has left.
+/// Rescinds the offers for roles that the framework has left.
 pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     let offers = allocation.framework_allocations[slot].offers.iter();
     let left = offers.filter(|offer| !allocation.framework_roles[allocation.offers[offer].framework_role].subscribed);
@@ -239,11 +241,11 @@ pub(crate) fn leave_roles(allocation: &mut Allocation, step: &mut Step<'_>, slot
     }
 }
 
-/// Ends all offers to a framework whose scheduler is not there to hear it.
+/// Silently removes all offers to a disconnected framework.
 pub(crate) fn withdraw_framework(allocation: &mut Allocation, step: &mut Step<'_>, slot: FrameworkSlot) {
     for number in allocation.framework_allocations[slot].offers.clone() {
         if let Some(offer) = take(allocation, number) {
-            give_back(allocation, &offer);
+            release(allocation, &offer);
             offer_hoarding::unanswered(allocation, step, number, &offer);
         }
     }
@@ -254,7 +256,7 @@ pub(crate) fn withdraw_framework(allocation: &mut Allocation, step: &mut Step<'_
     evacuation::touch_all(allocation);
 }
 
-/// Until then the claim is not to be offered these resources of the agent, nor a part of them.
+/// Adds an offer filter for these resources of the agent, and any subset.
 pub(crate) fn refuse(
     allocation: &mut Allocation,
     (framework_role, agent): (FrameworkRoleSlot, AgentSlot),
@@ -264,7 +266,7 @@ pub(crate) fn refuse(
     allocation.allocator.refuse(framework_role, agent, resources, until);
 }
 
-/// Refusals that are over end.
-pub(crate) fn end_refusals(allocation: &mut Allocation, now: Timestamp) {
+/// Removes expired offer filters.
+pub(crate) fn expire_filters(allocation: &mut Allocation, now: Timestamp) {
     allocation.allocator.expire(now);
 }

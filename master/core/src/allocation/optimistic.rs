@@ -1,15 +1,16 @@
-//! Optimistic offers: what is free is shown to all frameworks that opted in, and who commits first has it.
+//! Optimistic offers: frameworks that opt in are offered the same resources, and the first to accept wins.
 //!
-//! Of these frameworks one *leads*, the first in the order of the policy: it has an ordinary offer, which holds the resources
-//! before all that did not opt in. Each of the others that could have them, too, has a *copy* of the offer, which holds nothing.
+//! The first of these frameworks in policy order *leads*. It gets an ordinary offer, which keeps the resources from
+//! frameworks that did not opt in. Every other eligible framework gets a *copy* of the offer, which holds no resources.
 //!
-//! - An ACCEPT of a copy redeems it: what the framework may have of the offer at that instant becomes an offer to it, and the
-//!   lead's offer is rescinded. Who comes later finds its offer or copy ended, and has lost, unless what it asks for is still in a
-//!   newer one of the same agent: then that is taken instead.
-//! - When an offer ends, what is left of it is given away as ever, in the same step, with new copies. A copy that would be made
-//!   anew as it was goes on, and nobody is told; of the others a RESCIND is.
+//! - Accepting a copy redeems it: the lead's offer is rescinded, and the part that the framework may use becomes a real
+//!   offer to it. A later ACCEPT of the offer or of another copy loses, unless a newer offer or copy on the same agent
+//!   still has the requested resources. In that case the newer one is used.
+//! - When an offer ends, its remainder is allocated in the same step, with new copies. A copy that would be recreated
+//!   unchanged stays valid without an event. The others are rescinded.
 //!
-//! Offers and their copies share one sequence of numbers. Copies are in no books; see [`check`] for what holds of them.
+//! Offers and copies share one sequence of numbers. Copies do not count in any resource accounting; [`check`] has their
+//! invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::offer::Operation;
 use proffer_proto::v1::scheduler::call::Accept;
 
-use crate::allocation::offers::{self, Made, Offer};
+use crate::allocation::offers::{self, NewOffers, Offer};
 use crate::allocation::{Allocation, offer_hoarding};
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
@@ -28,33 +29,33 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::{scheduler_events, send};
 
-/// So many offers and copies that lost are remembered.
+/// The number of lost offers and copies that are remembered.
 const LOST_MAX: usize = 10_000;
-/// So many questions whether a claim could have an offer are asked whenever somebody may want more...
-const QUESTIONS_MAX: usize = 2048;
-/// ...and more than that only so often.
-const PAUSE: Duration = Duration::from_millis(250);
+/// The maximum number of eligibility checks that run immediately when demand changes.
+const CHECKS_MAX: usize = 2048;
+/// Larger scans run at most once in this interval.
+const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What is shown to several frameworks.
+/// The state of optimistic offers.
 #[derive(Debug, Default)]
-pub(crate) struct Optimistic {
-    /// The claims of frameworks that opted in.
+pub(crate) struct OptimisticOffers {
+    /// The framework roles that opted in.
     framework_roles: BTreeSet<FrameworkRoleSlot>,
-    copies: BTreeMap<OfferNumber, Copy>,
+    copies: BTreeMap<OfferNumber, OfferCopy>,
     /// The copies of each offer.
     by_offer: BTreeMap<OfferNumber, BTreeSet<OfferNumber>>,
     /// Copies whose offer ended in this step.
-    strays: BTreeMap<OfferNumber, Copy>,
-    /// Offers and copies that ended because others had what was in them.
-    lost: BTreeMap<OfferNumber, Lost>,
-    /// Somebody may want what is offered since it was last asked...
+    detached: BTreeMap<OfferNumber, OfferCopy>,
+    /// Offers and copies that ended because another framework took their resources.
+    lost: BTreeMap<OfferNumber, LostOffer>,
+    /// Demand may have grown since the last scan.
     demand_changed: bool,
-    /// ...which is not asked before this.
+    /// The earliest time of the next large scan.
     next: Timestamp,
 }
 
 #[derive(Debug)]
-struct Copy {
+struct OfferCopy {
     offer: OfferNumber,
     framework: FrameworkSlot,
     framework_role: FrameworkRoleSlot,
@@ -62,27 +63,27 @@ struct Copy {
     resources: Resources,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Lost {
+#[derive(Debug, Clone, OfferCopy)]
+struct LostOffer {
     framework_role: FrameworkRoleSlot,
     agent: AgentSlot,
 }
 
-impl Optimistic {
-    /// What readers need of it.
-    pub(super) fn picture(&self) -> Self {
-        Optimistic {
+impl OptimisticOffers {
+    /// Returns the part that read-only views need.
+    pub(super) fn snapshot(&self) -> Self {
+        OptimisticOffers {
             framework_roles: self.framework_roles.clone(),
-            ..Optimistic::default()
+            ..OptimisticOffers::default()
         }
     }
 
-    fn insert(&mut self, number: OfferNumber, copy: Copy) {
+    fn insert(&mut self, number: OfferNumber, copy: OfferCopy) {
         self.by_offer.entry(copy.offer).or_default().insert(number);
         self.copies.insert(number, copy);
     }
 
-    fn remove(&mut self, number: OfferNumber) -> Option<Copy> {
+    fn remove(&mut self, number: OfferNumber) -> Option<OfferCopy> {
         let copy = self.copies.remove(&number)?;
         if let Some(copies) = self.by_offer.get_mut(&copy.offer) {
             copies.remove(&number);
@@ -94,7 +95,7 @@ impl Optimistic {
     }
 
     fn lose(&mut self, number: OfferNumber, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
-        self.lost.insert(number, Lost { framework_role, agent });
+        self.lost.insert(number, LostOffer { framework_role, agent });
         if self.lost.len() > LOST_MAX {
             self.lost.pop_first();
         }
@@ -107,7 +108,7 @@ impl Optimistic {
     }
 }
 
-/// The roles of a framework, or what it says of itself, may have changed.
+/// Updates a framework's participation after its roles or capabilities changed.
 pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
     let framework = &allocation.base.frameworks[slot];
     let opted_in = framework.has(Capability::OptimisticOffers);
@@ -125,10 +126,10 @@ pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
             .contains(&optimistic.copies[&number].framework_role)
             && let Some(copy) = optimistic.remove(number)
         {
-            optimistic.strays.insert(number, copy);
+            optimistic.detached.insert(number, copy);
         }
     }
-    // What it leads with no more is its own alone.
+    // Offers to roles that no longer take part become exclusive.
     let led = allocation.framework_allocations[slot].offers.iter();
     let led = led.filter(|number| {
         !allocation
@@ -141,16 +142,16 @@ pub(crate) fn enroll(allocation: &mut Allocation, slot: FrameworkSlot) {
     }
 }
 
-/// The framework is not there to hear of its copies' end.
+/// Silently drops the copies of a disconnected framework.
 pub(crate) fn withdraw(allocation: &mut Allocation, slot: FrameworkSlot) {
     let optimistic = &mut allocation.optimistic;
     for number in optimistic.of_framework(slot) {
         optimistic.remove(number);
     }
-    optimistic.strays.retain(|_, copy| copy.framework != slot);
+    optimistic.detached.retain(|_, copy| copy.framework != slot);
 }
 
-/// The framework is removed.
+/// Drops the state of a removed framework.
 pub(crate) fn forget(allocation: &mut Allocation, slot: FrameworkSlot) {
     withdraw(allocation, slot);
     for framework_role in allocation.base.frameworks[slot].framework_roles.values() {
@@ -162,12 +163,12 @@ pub(crate) fn forget(allocation: &mut Allocation, slot: FrameworkSlot) {
     }
 }
 
-/// Whether the framework opted in.
+/// Returns true if the framework opted in.
 pub(crate) fn is_shared(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> bool {
     allocation.optimistic.framework_roles.contains(&framework_role)
 }
 
-/// Whether something of the agent is shown to the claim by a copy.
+/// Returns true if the framework role has a copy on the agent.
 pub(crate) fn is_shown(allocation: &Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) -> bool {
     let copies = allocation.optimistic.copies.values();
     is_shared(allocation, framework_role)
@@ -176,14 +177,14 @@ pub(crate) fn is_shown(allocation: &Allocation, framework_role: FrameworkRoleSlo
             .any(|copy| (copy.framework_role, copy.agent) == (framework_role, agent))
 }
 
-/// Who has a copy of an offer, and so does not wait for it.
+/// Returns the framework roles that have a copy of an offer, and so do not wait for it.
 pub(crate) fn viewers(allocation: &Allocation, offer: OfferNumber) -> impl Iterator<Item = FrameworkRoleSlot> {
     let copies = allocation.optimistic.by_offer.get(&offer).into_iter().flatten();
     copies.map(|number| allocation.optimistic.copies[number].framework_role)
 }
 
-/// An offer is made: shows it to the others that opted in.
-pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, made: &mut Made) {
+/// Copies a new offer to the other frameworks that opted in.
+pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNumber, made: &mut NewOffers) {
     let lead = allocation.offers[&offer].framework_role;
     if allocation.optimistic.framework_roles.len() < 2 || !is_shared(allocation, lead) {
         return;
@@ -194,18 +195,18 @@ pub(crate) fn share(allocation: &mut Allocation, step: &Step<'_>, offer: OfferNu
     }
 }
 
-/// Shows an offer to a claim if it could have it.
+/// Copies an offer to a framework role, if that is eligible.
 fn show(
     allocation: &mut Allocation,
     step: &Step<'_>,
     number: OfferNumber,
     framework_role: FrameworkRoleSlot,
-    made: &mut Made,
+    made: &mut NewOffers,
 ) {
     let framework = allocation.framework_roles[framework_role].framework;
     let offer = &allocation.offers[&number];
     let is_last = |slot: FrameworkSlot| allocation.framework_allocations[slot].trust.last_until().is_some();
-    // Who is served last sees what nobody else wants.
+    // A penalized framework gets copies only of offers that no regular framework wants.
     if offer.framework_role == framework_role || (is_last(framework) && !is_last(offer.framework)) {
         return;
     }
@@ -216,19 +217,23 @@ fn show(
     else {
         return;
     };
-    let copy = Copy {
+    let copy = OfferCopy {
         offer: number,
         framework,
         framework_role,
         agent: offer.agent,
         resources,
     };
-    let strays = &mut allocation.optimistic.strays;
-    let same = |stray: &Copy| {
+    let detached = &mut allocation.optimistic.detached;
+    let same = |stray: &OfferCopy| {
         (stray.framework_role, stray.agent, &stray.resources) == (framework_role, copy.agent, &copy.resources)
     };
-    if let Some(stray) = strays.iter().find(|(_, stray)| same(stray)).map(|(number, _)| *number) {
-        strays.remove(&stray);
+    if let Some(stray) = detached
+        .iter()
+        .find(|(_, stray)| same(stray))
+        .map(|(number, _)| *number)
+    {
+        detached.remove(&stray);
         return allocation.optimistic.insert(stray, copy);
     }
     allocation.base.made.offers += 1;
@@ -242,7 +247,7 @@ fn show(
         made_reading: offer.made_reading,
         deadline: offer.deadline,
         patient_until: offer.patient_until,
-        loan: None,
+        backfill: None,
     };
     made.entry(framework)
         .or_default()
@@ -250,8 +255,8 @@ fn show(
     allocation.optimistic.insert(own, copy);
 }
 
-/// Shows offers to those that may want them only now, and tells of copies that ended.
-pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_changed: bool, made: &mut Made) {
+/// Copies offers to newly eligible frameworks, and rescinds the copies that ended.
+pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_changed: bool, made: &mut NewOffers) {
     allocation.optimistic.demand_changed |= demand_changed;
     if allocation.optimistic.demand_changed && allocation.optimistic.framework_roles.len() > 1 {
         let shared = allocation
@@ -260,9 +265,9 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_ch
             .filter(|(_, offer)| is_shared(allocation, offer.framework_role));
         let shared: Vec<OfferNumber> = shared.map(|(number, _)| *number).collect();
         let framework_roles: Vec<FrameworkRoleSlot> = allocation.optimistic.framework_roles.iter().copied().collect();
-        if shared.len() * framework_roles.len() <= QUESTIONS_MAX || step.now >= allocation.optimistic.next {
+        if shared.len() * framework_roles.len() <= CHECKS_MAX || step.now >= allocation.optimistic.next {
             allocation.optimistic.demand_changed = false;
-            allocation.optimistic.next = step.now.plus(PAUSE);
+            allocation.optimistic.next = step.now.plus(SCAN_INTERVAL);
             for offer in shared {
                 let shown: BTreeSet<FrameworkRoleSlot> = viewers(allocation, offer).collect();
                 for framework_role in framework_roles
@@ -274,30 +279,30 @@ pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>, demand_ch
             }
         }
     }
-    for (number, copy) in std::mem::take(&mut allocation.optimistic.strays) {
+    for (number, copy) in std::mem::take(&mut allocation.optimistic.detached) {
         allocation.optimistic.lose(number, copy.framework_role, copy.agent);
         let rescinded = scheduler_events::rescind(offers::id(allocation, number));
         send::event(allocation, step, copy.framework, rescinded);
     }
 }
 
-/// When offers are to be shown that could not be at once.
+/// Returns the time of a postponed scan.
 pub(crate) fn due(allocation: &Allocation) -> Option<Timestamp> {
     let optimistic = &allocation.optimistic;
     (optimistic.demand_changed && optimistic.framework_roles.len() > 1).then_some(optimistic.next)
 }
 
-/// An offer ended: so do its copies, unless they go on with the next.
+/// Detaches the copies of an ended offer. They end too, unless a new offer in this step adopts them.
 pub(crate) fn ended(allocation: &mut Allocation, offer: OfferNumber) {
     let optimistic = &mut allocation.optimistic;
     for number in optimistic.by_offer.remove(&offer).into_iter().flatten() {
         if let Some(copy) = optimistic.copies.remove(&number) {
-            optimistic.strays.insert(number, copy);
+            optimistic.detached.insert(number, copy);
         }
     }
 }
 
-/// The framework declines a copy, if it is one.
+/// Declines a copy. Does nothing if the id is not a copy.
 pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1::OfferId, until: Timestamp) {
     let Some(number) = offers::number(allocation, id) else {
         return;
@@ -312,7 +317,8 @@ pub(crate) fn decline(allocation: &mut Allocation, slot: FrameworkSlot, id: &v1:
     }
 }
 
-/// An ACCEPT came: its copies become offers, as far as there still is what they show; those are returned.
+/// Turns the copies named in an ACCEPT into real offers, where their resources are still available. Returns those
+/// offers.
 pub(crate) fn redeem(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -323,7 +329,7 @@ pub(crate) fn redeem(
     if allocation.optimistic.copies.is_empty() && allocation.optimistic.lost.is_empty() {
         return redeemed;
     }
-    let wanted = asked(&call.operations);
+    let wanted = requested_resources(&call.operations);
     let mut ids: Vec<v1::OfferId> = Vec::new();
     let mut named: BTreeMap<OfferNumber, v1::OfferId> = BTreeMap::new();
     for id in std::mem::take(&mut call.offer_ids) {
@@ -331,15 +337,15 @@ pub(crate) fn redeem(
             ids.push(id);
             continue;
         };
-        // What is named twice stays so, to be rejected for that.
+        // Keep a duplicate id, so that validation rejects it.
         if let Some(id) = named.get(&own) {
             ids.push(id.clone());
             continue;
         }
         let found = current(allocation, slot, own, wanted.as_ref());
         if found != own {
-            // An ACCEPT of that, too, may be on its way.
-            let Lost { framework_role, agent } = allocation.optimistic.lost[&own];
+            // An ACCEPT of the replacement may be in flight too.
+            let LostOffer { framework_role, agent } = allocation.optimistic.lost[&own];
             allocation.optimistic.lose(found, framework_role, agent);
         }
         let copy = allocation.optimistic.copies.get(&found);
@@ -356,7 +362,7 @@ pub(crate) fn redeem(
     redeemed
 }
 
-/// The offer or copy itself; where it lost, a newer one of the same agent that has all that is wanted.
+/// Returns `number`, or, if it has lost, a newer offer or copy on the same agent that contains the wanted resources.
 fn current(
     allocation: &Allocation,
     slot: FrameworkSlot,
@@ -382,8 +388,8 @@ fn current(
         .unwrap_or(number)
 }
 
-/// What the tasks of a call ask for; `None` where it asks for something else, too.
-fn asked(operations: &[Operation]) -> Option<Resources> {
+/// Sums the resources that a call launches. Returns `None` if it has other operations too.
+fn requested_resources(operations: &[Operation]) -> Option<Resources> {
     let mut wanted = Resources::new();
     for operation in operations {
         let (tasks, executor) = match (&operation.launch, &operation.launch_group) {
@@ -400,11 +406,11 @@ fn asked(operations: &[Operation]) -> Option<Resources> {
     Some(wanted)
 }
 
-/// The claim of a copy commits first: what it may have of the offer becomes its own.
+/// Redeems a copy: rescinds the lead's offer, and offers the usable part to the copy's framework role.
 fn take_over(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumber) -> Option<OfferNumber> {
     let copy = allocation.optimistic.remove(number)?;
     let offer = offers::take(allocation, copy.offer)?;
-    offers::give_back(allocation, &offer);
+    offers::release(allocation, &offer);
     offer_hoarding::unanswered(allocation, step, copy.offer, &offer);
     allocation
         .optimistic
@@ -429,7 +435,7 @@ fn take_over(allocation: &mut Allocation, step: &mut Step<'_>, number: OfferNumb
     ))
 }
 
-/// Whether one of the offers lost.
+/// Returns true if one of the offers was lost to another framework.
 pub(crate) fn has_lost(allocation: &Allocation, slot: FrameworkSlot, ids: &[v1::OfferId]) -> bool {
     let mut numbers = ids.iter().filter_map(|id| offers::number(allocation, id));
     numbers.any(|number| {
@@ -438,12 +444,12 @@ pub(crate) fn has_lost(allocation: &Allocation, slot: FrameworkSlot, ids: &[v1::
     })
 }
 
-/// What holds after every step: a copy is of an open offer on its agent to another claim that opted in, shows nothing that is not
-/// in the offer, and its framework is there to commit it.
+/// Checks that every copy belongs to an outstanding offer on the same agent to another participating framework role, is
+/// a subset of that offer, and has a connected framework.
 pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
     let optimistic = &allocation.optimistic;
-    if !optimistic.strays.is_empty() {
-        return Err("a copy ended, and nobody was told".to_owned());
+    if !optimistic.detached.is_empty() {
+        return Err("an ended copy was not rescinded".to_owned());
     }
     let mut seen = BTreeSet::new();
     for (number, copy) in &optimistic.copies {
@@ -460,12 +466,12 @@ pub(crate) fn check(allocation: &Allocation) -> Result<(), String> {
         let other = offer.framework_role != copy.framework_role && seen.insert((copy.offer, copy.framework_role));
         let there = allocation.frameworks[copy.framework].stream().is_some();
         if !(listed && alike && opted_in && other && there) {
-            return Err(format!("{number:?} is a wrong copy of {:?}: {copy:?}", copy.offer));
+            return Err(format!("{number:?} is an invalid copy of {:?}: {copy:?}", copy.offer));
         }
     }
     let listed: usize = optimistic.by_offer.values().map(BTreeSet::len).sum();
     if listed != optimistic.copies.len() {
-        return Err("a copy that ended is still listed".to_owned());
+        return Err("an ended copy is still indexed".to_owned());
     }
     Ok(())
 }

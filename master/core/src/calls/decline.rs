@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proffer_proto::{Rejection, v1};
 
-use crate::allocation::offers::{self, Found};
+use crate::allocation::offers::{self, OfferLookup};
 use crate::allocation::{offer_hoarding, optimistic, revocable};
 use crate::calls::LeaderState;
 use crate::state::call_error::Fault;
@@ -34,7 +34,7 @@ pub(crate) fn decline(
             let until = step.now.plus(refusal.max(step.config.decline_pause));
             for number in open {
                 if let Some(offer) = offers::take(leader, number) {
-                    offers::give_back(leader, &offer);
+                    offers::release(leader, &offer);
                     offer_hoarding::answered(leader, step, number, &offer);
                     revocable::answered(leader, step, offer.framework_role, offer.agent, false);
                     offers::refuse(leader, (offer.framework_role, offer.agent), offer.resources, until);
@@ -62,10 +62,10 @@ fn check_decline(
     let mut open = Vec::new();
     for (index, id) in call.offer_ids.iter().enumerate() {
         match offers::find(leader, slot, id) {
-            Found::Open(number) => open.push(number),
-            Found::Stale => {}
-            Found::Unknown if is_lenient => {}
-            Found::Unknown => return Err(Fault::Pointless(unknown(index, id))),
+            OfferLookup::Open(number) => open.push(number),
+            OfferLookup::Stale => {}
+            OfferLookup::Unknown if is_lenient => {}
+            OfferLookup::Unknown => return Err(Fault::Pointless(unknown(index, id))),
         }
     }
     Ok((refusal, open))

@@ -135,7 +135,7 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
     if !agent.is_offered() {
         allocation::agent_left(cluster, step, slot);
     } else if agent.connection().is_some() {
-        allocation::agent_came_back(cluster, slot);
+        allocation::agent_returned(cluster, slot);
         cluster.gangs.touch(slot);
     }
     resume(cluster, step, slot);

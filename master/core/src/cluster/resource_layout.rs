@@ -96,7 +96,7 @@ pub(crate) fn take(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         allocation::describe_agent(cluster, slot);
     }
     agent_usage::refresh(cluster, slot);
-    quota::weigh(cluster, step, slot);
+    quota::enforce_limits(cluster, step, slot);
 }
 
 impl Agent {

@@ -64,7 +64,7 @@ impl Completed {
     }
 
     /// As it is now, to go through; nothing is found by its id there.
-    pub(crate) fn picture(&self) -> Self {
+    pub(crate) fn snapshot(&self) -> Self {
         Completed {
             tasks: self.tasks.clone(),
             forgotten: self.forgotten,

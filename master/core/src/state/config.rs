@@ -29,7 +29,7 @@ pub struct Config {
     /// Offers that are neither accepted nor declined for so long are rescinded; never if unset.
     pub offer_timeout: Option<Duration>,
     /// Offers that are held for so long are rescinded as soon as another framework waits for them; never early if unset.
-    pub offer_patience: Option<Duration>,
+    pub contended_offer_timeout: Option<Duration>,
     /// The driver sends `Input::Probe`, and offers age only as probes arrive. Otherwise they age with real time.
     pub probes: bool,
     /// What is kept for somebody is lent to others when nobody who refused it may want it within so long.
@@ -122,7 +122,7 @@ impl Default for Config {
             heartbeat_interval: Duration::from_secs(15),
             decline_pause: Duration::from_secs(1),
             offer_timeout: Some(Duration::from_secs(300)),
-            offer_patience: Some(Duration::from_secs(1)),
+            contended_offer_timeout: Some(Duration::from_secs(1)),
             probes: false,
             idle_after: Duration::from_secs(60),
             revocable_grace: Duration::from_secs(10),

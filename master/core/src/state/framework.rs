@@ -102,14 +102,14 @@ impl Framework {
     }
 
     /// As it is now, for who only reads: without what tasks are found by.
-    pub(crate) fn picture(&self) -> Self {
+    pub(crate) fn snapshot(&self) -> Self {
         Framework {
             id: self.id.clone(),
             info: self.info.clone(),
             caller: self.caller.clone(),
             framework_roles: self.framework_roles.clone(),
-            tasks: self.tasks.picture(),
-            completed: self.completed.picture(),
+            tasks: self.tasks.snapshot(),
+            completed: self.completed.snapshot(),
             subjects: self.subjects.clone(),
             ..*self
         }

@@ -92,13 +92,13 @@ impl BaseState {
     }
 
     /// What readers need of it, as it is now. What is large is shared.
-    pub(crate) fn picture(&self) -> Self {
+    pub(crate) fn snapshot(&self) -> Self {
         BaseState {
-            agents: self.agents.picture(),
-            frameworks: self.frameworks.picture_of(Framework::picture),
+            agents: self.agents.snapshot(),
+            frameworks: self.frameworks.snapshot_with(Framework::snapshot),
             framework_ids: self.framework_ids.clone(),
-            framework_roles: self.framework_roles.picture(),
-            tasks: self.tasks.picture(),
+            framework_roles: self.framework_roles.snapshot(),
+            tasks: self.tasks.snapshot(),
             ..BaseState::new(self.incarnation.clone(), Counters::default(), self.elected)
         }
     }

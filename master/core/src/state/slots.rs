@@ -142,7 +142,7 @@ impl<K: Slot, T> Slots<K, T> {
     }
 
     /// As it is now, for who only reads.
-    pub(crate) fn picture(&self) -> Self {
+    pub(crate) fn snapshot(&self) -> Self {
         Slots {
             rows: self.rows.clone(),
             ..Slots::default()
@@ -152,10 +152,10 @@ impl<K: Slot, T> Slots<K, T> {
 
 impl<K: Slot, T: Clone> Slots<K, T> {
     /// As it is now, for who only reads, of entries that are costly to share: of each this is there instead.
-    pub(crate) fn picture_of(&self, picture: impl Fn(&T) -> T) -> Self {
+    pub(crate) fn snapshot_with(&self, snapshot: impl Fn(&T) -> T) -> Self {
         let mut pictures = Slots::default();
         for (key, entry) in self.iter() {
-            pictures.rows.replace(key.index(), Some(picture(entry)));
+            pictures.rows.replace(key.index(), Some(snapshot(entry)));
         }
         pictures
     }
@@ -200,44 +200,44 @@ impl<K: Slot, T: Clone> IndexMut<K> for Slots<K, T> {
 }
 
 /// What another part knows of the entries of [`Slots`], by the same indices.
-pub(crate) struct Beside<K, T> {
+pub(crate) struct SideTable<K, T> {
     rows: Rows<T>,
     key: PhantomData<K>,
 }
 
-impl<K, T> Default for Beside<K, T> {
+impl<K, T> Default for SideTable<K, T> {
     fn default() -> Self {
-        Beside {
+        SideTable {
             rows: Rows::default(),
             key: PhantomData,
         }
     }
 }
 
-impl<K: Slot, T: fmt::Debug> fmt::Debug for Beside<K, T> {
+impl<K: Slot, T: fmt::Debug> fmt::Debug for SideTable<K, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.rows.iter()).finish()
     }
 }
 
-impl<K: Slot, T> Beside<K, T> {
+impl<K: Slot, T> SideTable<K, T> {
     /// As it is now, for who only reads.
-    pub(crate) fn picture(&self) -> Self {
-        Beside {
+    pub(crate) fn snapshot(&self) -> Self {
+        SideTable {
             rows: self.rows.clone(),
             key: PhantomData,
         }
     }
 }
 
-impl<K: Slot, T: Clone + Default> Beside<K, T> {
+impl<K: Slot, T: Clone + Default> SideTable<K, T> {
     /// The entry of this index is new, or removed: nothing is known of it. Gives back what was.
     pub(crate) fn reset(&mut self, key: K) -> T {
         self.rows.replace(key.index(), Some(T::default())).unwrap_or_default()
     }
 }
 
-impl<K: Slot, T> Index<K> for Beside<K, T> {
+impl<K: Slot, T> Index<K> for SideTable<K, T> {
     type Output = T;
 
     #[inline]
@@ -247,7 +247,7 @@ impl<K: Slot, T> Index<K> for Beside<K, T> {
     }
 }
 
-impl<K: Slot, T: Clone> IndexMut<K> for Beside<K, T> {
+impl<K: Slot, T: Clone> IndexMut<K> for SideTable<K, T> {
     #[inline]
     fn index_mut(&mut self, key: K) -> &mut T {
         let row = self.rows.get_mut(key.index());
@@ -275,18 +275,18 @@ mod tests {
     fn a_picture_stays_as_it_was_and_only_what_changes_is_copied() {
         let mut slots = Slots::<TaskSlot, String>::default();
         let keys: Vec<TaskSlot> = (0..100).map(|number| slots.insert(number.to_string())).collect();
-        let picture = slots.picture();
+        let snapshot = slots.snapshot();
         slots[keys[40]].push('!');
         slots.remove(keys[7]);
         assert_eq!(slots.insert("new".to_owned()), keys[7]);
         assert!(
-            picture
+            snapshot
                 .iter()
                 .map(|(_, entry)| entry.clone())
                 .eq((0..100).map(|number| number.to_string()))
         );
         assert_eq!((&*slots[keys[40]], &*slots[keys[7]]), ("40!", "new"));
-        let is_shared = |index: usize| std::ptr::eq(&picture[keys[index]], &slots[keys[index]]);
+        let is_shared = |index: usize| std::ptr::eq(&snapshot[keys[index]], &slots[keys[index]]);
         assert!(is_shared(41) && is_shared(99) && !is_shared(40) && !is_shared(7));
     }
 }

@@ -52,7 +52,7 @@ impl TaskIndex {
     }
 
     /// As it is now, to go through; nothing is found by its id there.
-    pub(crate) fn picture(&self) -> Self {
+    pub(crate) fn snapshot(&self) -> Self {
         TaskIndex {
             ids: Lookup::default(),
             slots: self.slots.clone(),

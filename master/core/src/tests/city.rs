@@ -161,7 +161,7 @@ impl City {
         });
     }
 
-    pub(crate) fn weigh(&mut self, role: &str, weight: u32) {
+    pub(crate) fn enforce_limits(&mut self, role: &str, weight: u32) {
         let request = RequestId(self.number());
         let info = v1::WeightInfo {
             role: Some(role.to_owned()),

@@ -77,7 +77,7 @@ fn demand_may_be_for_one_agent_or_role_and_is_checked() {
 fn constraints_name_roles_of_the_framework_and_what_is_wrong_with_them() {
     check(
         "> 0ms f1 subscribes roles=a only=b:rack~r1
-           answer rejected: `subscribe.offer_constraints.role_constraints[\"b\"]` is for no role of the framework; accepted: roles that `framework_info` names
+           answer rejected: `subscribe.offer_constraints.role_constraints[\"b\"]` is not a role of the framework; accepted: roles that `framework_info` names
          > 0ms f2 subscribes roles=a only=a:rack~(
            answer rejected: `subscribe.offer_constraints.role_constraints[\"a\"].groups[0].attribute_constraints[0].predicate.text_matches.regex` is \"(\", which cannot be compiled: error: unclosed group; accepted: a regular expression that compiles to at most 262144 bytes
          > 0ms f3 subscribes roles=a only=a:rack~r[12]
@@ -95,6 +95,6 @@ fn constraints_name_roles_of_the_framework_and_what_is_wrong_with_them() {
            answer accepted
            f3 <- offers o2 a2 cpus{allocated to a}:2;mem{allocated to a}:1024
          > 3ms f3 updates roles=a only=b:rack~r1
-           answer rejected: `update_framework.offer_constraints.role_constraints[\"b\"]` is for no role of the framework; accepted: roles that `framework_info` names",
+           answer rejected: `update_framework.offer_constraints.role_constraints[\"b\"]` is not a role of the framework; accepted: roles that `framework_info` names",
     );
 }

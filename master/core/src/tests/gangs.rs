@@ -99,9 +99,9 @@ fn without_room_for_all_none_is_launched() {
            f1 <- offers o2 a2 cpus:4;mem:1024
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 t3:cpus,3;mem,32 offers=o1,o2 refuse=0
            answer accepted
-           f1 <- update t1 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 0 s there was room for 2 of its 3 members at most, and it needs 3
-           f1 <- update t2 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 0 s there was room for 2 of its 3 members at most, and it needs 3
-           f1 <- update t3 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 0 s there was room for 2 of its 3 members at most, and it needs 3
+           f1 <- update t1 DROPPED (gang_deadline): gang \"g1\" was not launched within 0 s: at most 2 of its 3 members could be placed, and it needs 3
+           f1 <- update t2 DROPPED (gang_deadline): gang \"g1\" was not launched within 0 s: at most 2 of its 3 members could be placed, and it needs 3
+           f1 <- update t3 DROPPED (gang_deadline): gang \"g1\" was not launched within 0 s: at most 2 of its 3 members could be placed, and it needs 3
          > 2ms operator gets GET_STATE
            answer GET_STATE; a1 active=true total [cpus:4;mem:1024] allocated [] offered []; a2 active=true total [cpus:4;mem:1024] allocated [] offered []; f1 active=true connected=true recovered=false offers []
          > 1500ms tick
@@ -144,8 +144,8 @@ fn a_gang_that_waits_has_what_becomes_free_before_anybody_else() {
            answer accepted
          > 3ms f1 reconciles t1 t2
            answer accepted
-           f1 <- update t1 STAGING (reconciliation): the task waits in the gang \"g1\": there is room for 0 of its 2 members, and it needs 2
-           f1 <- update t2 STAGING (reconciliation): the task waits in the gang \"g1\": there is room for 0 of its 2 members, and it needs 2
+           f1 <- update t1 STAGING (reconciliation): the task is waiting in gang \"g1\": 0 of its 2 members are placed, and it needs 2
+           f1 <- update t2 STAGING (reconciliation): the task is waiting in gang \"g1\": 0 of its 2 members are placed, and it needs 2
          > 4ms a2 updates f2/x2 FINISHED #1
            f2 <- update x2 FINISHED on a2 #1
            f2 <- offers o5 a2 cpus:1
@@ -191,8 +191,8 @@ fn at_the_deadline_each_member_is_told_and_all_is_free_again() {
            answer GET_AGENTS; a1 active=true total [cpus:4;mem:1024] allocated [] offered [cpus:3;mem:32]
          > 10001ms tick
          > 10002ms tick
-           f1 <- update t1 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 10 s there was room for 1 of its 2 members at most, and it needs 2
-           f1 <- update t2 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 10 s there was room for 1 of its 2 members at most, and it needs 2
+           f1 <- update t1 DROPPED (gang_deadline): gang \"g1\" was not launched within 10 s: at most 1 of its 2 members could be placed, and it needs 2
+           f1 <- update t2 DROPPED (gang_deadline): gang \"g1\" was not launched within 10 s: at most 1 of its 2 members could be placed, and it needs 2
          > 10003ms operator gets GET_AGENTS
            answer GET_AGENTS; a1 active=true total [cpus:4;mem:1024] allocated [] offered []
          > 10004ms f1 reconciles t1@a1 t2
@@ -216,7 +216,7 @@ fn enough_members_are_launched_and_the_others_are_told() {
          > 1ms f1 gangs g1 t1:cpus,1;mem,32 t2:cpus,2;mem,32 t3:cpus,2;mem,32 min=2 wait=10000 offers=o1
            answer accepted
            a1 <- launch f1/t2 cpus:2;mem:32, f1/t3 cpus:2;mem:32
-           f1 <- update t1 DROPPED (gang_surplus): the gang \"g1\" was launched without it",
+           f1 <- update t1 DROPPED (gang_surplus): gang \"g1\" was launched without this task",
     );
 }
 
@@ -433,14 +433,14 @@ fn a_member_that_is_killed_is_not_launched() {
            answer accepted
          > 2ms f1 kills t1
            answer accepted
-           f1 <- update t1 KILLED (gang_cancelled): the task was killed while its gang waited
+           f1 <- update t1 KILLED (gang_cancelled): the task was killed while its gang was waiting
          > 3ms f1 kills t1
            answer accepted
            f1 <- update t1 UNKNOWN (reconciliation): the task is not known
          > 4ms f1 kills t2
            answer accepted
-           f1 <- update t2 DROPPED (gang_cancelled): t2 was killed, and without it the gang \"g1\" is too small
-           f1 <- update t3 DROPPED (gang_cancelled): t2 was killed, and without it the gang \"g1\" is too small",
+           f1 <- update t2 DROPPED (gang_cancelled): task t2 was killed, which leaves gang \"g1\" below its minimum size
+           f1 <- update t3 DROPPED (gang_cancelled): task t2 was killed, which leaves gang \"g1\" below its minimum size",
     );
 }
 
@@ -488,8 +488,8 @@ fn what_a_gang_holds_in_vain_is_not_held_again_for_as_long() {
          > 1ms f1 gangs g1 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=5000 offers=o1 refuse=100
            answer accepted
          > 5001ms tick
-           f1 <- update t1 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 5 s there was room for 1 of its 2 members at most, and it needs 2
-           f1 <- update t2 DROPPED (gang_deadline): none of the gang \"g1\" was launched: in 5 s there was room for 1 of its 2 members at most, and it needs 2
+           f1 <- update t1 DROPPED (gang_deadline): gang \"g1\" was not launched within 5 s: at most 1 of its 2 members could be placed, and it needs 2
+           f1 <- update t2 DROPPED (gang_deadline): gang \"g1\" was not launched within 5 s: at most 1 of its 2 members could be placed, and it needs 2
          > 5002ms f1 gangs g2 t1:cpus,3;mem,32 t2:cpus,3;mem,32 wait=20000
            answer accepted
          > 5003ms operator gets GET_AGENTS
@@ -589,7 +589,7 @@ fn ports_that_are_left_open_are_chosen() {
          > 1ms f1 gangs g1 t1:cpus,1;ports,2 t2:cpus,1;ports,2 t3:cpus,1;ports,1;ports,[200-200] wait=10 offers=o1,o2 min=2
            answer accepted
            a1 <- launch f1/t1 cpus:1;ports:[100-101], f1/t2 cpus:1;ports:[102-103]
-           f1 <- update t3 LOST (gang_surplus): the gang \"g1\" was launched without it
+           f1 <- update t3 LOST (gang_surplus): gang \"g1\" was launched without this task
          > 2ms f1 gangs g2 t4:cpus,1;ports,[200-200] offers=o1,o2
            answer accepted
            a2 <- launch f1/t4 cpus:1;ports:[200-200]",
@@ -640,13 +640,13 @@ fn what_a_gang_holds_is_lent_and_rescinded_when_it_is_whole() {
            f2 <- offers o3 a1 cpus:4;mem:32 lent until 55001ms
          > 1003ms f2 accepts o3 launch=b1:cpus,1;mem,16 refuse=0
            answer accepted
-           f2 <- update b1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].max_completion_time` is missing, but the offer is lent; accepted: at most 53998000000 nanoseconds, which is how long the offer is still lent
+           f2 <- update b1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].max_completion_time` is missing, but a backfill offer requires it; accepted: at most 53998000000 nanoseconds, the remaining time of the backfill offer
          > 1004ms tick
          > 2500ms tick
            f2 <- offers o4 a1 cpus:4;mem:32 lent until 55001ms
          > 2501ms f2 accepts o4 launch=b1:cpus,1;mem,16 max=54000 refuse=0
            answer accepted
-           f2 <- update b1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].max_completion_time.nanoseconds` is 54000000000; accepted: at most 52500000000 nanoseconds, which is how long the offer is still lent
+           f2 <- update b1 ERROR on a1 (task_invalid): `accept.operations[0].launch.task_infos[0].max_completion_time.nanoseconds` is 54000000000; accepted: at most 52500000000 nanoseconds, the remaining time of the backfill offer
          > 4500ms tick
            f2 <- offers o5 a1 cpus:4;mem:32 lent until 55001ms
          > 4501ms f2 accepts o5 launch=b1:cpus,1;mem,16 max=10000 refuse=0
@@ -733,8 +733,8 @@ fn nothing_is_lent_shortly_before_the_deadline() {
            f2 <- offers o2 a1 mem:992
          > 1002ms tick
          > 9001ms tick
-           f1 <- update t1 LOST (gang_deadline): none of the gang \"g1\" was launched: in 9 s there was room for 1 of its 2 members at most, and it needs 2
-           f1 <- update t2 LOST (gang_deadline): none of the gang \"g1\" was launched: in 9 s there was room for 1 of its 2 members at most, and it needs 2
+           f1 <- update t1 LOST (gang_deadline): gang \"g1\" was not launched within 9 s: at most 1 of its 2 members could be placed, and it needs 2
+           f1 <- update t2 LOST (gang_deadline): gang \"g1\" was not launched within 9 s: at most 1 of its 2 members could be placed, and it needs 2
            f2 <- offers o3 a1 cpus:4;mem:32",
     );
 }
@@ -949,8 +949,8 @@ fn a_framework_with_other_roles_has_no_gang_in_the_former() {
          > 2ms f1 updates roles=b can=PARTITION_AWARE
            propose put f1
            answer accepted
-           f1 <- update t1 DROPPED (gang_cancelled): the framework left the role of the gang before it was launched
-           f1 <- update t2 DROPPED (gang_cancelled): the framework left the role of the gang before it was launched
+           f1 <- update t1 DROPPED (gang_cancelled): the framework left the gang's role before the gang was launched
+           f1 <- update t2 DROPPED (gang_cancelled): the framework left the gang's role before the gang was launched
            f1 <- offers o2 a1 cpus{allocated to b}:4;mem{allocated to b}:1024",
     );
 }

@@ -12,7 +12,7 @@ fn finished(seed: u64, agents: usize, cpus: usize, seconds: u64, others: &[Habit
     }
     city.join("a", Habit::Works);
     if weight > 1 {
-        city.weigh("b0", weight);
+        city.enforce_limits("b0", weight);
     }
     city.run(seconds);
     city.finished("a")

@@ -173,7 +173,7 @@ fn a_plan_that_makes_no_sense_is_refused() {
          > 6ms operator brings-up a1
            answer rejected: `stop_maintenance.machines[0]` is a1, which is not down; accepted: a machine that START_MAINTENANCE took down
          > 7ms f1 yields i1
-           answer pointless: `accept_inverse_offers.inverse_offer_ids[0]` is \"m1-I1\", which names no inverse offer to this framework; accepted: the id of an inverse offer from an INVERSE_OFFERS event
+           answer pointless: `accept_inverse_offers.inverse_offer_ids[0]` is \"m1-I1\", which is not an inverse offer to this framework; accepted: the id of an inverse offer from an INVERSE_OFFERS event
          > 8ms f1 keeps
            answer pointless: `decline_inverse_offers.inverse_offer_ids` is empty; accepted: the ids of one or more inverse offers",
     );

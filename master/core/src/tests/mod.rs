@@ -263,7 +263,7 @@ impl World {
         let mut config = self.master.config().clone();
         let number = value.parse::<u64>().unwrap_or_default();
         match key {
-            "offer_patience" => config.offer_patience = (number > 0).then(|| Duration::from_millis(number)),
+            "offer_patience" => config.contended_offer_timeout = (number > 0).then(|| Duration::from_millis(number)),
             "probes" => config.probes = number > 0,
             "revocable_grace" => config.revocable_grace = Duration::from_millis(number),
             "idle_after" => config.idle_after = Duration::from_millis(number),

@@ -47,7 +47,7 @@ pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
         .iter()
         .map(|number| &allocation.offers[number]);
     let offered: Resources = offers
-        .filter(|offer| offer.loan.is_some())
+        .filter(|offer| offer.backfill.is_some())
         .map(|offer| &offer.resources)
         .sum();
     let tasks = state.tasks.iter().map(|task| &allocation.tasks[*task]);
@@ -59,8 +59,12 @@ pub(super) fn loans(allocation: &Allocation, agent: AgentSlot) -> Resources {
 }
 
 /// Checks that a task may be launched on a backfill offer.
-pub(crate) fn check_backfill_task(loan: BackfillLease, now: Timestamp, info: &v1::TaskInfo) -> Result<(), Rejection> {
-    let left = loan.until.since(now);
+pub(crate) fn check_backfill_task(
+    backfill: BackfillLease,
+    now: Timestamp,
+    info: &v1::TaskInfo,
+) -> Result<(), Rejection> {
+    let left = backfill.until.since(now);
     let accepted = || {
         format!(
             "at most {} nanoseconds, the remaining time of the backfill offer",
@@ -136,10 +140,10 @@ fn lend_on(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
     agent: AgentSlot,
-    loan: BackfillLease,
+    backfill: BackfillLease,
     borrowers: &[FrameworkRoleSlot],
 ) {
-    let parked = allocation.gangs.waiting[&loan.gang].parked.get(&agent);
+    let parked = allocation.gangs.waiting[&backfill.gang].parked.get(&agent);
     let Some(held) = parked
         .and_then(|parked| allocation.parked.get(parked))
         .map(|parked| parked.resources.clone())
@@ -147,7 +151,7 @@ fn lend_on(
         return;
     };
     allocation.gangs.placing = true;
-    placement::release(allocation, loan.gang, agent);
+    placement::release(allocation, backfill.gang, agent);
     let chosen = allocation
         .allocator
         .in_order(borrowers)
@@ -166,7 +170,7 @@ fn lend_on(
             resources,
             used_up: false,
         };
-        let (framework, offer) = offers::lend(allocation, step, decision, loan);
+        let (framework, offer) = offers::lend(allocation, step, decision, backfill);
         send::event(allocation, step, framework, scheduler_events::offers(vec![offer]));
     }
     let now = step.now;
@@ -205,7 +209,7 @@ pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, number: 
 }
 
 fn preempt_on(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, mut missing: Resources) {
-    let lent = |number: &&OfferNumber| allocation.offers[number].loan.is_some();
+    let lent = |number: &&OfferNumber| allocation.offers[number].backfill.is_some();
     let offers: Vec<OfferNumber> = allocation.agent_usage[agent]
         .offers
         .iter()
@@ -255,8 +259,8 @@ fn without(resources: Resources, part: &Resources) -> Resources {
 
 /// Rescinds the outstanding backfill offers of a gang.
 pub(super) fn rescind_offers(allocation: &mut Allocation, step: &mut Step<'_>, gang: GangNumber) {
-    let of = |loan: Option<BackfillLease>| loan.is_some_and(|loan| loan.gang == gang);
-    let open = allocation.offers.iter().filter(|(_, offer)| of(offer.loan));
+    let of = |backfill: Option<BackfillLease>| backfill.is_some_and(|backfill| backfill.gang == gang);
+    let open = allocation.offers.iter().filter(|(_, offer)| of(offer.backfill));
     let open: Vec<OfferNumber> = open.map(|(number, _)| *number).collect();
     for number in open {
         offers::rescind(allocation, step, number);

@@ -43,7 +43,7 @@ fn unanswered(allocation: &Allocation, step: &Step<'_>, agent: AgentSlot) -> Vec
     let offers = allocation.agent_usage[agent].offers.iter();
     let is_old = |number: &&OfferNumber| {
         let offer = &allocation.offers[number];
-        offer.loan.is_none() && offers::is_held_for(allocation, step, offer, offer_clock::AGE_MIN)
+        offer.backfill.is_none() && offers::is_held_for(allocation, step, offer, offer_clock::AGE_MIN)
     };
     offers.filter(is_old).copied().collect()
 }

@@ -42,7 +42,7 @@ pub(crate) fn submit(allocation: &mut Allocation, step: &mut Step<'_>, submissio
         .filter_map(|number| offers::take(allocation, *number))
         .collect();
     for (number, offer) in offers.iter().zip(&taken) {
-        offers::give_back(allocation, offer);
+        offers::release(allocation, offer);
         offer_hoarding::answered(allocation, step, *number, offer);
     }
     let members = sorted(allocation, submission.members);

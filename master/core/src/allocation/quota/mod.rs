@@ -1,8 +1,8 @@
-//! What the allocator is told about quotas and weights.
+//! Applies quotas and weights to the allocator, and enforces limits after a failover.
 //!
-//! A new leader does not know what runs on agents that have not come back. A role could hold there everything that they
-//! have. So this is subtracted from each limit, and no limit is exceeded when these agents return. The allocator is
-//! told again when the amount falls by a tenth, so many returning agents cost little.
+//! A new leader does not know what runs on agents that have not reregistered. Any role could be using all of their
+//! resources, so these are subtracted from every limit, and no limit is exceeded when the agents return. The allocator
+//! is updated only when that amount has fallen by a tenth, which keeps mass reregistration cheap.
 
 pub(crate) mod usage;
 
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proffer_proto::registry as wire;
 use proffer_proto::resources::Scalar;
 
-use usage::{and_above, is_plain, is_within};
+use usage::{is_plain, is_within, self_and_ancestors};
 
 use crate::allocation::allocator::Quota;
 use crate::allocation::offers::{self, Offer};
@@ -22,41 +22,41 @@ use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// What the agents have that were not heard of since the election.
+/// The resources of agents that have not reregistered since the election.
 #[derive(Debug, Default)]
-pub(crate) struct Unheard {
+pub(crate) struct RecoveredCapacity {
     agents: BTreeMap<AgentSlot, usage::Amounts>,
     sum: usage::Amounts,
-    /// What the allocator was told.
-    told: usage::Amounts,
+    /// The amounts currently subtracted from the allocator's limits.
+    subtracted: usage::Amounts,
 }
 
-impl Unheard {
-    /// Whether the allocator takes so much more away than it has to that it matters.
+impl RecoveredCapacity {
+    /// Returns true if the subtracted amounts are over a tenth too large.
     fn is_stale(&self) -> bool {
-        let mut all = self.told.iter();
-        all.any(|(name, told)| match self.sum.get(name) {
-            Some(sum) if *sum > 0 => *sum < told - told / 10,
-            _ => *told > 0,
+        let mut all = self.subtracted.iter();
+        all.any(|(name, subtracted)| match self.sum.get(name) {
+            Some(sum) if *sum > 0 => *sum < subtracted - subtracted / 10,
+            _ => *subtracted > 0,
         })
     }
 }
 
-/// Tells the allocator at an election what the registry has.
+/// Loads quotas and weights from the registry after an election.
 pub(crate) fn recover(allocation: &mut Allocation, step: &mut Step<'_>) {
-    let mut unheard = Unheard::default();
+    let mut recovered_capacity = RecoveredCapacity::default();
     for (slot, agent) in allocation.agents.iter() {
         if agent.phase == Phase::Recovered {
             let amounts = usage::plain(&agent.total);
             for (name, amount) in &amounts {
-                let sum = unheard.sum.entry(name.clone()).or_default();
+                let sum = recovered_capacity.sum.entry(name.clone()).or_default();
                 *sum = sum.saturating_add(*amount);
             }
-            unheard.agents.insert(slot, amounts);
+            recovered_capacity.agents.insert(slot, amounts);
         }
     }
-    unheard.told = unheard.sum.clone();
-    allocation.unheard = unheard;
+    recovered_capacity.subtracted = recovered_capacity.sum.clone();
+    allocation.recovered_capacity = recovered_capacity;
     for weight in step.registry.roles.weights() {
         allocation.allocator.set_weight(&weight.role, Some(weight.thousandths));
     }
@@ -65,32 +65,32 @@ pub(crate) fn recover(allocation: &mut Allocation, step: &mut Step<'_>) {
     }
 }
 
-/// It is known what runs on the agent, or it is given up.
-pub(crate) fn heard(allocation: &mut Allocation, slot: AgentSlot) {
-    let unheard = &mut allocation.unheard;
-    for (name, amount) in unheard.agents.remove(&slot).into_iter().flatten() {
-        if let Some(sum) = unheard.sum.get_mut(&name) {
+/// Records that an agent has reregistered or is lost.
+pub(crate) fn agent_resolved(allocation: &mut Allocation, slot: AgentSlot) {
+    let recovered_capacity = &mut allocation.recovered_capacity;
+    for (name, amount) in recovered_capacity.agents.remove(&slot).into_iter().flatten() {
+        if let Some(sum) = recovered_capacity.sum.get_mut(&name) {
             *sum = sum.saturating_sub(amount);
         }
     }
-    if unheard.agents.is_empty() {
-        unheard.sum.clear();
+    if recovered_capacity.agents.is_empty() {
+        recovered_capacity.sum.clear();
     }
 }
 
-/// After each step: limits may leave more.
+/// Relaxes the limits as agents return. Runs after every step.
 pub(crate) fn review(allocation: &mut Allocation, step: &mut Step<'_>) {
-    if allocation.unheard.told.is_empty() || !allocation.unheard.is_stale() {
+    if allocation.recovered_capacity.subtracted.is_empty() || !allocation.recovered_capacity.is_stale() {
         return;
     }
-    allocation.unheard.told = allocation.unheard.sum.clone();
+    allocation.recovered_capacity.subtracted = allocation.recovered_capacity.sum.clone();
     for quota in step.registry.roles.quotas().filter(|quota| !quota.limits.is_empty()) {
         set_quota(allocation, quota);
     }
 }
 
-/// Tells the allocator what the registry has of a role.
-pub(crate) fn tell(allocation: &mut Allocation, step: &Step<'_>, role: &str) {
+/// Copies a role's quota and weight from the registry to the allocator.
+pub(crate) fn apply_role(allocation: &mut Allocation, step: &Step<'_>, role: &str) {
     let known = &step.registry.roles;
     allocation.allocator.set_weight(role, Some(known.weight(role)));
     match known.quota(role) {
@@ -110,24 +110,24 @@ pub(crate) fn tell(allocation: &mut Allocation, step: &Step<'_>, role: &str) {
 }
 
 fn set_quota(allocation: &mut Allocation, quota: &wire::Quota) {
-    let unheard = &allocation.unheard.told;
+    let recovered_capacity = &allocation.recovered_capacity.subtracted;
     let limit = |(name, limit): (&String, &u64)| {
-        let away = unheard.get(name).copied().unwrap_or_default();
+        let away = recovered_capacity.get(name).copied().unwrap_or_default();
         (name.clone(), Scalar::from_thousandths(limit.saturating_sub(away)))
     };
     let guarantees = quota.guarantees.iter();
     let guarantees = guarantees.map(|(name, amount)| (name.clone(), Scalar::from_thousandths(*amount)));
-    let told = Quota {
+    let subtracted = Quota {
         guarantees: guarantees.collect(),
         limits: quota.limits.iter().map(limit).collect(),
     };
-    allocation.allocator.set_quota(&quota.role, Some(told));
+    allocation.allocator.set_quota(&quota.role, Some(subtracted));
     gangs::request_full_scan(allocation);
 }
 
-/// It is known what runs on an agent, or something else is reserved there: a role may have more than its limit without having been
-/// offered it. Then what it was offered is taken back.
-pub(crate) fn weigh(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
+/// Enforces limits after an agent reregistered or its reservations changed. Either can take a role over its limit
+/// without an offer, in which case the role's offers are rescinded.
+pub(crate) fn enforce_limits(allocation: &mut Allocation, step: &mut Step<'_>, slot: AgentSlot) {
     if step.registry.roles.quotas().next().is_none() {
         return;
     }
@@ -142,15 +142,15 @@ pub(crate) fn weigh(allocation: &mut Allocation, step: &mut Step<'_>, slot: Agen
     let reserved = agent.total.iter().filter_map(|entry| entry.key().reservation_role());
     let mut roles: BTreeSet<String> = BTreeSet::new();
     for role in tasks.chain(executors).chain(reserved) {
-        roles.extend(and_above(role).map(str::to_owned));
+        roles.extend(self_and_ancestors(role).map(str::to_owned));
     }
     for role in roles {
-        take_back(allocation, step, &role);
+        rescind_over_limit(allocation, step, &role);
     }
 }
 
-/// Takes offers back as long as a role has more than its limit: the latest first.
-pub(crate) fn take_back(allocation: &mut Allocation, step: &mut Step<'_>, role: &str) {
+/// Rescinds a role's offers, newest first, until it is within its limits.
+pub(crate) fn rescind_over_limit(allocation: &mut Allocation, step: &mut Step<'_>, role: &str) {
     let Some(quota) = step.registry.roles.quota(role) else {
         return;
     };
@@ -171,7 +171,7 @@ pub(crate) fn take_back(allocation: &mut Allocation, step: &mut Step<'_>, role: 
     }
 }
 
-/// The offers that count for a role and have some unreserved part of a resource, the latest first.
+/// Returns the offers that count towards a role and contain an unreserved part of a resource, newest first.
 fn offers_with(allocation: &Allocation, role: &str, resource: &str) -> Vec<OfferNumber> {
     let counts = |offer: &Offer| {
         let mut entries = offer.resources.iter();

@@ -1,7 +1,7 @@
-//! What roles use, with all roles below them.
+//! Quota usage of roles, including their descendants.
 //!
-//! What is reserved counts for the role that it is reserved for, whoever uses it and whether anybody does; what is revocable does
-//! not count. Amounts are thousandths, and of what is no amount it is counted how many there are.
+//! A reservation counts for its role, whether or not it is used and regardless of who uses it. Revocable resources do
+//! not count. Amounts are in thousandths; ranges and sets count their elements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +10,21 @@ use proffer_proto::resources::{Entry, Resources};
 use crate::allocation::Allocation;
 use crate::state::agent::Phase;
 
-/// Thousandths by the names of resources.
+/// Thousandths by resource name.
 pub(crate) type Amounts = BTreeMap<String, u64>;
 
-/// What one role uses.
+/// The usage of one role.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    /// Unreserved, of tasks and executors.
+    /// Unreserved resources of tasks and executors.
     pub(crate) allocated: Amounts,
-    /// Unreserved, in offers that are not answered.
+    /// Unreserved resources in outstanding offers.
     pub(crate) offered: Amounts,
     pub(crate) reserved: Amounts,
 }
 
 impl Usage {
-    /// What counts for limits and cannot be taken back by the master.
+    /// Returns the usage that counts towards limits and cannot be rescinded.
     pub(crate) fn consumed(&self, resource: &str) -> u64 {
         let of = |amounts: &Amounts| amounts.get(resource).copied().unwrap_or_default();
         of(&self.allocated).saturating_add(of(&self.reserved))
@@ -36,7 +36,7 @@ fn add(amounts: &mut Amounts, entry: &Entry) {
     *sum = sum.saturating_add(entry.thousandths());
 }
 
-/// What all agents have that are not given up, and is not revocable.
+/// Returns the non-revocable resources of all agents that are not unreachable.
 pub(crate) fn capacity(allocation: &Allocation) -> Amounts {
     let mut capacity = Amounts::new();
     for (_, agent) in allocation.agents.iter() {
@@ -48,7 +48,7 @@ pub(crate) fn capacity(allocation: &Allocation) -> Amounts {
     capacity
 }
 
-/// What each of these roles uses, with the roles below it.
+/// Returns the usage of each of these roles, including its descendants.
 pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Usage> {
     if roles.is_empty() {
         return BTreeMap::new();
@@ -84,12 +84,12 @@ pub(crate) fn of_roles<'a>(allocation: &Allocation, roles: &BTreeSet<&'a str>) -
     sums.used
 }
 
-/// What quota is about, where it is not reserved.
+/// Returns true if the entry is neither reserved nor revocable.
 pub(crate) fn is_plain(entry: &Entry) -> bool {
     entry.key().reservation_role().is_none() && !entry.key().is_revocable()
 }
 
-/// The part of resources that quota is about, where it is not reserved.
+/// Sums the resources that are neither reserved nor revocable.
 pub(crate) fn plain(resources: &Resources) -> Amounts {
     let mut amounts = Amounts::new();
     let plain = resources.iter().filter(|entry| is_plain(entry));
@@ -108,9 +108,9 @@ impl Sums<'_, '_> {
         plain.for_each(|entry| self.each(role, |usage| add(&mut usage.allocated, entry)));
     }
 
-    /// Counts something for a role and for those above it.
+    /// Updates the usage of a role and its ancestors.
     fn each(&mut self, role: &str, mut count: impl FnMut(&mut Usage)) {
-        for role in and_above(role) {
+        for role in self_and_ancestors(role) {
             if let Some(role) = self.roles.get(role) {
                 count(self.used.entry(role).or_default());
             }
@@ -118,17 +118,17 @@ impl Sums<'_, '_> {
     }
 }
 
-/// The role above a role.
+/// Returns the parent role.
 pub(crate) fn parent(role: &str) -> Option<&str> {
     role.rsplit_once('/').map(|(parent, _)| parent)
 }
 
-/// A role and those above it.
-pub(super) fn and_above(role: &str) -> impl Iterator<Item = &str> {
+/// Iterates over a role and its ancestors.
+pub(super) fn self_and_ancestors(role: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(role), |role| parent(role))
 }
 
-/// Whether what a role holds counts for another: itself, or one below it.
+/// Returns true if `role` is `top` or one of its descendants.
 pub(crate) fn is_within(role: &str, top: &str) -> bool {
     role == top || proffer_proto::roles::is_below(role, top)
 }

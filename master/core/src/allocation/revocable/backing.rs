@@ -1,25 +1,26 @@
-//! What stands behind revocable resources.
+//! The real resources that back revocable ones.
 //!
-//! Who borrows something holds `cpus{revocable}`, which no agent has. For as much as is held so on an agent, resources that
-//! it does have are set aside: its *backing*. That is neither free nor anybody's. It is chosen when something is lent. A new
-//! leader, which hears from agents only of what is held, chooses anew: first what is reserved, then what is not.
+//! A borrower holds, for example, `cpus{revocable}`, which no agent has. The same amount of the agent's real resources
+//! is set aside as its *backing*, which is neither free nor allocated. The backing is chosen when the resources are
+//! lent. A new leader learns only the revocable amounts from agents, and chooses again: reserved resources first, then
+//! unreserved ones.
 
 use proffer_proto::resources::{Entry, Resources};
 
-use crate::allocation::agent_usage::{AgentUsage, less};
+use crate::allocation::agent_usage::{AgentUsage, saturating_sub};
 
-/// Neither reserved nor revocable: what both sides are compared as.
+/// Strips reservations and revocability, so that revocable resources can be compared with their backing.
 pub(super) fn bare(resources: &Resources) -> Resources {
     resources.clone().to_unreserved().to_firm()
 }
 
-/// What can be set aside.
+/// Returns true if the entry can serve as backing.
 fn can_back(entry: &&Entry) -> bool {
     let key = entry.key();
     !key.is_revocable() && !key.is_shared() && key.disk().is_none()
 }
 
-/// What of a supply has the names and amounts of `wanted`, reserved parts before others.
+/// Selects the amounts of `wanted` from `supply`, reserved resources first.
 pub(super) fn pick(supply: &Resources, wanted: &Resources) -> Resources {
     let mut wanted = bare(wanted);
     let mut picked = Resources::new();
@@ -41,14 +42,14 @@ pub(super) fn pick(supply: &Resources, wanted: &Resources) -> Resources {
 }
 
 impl AgentUsage {
-    /// Whether anything there is lent.
+    /// Returns true if the agent has revocable resources in use, or backing for them.
     pub(crate) fn lends(&self) -> bool {
         !self.backing.is_empty() || self.used.iter().any(|entry| entry.key().is_revocable())
     }
 
-    /// Sets aside what is missing behind what is held. Where the backing does not fit any more, it is chosen anew.
-    pub(crate) fn back(&mut self, total: &Resources) {
-        let idle = less(total, &self.used.non_revocable());
+    /// Adds backing for revocable resources that lack it, and replaces backing that is no longer available.
+    pub(crate) fn add_backing(&mut self, total: &Resources) {
+        let idle = saturating_sub(total, &self.used.non_revocable());
         if !idle.contains(&self.backing) {
             self.backing = self.backing.common(&idle);
         }
@@ -58,8 +59,8 @@ impl AgentUsage {
         }
     }
 
-    /// Gives back what stands behind nothing any more, reserved parts before others.
-    pub(super) fn unback(&mut self) {
+    /// Releases excess backing, reserved resources first.
+    pub(super) fn release_excess_backing(&mut self) {
         let excess = bare(&self.backing).without(&bare(&self.used.revocable()));
         if !excess.is_empty() {
             self.backing = self.backing.without(&pick(&self.backing, &excess));

@@ -1,26 +1,27 @@
-//! Offers of what is idle.
+//! Offers idle resources as revocable.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use super::backing::{bare, pick};
 use crate::allocation::Allocation;
-use crate::allocation::offers::{self, Made};
+use crate::allocation::offers::{self, NewOffers};
 use crate::state::framework::Phase;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// So many agents are looked at in one step, beside those at which something changed.
-const AGENTS_IN_LOOK: usize = 1000;
+/// The number of agents scanned per step, in addition to the dirty ones.
+const AGENTS_PER_SCAN: usize = 1000;
 
-/// Offers what is idle on these agents, and on the next of all where that is due; says whether there was any.
+/// Offers the idle resources of these agents and, if `all` is set, of the next batch. Returns true if an offer was
+/// made.
 pub(super) fn lend(
     allocation: &mut Allocation,
     step: &Step<'_>,
     agents: &BTreeSet<AgentSlot>,
     all: bool,
-    made: &mut Made,
+    made: &mut NewOffers,
 ) -> bool {
     if !allocation.allocator.has_borrowers() {
         return false;
@@ -36,14 +37,14 @@ pub(super) fn lend(
     let until = step.now.plus(step.config.idle_after);
     let returning = returning(allocation, step);
     for agent in agents {
-        if !allocation.revocable.recalls.contains_key(&agent) {
+        if !allocation.revocable.preemptions.contains_key(&agent) {
             lend_on(allocation, step, agent, until, &returning, made);
         }
     }
     allocation.revocable.totals.offers > before
 }
 
-/// The agents that are looked at next; where some are left for later, that is remembered.
+/// Returns the next batch of agents, and advances the cursor.
 fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
     let after = allocation
         .revocable
@@ -55,15 +56,15 @@ fn next_agents(allocation: &mut Allocation) -> Vec<AgentSlot> {
         _ => true,
     };
     let slots = allocation.agents.iter().map(|(slot, _)| slot).filter(beyond);
-    let next: Vec<AgentSlot> = slots.take(AGENTS_IN_LOOK).collect();
-    if next.len() == AGENTS_IN_LOOK {
+    let next: Vec<AgentSlot> = slots.take(AGENTS_PER_SCAN).collect();
+    if next.len() == AGENTS_PER_SCAN {
         allocation.revocable.cursor = next.last().copied();
         allocation.revocable.demand_changed = true;
     }
     next
 }
 
-/// The roles of frameworks whose schedulers have not been away for long: they may want what is theirs in a moment.
+/// Returns the roles of recently disconnected frameworks, which may soon want their resources.
 fn returning(allocation: &Allocation, step: &Step<'_>) -> Vec<FrameworkRoleSlot> {
     let frameworks = allocation.frameworks.iter().map(|(_, framework)| framework);
     let away = frameworks.filter(|framework| {
@@ -89,7 +90,7 @@ fn lend_on(
     agent: AgentSlot,
     until: Timestamp,
     returning: &[FrameworkRoleSlot],
-    made: &mut Made,
+    made: &mut NewOffers,
 ) {
     loop {
         let idle = allocation.allocator.lendable(agent, until, returning);

@@ -12,9 +12,9 @@ use proffer_proto::resources::Resources;
 use proffer_proto::v1::{self, DurationInfo, KillPolicy, TimeInfo, Unavailability};
 
 use super::backing::bare;
-use super::{preemption_rate, tell_lent};
+use super::{preemption_rate, update_lent};
 use crate::allocation::allocator::Quantities;
-use crate::allocation::inverse_offers::{self, About};
+use crate::allocation::inverse_offers::{self, Cause};
 use crate::allocation::{Allocation, demand, offers};
 use crate::state::sequence_numbers::OfferNumber;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
@@ -31,7 +31,7 @@ const KILL_AGAIN: Duration = Duration::from_secs(10);
 
 /// What is taken back on an agent.
 #[derive(Debug, Clone)]
-pub(super) struct Recall {
+pub(super) struct Preemption {
     /// The tasks that have not ended then are killed.
     pub(super) deadline: Timestamp,
     pub(super) killed: bool,
@@ -41,7 +41,7 @@ pub(super) struct Recall {
     tasks: BTreeMap<TaskSlot, (v1::FrameworkId, v1::TaskId)>,
 }
 
-impl Recall {
+impl Preemption {
     /// Whether it is for the claim.
     pub(super) fn is_for(&self, framework_role: FrameworkRoleSlot) -> bool {
         self.promised.iter().any(|(wants, _)| *wants == framework_role)
@@ -70,8 +70,8 @@ impl Recall {
 
 /// What a claim is charged for because it is on its way back to it.
 pub(crate) fn promised(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Resources {
-    let recalls = allocation.revocable.recalls.values();
-    let of = recalls.flat_map(|recall| &recall.promised);
+    let preemptions = allocation.revocable.preemptions.values();
+    let of = preemptions.flat_map(|recall| &recall.promised);
     of.filter(|(wants, _)| *wants == framework_role)
         .map(|(_, resources)| resources)
         .sum()
@@ -80,12 +80,12 @@ pub(crate) fn promised(allocation: &Allocation, framework_role: FrameworkRoleSlo
 /// A claim is about to be removed.
 pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
     allocation.revocable.paces.remove(&framework_role);
-    let recalls = allocation.revocable.recalls.iter();
-    let promising = recalls
+    let preemptions = allocation.revocable.preemptions.iter();
+    let promising = preemptions
         .filter(|(_, recall)| recall.is_for(framework_role))
         .map(|(agent, _)| *agent);
     let promising: Vec<AgentSlot> = promising.collect();
-    for (agent, recall) in &mut allocation.revocable.recalls {
+    for (agent, recall) in &mut allocation.revocable.preemptions {
         recall.promised.retain(|(wants, resources)| {
             if *wants == framework_role {
                 allocation.allocator.credit(framework_role, resources);
@@ -95,7 +95,7 @@ pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role:
         });
     }
     for agent in promising {
-        tell_lent(allocation, agent);
+        update_lent(allocation, agent);
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role:
 pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut ended = false;
     for agent in agents {
-        let Some(recall) = allocation.revocable.recalls.get(agent) else {
+        let Some(recall) = allocation.revocable.preemptions.get(agent) else {
             continue;
         };
         let is_done = recall.left(allocation).is_empty();
@@ -117,7 +117,7 @@ pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents:
     ended
 }
 
-fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Recall) -> bool {
+fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Preemption) -> bool {
     let wants = |framework_role: FrameworkRoleSlot| {
         let state = &allocation.framework_roles[framework_role];
         let framework = &allocation.frameworks[state.framework];
@@ -129,17 +129,17 @@ fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Recall) -> bool
 }
 
 fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done: bool) {
-    allocation.timers.cancel(Timer::Recall(agent));
-    let Some(recall) = allocation.revocable.recalls.remove(&agent) else {
+    allocation.timers.cancel(Timer::Preemption(agent));
+    let Some(recall) = allocation.revocable.preemptions.remove(&agent) else {
         return;
     };
     if allocation.agents.get(agent).is_some() {
-        inverse_offers::rescind_agent(allocation, step, agent, About::Recall);
+        inverse_offers::rescind_agent(allocation, step, agent, Cause::Preemption);
     }
     if done && !recall.killed {
         allocation.revocable.totals.returned += recall.tasks.len() as u64;
     }
-    tell_lent(allocation, agent);
+    update_lent(allocation, agent);
     for (framework_role, resources) in recall.promised {
         allocation.allocator.credit(framework_role, &resources);
         if done {
@@ -152,7 +152,8 @@ fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done:
 pub(super) fn recall(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut freed = false;
     for agent in agents {
-        let lends = allocation.revocable.lending.contains(agent) && !allocation.revocable.recalls.contains_key(agent);
+        let lends =
+            allocation.revocable.lending.contains(agent) && !allocation.revocable.preemptions.contains_key(agent);
         if !lends || allocation.agents.get(*agent).is_none() {
             continue;
         }
@@ -285,21 +286,21 @@ fn begin(
     }
     allocation.revocable.totals.recalled += chosen.len() as u64;
     let deadline = step.now.plus(step.config.revocable_grace);
-    let recall = Recall {
+    let recall = Preemption {
         deadline,
         killed: false,
         promised,
         tasks: chosen,
     };
-    allocation.revocable.recalls.insert(agent, recall);
-    tell_lent(allocation, agent);
-    allocation.timers.set(Timer::Recall(agent), deadline);
+    allocation.revocable.preemptions.insert(agent, recall);
+    update_lent(allocation, agent);
+    allocation.timers.set(Timer::Preemption(agent), deadline);
     ask(allocation, step, agent);
 }
 
 /// Asks the frameworks of the tasks to give back what they hold.
 fn ask(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
-    let recall = &allocation.revocable.recalls[&agent];
+    let recall = &allocation.revocable.preemptions[&agent];
     let window = Unavailability {
         start: TimeInfo {
             nanoseconds: recall.deadline.as_nanos_i64(),
@@ -314,7 +315,7 @@ fn ask(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
         asked.entry(task.framework).or_default().extend(lent);
     }
     for (framework, resources) in asked {
-        let key = (agent, framework, About::Recall);
+        let key = (agent, framework, Cause::Preemption);
         if allocation.frameworks[framework].stream().is_some() && !inverse_offers::is_asked(allocation, key) {
             let offer = inverse_offers::ask(allocation, step.now, key, window, resources);
             send::event(
@@ -329,11 +330,11 @@ fn ask(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
 
 /// The grace of a recall is over, or a kill is to be told again.
 pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
-    let Some(recall) = allocation.revocable.recalls.get(&agent) else {
+    let Some(recall) = allocation.revocable.preemptions.get(&agent) else {
         return;
     };
     let (first, left, all) = (!recall.killed, recall.left(allocation), recall.tasks.len());
-    if let Some(recall) = allocation.revocable.recalls.get_mut(&agent) {
+    if let Some(recall) = allocation.revocable.preemptions.get_mut(&agent) {
         recall.killed = true;
     }
     if first {
@@ -352,6 +353,8 @@ pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: Agent
         };
         send::kill(allocation, step, slot, Some(policy));
     }
-    allocation.timers.set(Timer::Recall(agent), step.now.plus(KILL_AGAIN));
+    allocation
+        .timers
+        .set(Timer::Preemption(agent), step.now.plus(KILL_AGAIN));
     allocation.revocable.dirty.insert(agent);
 }

@@ -47,8 +47,8 @@ pub(super) fn may_recall(allocation: &Allocation, now: Timestamp, framework_role
     if offers.iter().any(|number| firm(&allocation.offers[number])) {
         return false;
     }
-    let recalls = allocation.revocable.recalls.values();
-    let under_way = recalls.filter(|recall| recall.is_for(framework_role)).count() as u64;
+    let preemptions = allocation.revocable.preemptions.values();
+    let under_way = preemptions.filter(|recall| recall.is_for(framework_role)).count() as u64;
     if let Some(shapes) = demand::wanted(allocation, framework_role) {
         return under_way < shapes.iter().map(|shape| u64::from(shape.count)).sum();
     }

@@ -3,7 +3,7 @@
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{GetLoans, get_loans};
 
-use super::preemption::Recall;
+use super::preemption::Preemption;
 use crate::allocation::Allocation;
 use crate::state::agent::Agent;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
@@ -38,7 +38,11 @@ pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
     let lent = held.map(|task| (task.framework_role, task.resources.revocable()));
     Loans {
         borrowers: lent.filter(|(_, resources)| !resources.is_empty()).collect(),
-        until: allocation.revocable.recalls.get(&agent).map(|recall| recall.deadline),
+        until: allocation
+            .revocable
+            .preemptions
+            .get(&agent)
+            .map(|recall| recall.deadline),
     }
 }
 
@@ -73,9 +77,9 @@ fn agent_of(allocation: &Allocation, slot: AgentSlot, agent: &Agent) -> get_loan
         loans: loans.collect(),
         recall: allocation
             .revocable
-            .recalls
+            .preemptions
             .get(&slot)
-            .map(|recall| recall_of(allocation, recall)),
+            .map(|recall| preemption_on(allocation, recall)),
     }
 }
 
@@ -91,7 +95,7 @@ fn loan(allocation: &Allocation, framework_role: FrameworkRoleSlot, resources: &
     }
 }
 
-fn recall_of(allocation: &Allocation, recall: &Recall) -> get_loans::Recall {
+fn preemption_on(allocation: &Allocation, recall: &Preemption) -> get_loans::Preemption {
     let wants = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
         let state = &allocation.framework_roles[*framework_role];
         let framework = &allocation.frameworks[state.framework];
@@ -102,7 +106,7 @@ fn recall_of(allocation: &Allocation, recall: &Recall) -> get_loans::Recall {
             resources: resources.to_wire(),
         }
     };
-    get_loans::Recall {
+    get_loans::Preemption {
         deadline: recall.deadline.to_wire(),
         killed: recall.killed,
         wanted: recall.promised.iter().map(wants).collect(),

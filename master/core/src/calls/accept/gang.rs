@@ -10,7 +10,7 @@ use proffer_proto::{Rejection, ids};
 
 use super::launcher::check_member;
 use crate::allocation::gangs::{self, GangSubmission, MemberShape};
-use crate::allocation::offers::{self, Found};
+use crate::allocation::offers::{self, OfferLookup};
 use crate::calls::{LeaderState, authorization, decline};
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -39,7 +39,7 @@ pub(super) fn accept(
             gangs::submit(leader, step, arrival);
         }
         Err(rejection) => {
-            offers::give_all_back(leader, redeemed);
+            offers::release_all(leader, redeemed);
             let rejection = rejection.within("accept");
             step.effects.answer(request, Answer::Rejected(rejection));
         }
@@ -83,17 +83,17 @@ fn open_offers(leader: &LeaderState, framework: FrameworkSlot, accept: &Accept) 
     for (index, id) in accept.offer_ids.iter().enumerate() {
         let field = || format!("offer_ids[{index}]");
         match offers::find(leader, framework, id) {
-            Found::Open(number) if open.contains(&number) => {
+            OfferLookup::Open(number) if open.contains(&number) => {
                 let problem = format!("is {:?} again", id.value);
                 return Err(Rejection::new(field(), problem, "each offer once"));
             }
-            Found::Open(number) => open.push(number),
-            Found::Stale => {}
-            Found::Unknown => return Err(decline::unknown(index, id)),
+            OfferLookup::Open(number) => open.push(number),
+            OfferLookup::Stale => {}
+            OfferLookup::Unknown => return Err(decline::unknown(index, id)),
         }
         let Some(number) = open.last() else { continue };
         let (first, offer) = (&leader.offers[&open[0]], &leader.offers[number]);
-        if offer.loan.is_some() {
+        if offer.backfill.is_some() {
             let accepted = "offers of what is free; what is lent is for tasks that end soon";
             return Err(Rejection::new(
                 field(),

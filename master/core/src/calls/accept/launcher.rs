@@ -136,8 +136,8 @@ impl Launcher {
     fn check(&self, leader: &LeaderState, info: &v1::TaskInfo) -> Result<Fit, Rejection> {
         let metadata = size_limits::task(info)?;
         check_new(leader, self.framework, info)?;
-        if let Some((loan, now)) = self.loan {
-            gangs::check_backfill_task(loan, now, info)?;
+        if let Some((backfill, now)) = self.backfill {
+            gangs::check_backfill_task(backfill, now, info)?;
         }
         validate::what_runs(info)?;
         let resources = validate::task(info, &self.target(leader))?;

@@ -26,7 +26,7 @@ use proffer_proto::v1::task_status::Reason;
 use proffer_proto::{Rejection, ids};
 
 use crate::allocation::launch::Launcher;
-use crate::allocation::offers::{self, Found, Offer};
+use crate::allocation::offers::{self, Offer, OfferLookup};
 use crate::allocation::{offer_hoarding, optimistic, revocable};
 use crate::calls::{LeaderState, decline, operations};
 use crate::cluster::operation_status;
@@ -69,7 +69,7 @@ pub(crate) fn accept(
     let checked = match check(leader, slot, &call) {
         Ok(checked) => checked,
         Err(fault) => {
-            offers::give_all_back(leader, redeemed);
+            offers::release_all(leader, redeemed);
             return step.effects.answer(request, fault.within("accept").into());
         }
     };
@@ -80,7 +80,7 @@ pub(crate) fn accept(
         .filter_map(|number| offers::take(leader, *number))
         .collect();
     for (number, offer) in checked.offers.iter().zip(&taken) {
-        offers::give_back(leader, offer);
+        offers::release(leader, offer);
         offer_hoarding::answered(leader, step, *number, offer);
     }
     if let Some(stale) = checked.stale {
@@ -109,7 +109,7 @@ pub(crate) fn accept(
     let offered = converts.then(|| left.clone());
     let acceptance = Acceptance {
         launcher: Launcher {
-            loan: first.loan.map(|loan| (loan, step.now)),
+            backfill: first.backfill.map(|backfill| (backfill, step.now)),
             ..Launcher::new(leader, slot, first.agent, first.framework_role, left)
         },
         refusal: checked.refusal,
@@ -199,8 +199,8 @@ fn open_offers(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Vec<
     let found = call.offer_ids.iter().map(|id| offers::find(leader, slot, id));
     let open: BTreeSet<OfferNumber> = found
         .filter_map(|found| match found {
-            Found::Open(number) => Some(number),
-            Found::Stale | Found::Unknown => None,
+            OfferLookup::Open(number) => Some(number),
+            OfferLookup::Stale | OfferLookup::Unknown => None,
         })
         .collect();
     open.into_iter().collect()
@@ -225,7 +225,7 @@ fn find_offers(
     let mut stale = None;
     for (index, id) in call.offer_ids.iter().enumerate() {
         match offers::find(leader, slot, id) {
-            Found::Open(number) if open.contains(&number) => {
+            OfferLookup::Open(number) if open.contains(&number) => {
                 let problem = format!("is {:?} again", id.value);
                 return Err(Rejection::new(
                     format!("offer_ids[{index}]"),
@@ -233,9 +233,9 @@ fn find_offers(
                     "each offer once",
                 ));
             }
-            Found::Open(number) => open.push(number),
-            Found::Unknown if tasks == 0 && !conversions => return Err(decline::unknown(index, id)),
-            Found::Stale | Found::Unknown => {
+            OfferLookup::Open(number) => open.push(number),
+            OfferLookup::Unknown if tasks == 0 && !conversions => return Err(decline::unknown(index, id)),
+            OfferLookup::Stale | OfferLookup::Unknown => {
                 stale.get_or_insert_with(|| {
                     // Each task's update repeats this.
                     let id = shorten(format!("{:?}", id.value));
@@ -251,7 +251,7 @@ fn find_offers(
             let problem = "is an offer of another agent, or to another role, than the first";
             return Err(Rejection::new(field, problem, "offers of one agent to one role"));
         }
-        if first.loan != offer.loan {
+        if first.backfill != offer.backfill {
             let field = format!("offer_ids[{index}]");
             let problem = "is lent and the first is not, or by another gang, or the first is and it is not";
             return Err(Rejection::new(
@@ -261,7 +261,9 @@ fn find_offers(
             ));
         }
     }
-    let lent = open.first().is_some_and(|number| leader.offers[number].loan.is_some());
+    let lent = open
+        .first()
+        .is_some_and(|number| leader.offers[number].backfill.is_some());
     let launches = |operation: &Operation| operation.launch.is_some();
     if let Some(index) = call
         .operations

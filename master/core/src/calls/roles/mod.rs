@@ -146,10 +146,10 @@ fn named(body: &Body) -> Vec<String> {
 pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, roles: &[String]) {
     step.effects.answer(request, Answer::Accepted);
     for role in roles {
-        quota::tell(leader, step, role);
+        quota::apply_role(leader, step, role);
     }
     for role in roles {
-        quota::take_back(leader, step, role);
+        quota::rescind_over_limit(leader, step, role);
     }
     settled(leader, step);
 }

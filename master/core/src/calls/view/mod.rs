@@ -71,7 +71,7 @@ impl View {
         let config = step.config;
         View {
             visibility: Visibility::everything(),
-            allocation: Arc::new(leader.picture()),
+            allocation: Arc::new(leader.snapshot()),
             registry: Arc::new(step.registry.image()),
             access: step.registry.access.clone(),
             version: config.version.clone(),

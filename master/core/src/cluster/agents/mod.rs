@@ -72,7 +72,7 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     if is_full {
         allocation::agent_left(cluster, step, slot);
     } else {
-        allocation::agent_came_back(cluster, slot);
+        allocation::agent_returned(cluster, slot);
         cluster.gangs.touch(slot);
     }
 }
@@ -125,7 +125,7 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     if shrunk {
         offers::rescind_agent(cluster, step, slot);
     }
-    quota::weigh(cluster, step, slot);
+    quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
     settled(cluster, step, slot);
 }
@@ -133,7 +133,7 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
 /// A change was refused by the log. An agent that is away is looked at again soon.
 pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     match cluster.agents[slot].phase {
-        Phase::Attached(_) => allocation::agent_came_back(cluster, slot),
+        Phase::Attached(_) => allocation::agent_returned(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
             cluster.timers.set(Timer::AgentAway(slot), step.now.plus(RETRY));
         }

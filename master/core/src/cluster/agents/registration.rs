@@ -305,7 +305,7 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     agent.boot_id = register.boot_id;
     agent.capabilities = register.capabilities;
     allocation::describe_agent(cluster, slot);
-    quota::heard(cluster, slot);
+    quota::agent_resolved(cluster, slot);
     tell_registered(step, connection, cluster.agents[slot].id.clone());
     timeout::attached(cluster, step, slot);
     // Before anything is launched that strangers must not reach.
@@ -313,9 +313,9 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     resource_layout::send(cluster, step, slot);
     let unknown = executors::relist(cluster, slot, register.executors);
     tasks::relist(cluster, step, slot, register.tasks, was_unreachable, unknown);
-    quota::weigh(cluster, step, slot);
+    quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
-    allocation::agent_came_back(cluster, slot);
+    allocation::agent_returned(cluster, slot);
     drain::resume(cluster, step, slot);
     maintenance::place(cluster, step, slot);
     evacuation::touch(cluster, slot);

@@ -7,7 +7,7 @@ use proffer_proto::v1::scheduler::attribute_constraint::predicate::Predicate;
 use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, limits, roles};
 
-use crate::allocation::offer_preferences::{self, Terms};
+use crate::allocation::offer_preferences::{self, SubscriptionOptions};
 
 /// The largest encoded description. The registry stores it, and every launch carries it to an agent.
 const INFO_BYTES_MAX: usize = 512 << 10;
@@ -22,7 +22,7 @@ pub(super) fn check(
     info: &v1::FrameworkInfo,
     suppressed: Vec<String>,
     constraints: Option<scheduler::OfferConstraints>,
-) -> Result<Terms, Rejection> {
+) -> Result<SubscriptionOptions, Rejection> {
     check_info(info).map_err(|rejection| rejection.within("framework_info"))?;
     let roles = offer_preferences::roles_of(info);
     for (index, role) in suppressed.iter().enumerate() {
@@ -37,7 +37,7 @@ pub(super) fn check(
     let compiled = compiled
         .transpose()
         .map_err(|rejection| rejection.within("offer_constraints"))?;
-    Ok(Terms {
+    Ok(SubscriptionOptions {
         suppressed: suppressed.into_iter().collect(),
         constraints: compiled.unwrap_or_default(),
         stated: constraints,

@@ -16,7 +16,7 @@ mod update;
 
 use proffer_proto::{Rejection, v1};
 
-use crate::allocation::offer_preferences::Terms;
+use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{self, framework_roles};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{RETRY, Removal};
@@ -72,7 +72,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
             ..Framework::new(id.clone(), known.info.clone(), true, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
-        framework_roles::describe(cluster, slot, known.info.clone(), Terms::default());
+        framework_roles::describe(cluster, slot, known.info.clone(), SubscriptionOptions::default());
         failover::expect(cluster, step, slot);
     }
 }

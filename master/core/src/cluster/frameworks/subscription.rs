@@ -8,7 +8,7 @@ use proffer_proto::v1::scheduler::call::Type;
 use proffer_proto::{Rejection, ids, registry as wire, v1};
 
 use super::{Deferred, StreamState, failover, framework_info};
-use crate::allocation::offer_preferences::Terms;
+use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{self, framework_roles, gangs, offers};
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, operation_status, update_replay};
@@ -31,7 +31,7 @@ pub(crate) struct Subscription {
     dialect: Dialect,
     caller: Caller,
     info: v1::FrameworkInfo,
-    terms: Terms,
+    options: SubscriptionOptions,
 }
 
 /// A scheduler's SUBSCRIBE.
@@ -87,7 +87,7 @@ fn check_subscribe(
             ));
         }
     }
-    let terms = framework_info::check(&info, subscribe.suppressed_roles, subscribe.offer_constraints)
+    let options = framework_info::check(&info, subscribe.suppressed_roles, subscribe.offer_constraints)
         .map_err(|rejection| rejection.within("subscribe"))?;
     Ok(Subscription {
         request,
@@ -95,7 +95,7 @@ fn check_subscribe(
         dialect,
         caller,
         info,
-        terms,
+        options,
     })
 }
 
@@ -224,7 +224,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
         dialect,
         caller,
         info,
-        terms,
+        options,
     } = subscription;
     if let Some(old) = cluster.frameworks[slot].stream() {
         gangs::end_framework(cluster, step, slot);
@@ -258,7 +258,7 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     let interval = step.config.heartbeat_interval.as_secs_f64();
     let subscribed = scheduler_events::subscribed(&id, interval, step.config.master_info.as_ref());
     step.effects.send_event(stream, subscribed);
-    framework_roles::begin(cluster, slot, info, terms);
+    framework_roles::begin(cluster, slot, info, options);
     update_replay::begin(cluster, step, slot);
     operation_status::send_pending(cluster, step, slot);
     if before == Some(StreamState::Opening { ended: true }) {

@@ -6,7 +6,7 @@ use proffer_proto::v1::{self, scheduler};
 use proffer_proto::{Rejection, link};
 
 use super::{Deferred, framework_info, subscription};
-use crate::allocation::offer_preferences::Terms;
+use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{framework_roles, gangs, offers};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
@@ -21,7 +21,7 @@ use crate::state::step::Step;
 pub(crate) struct Update {
     pub(crate) request: RequestId,
     info: v1::FrameworkInfo,
-    terms: Terms,
+    options: SubscriptionOptions,
 }
 
 /// A scheduler's UPDATE_FRAMEWORK; the call's framework is found already.
@@ -42,8 +42,8 @@ pub(crate) fn update(
         }
     };
     match checked {
-        Ok(terms) => {
-            let update = Update { request, info, terms };
+        Ok(options) => {
+            let update = Update { request, info, options };
             dispatch_update(cluster, step, slot, Box::new(update));
         }
         Err(rejection) => {
@@ -83,7 +83,7 @@ pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
 
 fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     step.effects.answer(update.request, Answer::Accepted);
-    framework_roles::describe(cluster, slot, update.info, update.terms);
+    framework_roles::describe(cluster, slot, update.info, update.options);
     gangs::leave_roles(cluster, step, slot);
     offers::leave_roles(cluster, step, slot);
     let id = cluster.frameworks[slot].id.clone();

@@ -87,7 +87,7 @@ fn written(decision: &Decision) -> String {
 }
 
 /// An offer is declined, or a task of that size ends.
-fn give_back(allocator: &mut HierarchicalAllocator, by: u32, on: u32, what: &str) {
+fn release(allocator: &mut HierarchicalAllocator, by: u32, on: u32, what: &str) {
     let what = resources(what);
     allocator.credit(framework_role(by), &what);
     let free = allocator.free(agent(on)).expect("it is known").clone() + &what;

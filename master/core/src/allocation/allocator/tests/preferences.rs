@@ -14,7 +14,7 @@ use v1::scheduler::{AttributeConstraint, attribute_constraint};
 
 use super::super::{AgentDescription, Constraints, HierarchicalAllocator, OfferPreferences, Shape};
 use super::{
-    agent, decide, framework_role, give_back, preferences, put_agent, put_framework_role, put_preferences, quantities,
+    agent, decide, framework_role, preferences, put_agent, put_framework_role, put_preferences, quantities, release,
     resources,
 };
 
@@ -151,7 +151,7 @@ fn an_agent_elsewhere_is_for_who_knows_of_regions() {
         },
     );
     assert_eq!(decide(&mut allocator), ["1@0 cpus:1;mem:64"]);
-    give_back(&mut allocator, 1, 0, "cpus:1;mem:64");
+    release(&mut allocator, 1, 0, "cpus:1;mem:64");
     allocator.set_framework_role_active(framework_role(1), false);
     assert_eq!(decide(&mut allocator), [""; 0]);
     allocator.set_region(None);
@@ -269,7 +269,7 @@ fn only_agents_that_constraints_accept_are_offered() {
     );
     put(&mut allocator, 1, "z2");
     assert_eq!(decide(&mut allocator), ["0@1 cpus:1;mem:64"]);
-    give_back(&mut allocator, 0, 1, "cpus:1;mem:64");
+    release(&mut allocator, 0, 1, "cpus:1;mem:64");
     put(&mut allocator, 1, "z1");
     assert_eq!(decide(&mut allocator), [""; 0]);
     put(&mut allocator, 0, "z2");
@@ -313,7 +313,7 @@ fn declared_demand_is_offered_where_a_shape_fits() {
             ..preferences("a")
         },
     );
-    give_back(&mut allocator, 0, 1, "cpus:4;mem:64");
+    release(&mut allocator, 0, 1, "cpus:4;mem:64");
     assert_eq!(decide(&mut allocator), ["0@0 cpus:1;mem:64"]);
     allocator.put_framework_role(
         framework_role(0),

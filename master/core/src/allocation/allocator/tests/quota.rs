@@ -2,8 +2,8 @@
 
 use super::super::{AgentOrder, HierarchicalAllocator, OfferPreferences, Policy};
 use super::{
-    agent, decide, description, framework_role, give_back, preferences, put_agent, put_framework_role, put_preferences,
-    quantities, quota, resources,
+    agent, decide, description, framework_role, preferences, put_agent, put_framework_role, put_preferences,
+    quantities, quota, release, resources,
 };
 use crate::state::time::Timestamp;
 
@@ -28,10 +28,10 @@ fn an_agent_is_cut_to_fit_a_limit_and_ports_are_counted() {
     ];
     assert_eq!(decide(&mut allocator), expected);
     assert_eq!(decide(&mut allocator), [""; 0]);
-    give_back(&mut allocator, 0, 0, "cpus:1");
+    release(&mut allocator, 0, 0, "cpus:1");
     assert_eq!(decide(&mut allocator), ["0@0 cpus:1"]);
     // More room is of use on agents that did not change.
-    give_back(&mut allocator, 0, 0, "cpus:4;disk:9;mem:64;ports:[1-2]");
+    release(&mut allocator, 0, 0, "cpus:4;disk:9;mem:64;ports:[1-2]");
     allocator.refuse(
         framework_role(0),
         agent(0),
@@ -63,7 +63,7 @@ fn a_limit_counts_for_all_roles_below() {
     assert_eq!(allocator.consumed("a"), quantities("cpus:3"));
     assert_eq!(allocator.consumed("a/y"), quantities("cpus:1"));
     allocator.set_quota("a", None);
-    give_back(&mut allocator, 2, 2, "cpus:2;mem:64");
+    release(&mut allocator, 2, 2, "cpus:2;mem:64");
     assert_eq!(decide(&mut allocator), ["0@2 cpus:2;mem:64"]);
 }
 
@@ -75,13 +75,13 @@ fn a_guarantee_is_kept_free_and_served_first() {
     put_agent(&mut allocator, 1, "cpus:4;mem:64");
     // Nobody of the role is there yet.
     assert_eq!(decide(&mut allocator), ["0@0 cpus:2;mem:64;ports:[1-1]", "0@1 mem:64"]);
-    give_back(&mut allocator, 0, 1, "mem:64");
+    release(&mut allocator, 0, 1, "mem:64");
     put_framework_role(&mut allocator, 1, "a/x");
     assert_eq!(decide(&mut allocator), ["1@0 cpus:2;ports:[2-2]", "1@1 cpus:4;mem:64"]);
     assert_eq!(allocator.consumed("a"), quantities("cpus:6;mem:64;ports:[2-2]"));
-    give_back(&mut allocator, 1, 1, "cpus:4;mem:64");
+    release(&mut allocator, 1, 1, "cpus:4;mem:64");
     assert_eq!(decide(&mut allocator), ["1@1 cpus:4;mem:64"]);
-    give_back(&mut allocator, 1, 1, "cpus:4;mem:64");
+    release(&mut allocator, 1, 1, "cpus:4;mem:64");
     allocator.set_framework_role_active(framework_role(1), false);
     assert_eq!(decide(&mut allocator), ["0@1 mem:64"]);
     // What is no longer guaranteed is for all.
