@@ -21,12 +21,12 @@ use crate::operators::join::stream::{Near, StreamJoin};
 use crate::operators::join::table::TableJoin;
 use crate::operators::join::versions::VersionJoin;
 use crate::operators::join::window::{WindowJoin, route};
-use crate::operators::latest::Latest;
 use crate::operators::over::Over;
 use crate::operators::session::SessionAggregate;
 use crate::operators::stateless::{Assign, Compute, Filter, Project, Union};
 use crate::operators::top::TopN;
 use crate::operators::unnest::Unnest;
+use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{JoinKind, Kind, LowerError, Node, Plan, SinkSpec, SourceSpec, Window};
 
 /// The output at which a source gives what it could not make rows of.
@@ -178,8 +178,8 @@ impl Lowering<'_> {
                 self.vertex(place, node, routes, Box::new(top), &[]);
             }
             Kind::Changing(changing) => self.changing(place, node, changing),
-            Kind::Latest { keys } => {
-                let latest = Box::new(Latest::new(Arc::clone(&node.schema), keys));
+            Kind::UpsertMaterializer { keys } => {
+                let latest = Box::new(UpsertMaterializer::new(Arc::clone(&node.schema), keys));
                 self.vertex(place, node, vec![Route::ByKey(keys.clone())], latest, &[]);
             }
         }

@@ -16,9 +16,9 @@ use crate::operators::first::FirstRows;
 use crate::operators::join::Shape;
 use crate::operators::join::stream::StreamJoin;
 use crate::operators::join::updating::UpdatingJoin;
-use crate::operators::latest::Latest;
 use crate::operators::settle::Settle;
 use crate::operators::top::updating::{UpdatingTop, Which};
+use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::{Changing, JoinKind, Kind, Node, Step};
 
 /// The columns by which equal rows of a schema come to the same worker.
@@ -67,7 +67,7 @@ impl Lowering<'_> {
                 let top = UpdatingTop::new(&input[0], schema, partition, order, which, *number, ttl_ms);
                 (Box::new(top), partition.clone())
             }
-            Step::Latest { keys } => (Box::new(Latest::new(schema, keys)), keys.clone()),
+            Step::UpsertMaterializer { keys } => (Box::new(UpsertMaterializer::new(schema, keys)), keys.clone()),
             Step::First { keys, columns, number } => {
                 let first = FirstRows::new(&input[0], schema, keys, columns.clone(), *number, ttl_ms);
                 (Box::new(first), keys.clone())

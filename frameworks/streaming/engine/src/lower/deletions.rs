@@ -9,8 +9,8 @@ use crate::dataflow::{Body, Edge, Vertex};
 use crate::expr::{Comparison, Expr, Value};
 use crate::format::Columns;
 use crate::operator::Operator;
-use crate::operators::latest::KeyChanges;
 use crate::operators::stateless::{Deletions, Filter, Project};
+use crate::operators::upsert::KeyChanges;
 use crate::plan::{DEBEZIUM, Kind, Node, SourceSpec, Step};
 
 /// The columns that are read of such a source, the schema of its rows, and the operators between the two. The rows have [`DELETES`]

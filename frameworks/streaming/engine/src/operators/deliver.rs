@@ -17,7 +17,7 @@ use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
 
 /// The number of rows to emit before yielding to other operators.
-const PART_ROWS: usize = 32 * ROWS_MAX;
+const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
 fn defect(error: arrow_schema::ArrowError) -> Fault {
     Fault(error.to_string())
@@ -252,7 +252,7 @@ impl Operator for Gathered {
             self.consolidate()?;
         }
         let mut given = 0;
-        while given < PART_ROWS && !self.outgoing.is_empty() {
+        while given < ROWS_PER_CALL && !self.outgoing.is_empty() {
             let from = self.outgoing.len() - self.outgoing.len().min(ROWS_MAX);
             let mut outgoing = self.outgoing.split_off(from);
             outgoing.reverse();

@@ -376,7 +376,7 @@ impl EncodedKeys {
         }
     }
 
-    fn convert(&self, keys: &[ArrayRef]) -> arrow_row::EncodedKeys {
+    fn convert(&self, keys: &[ArrayRef]) -> arrow_row::Rows {
         let canonical: Vec<ArrayRef>;
         let keys = match self.has_doubles {
             true => {
@@ -445,7 +445,7 @@ impl RowFormat {
         }
     }
 
-    pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::EncodedKeys {
+    pub(crate) fn rows(&self, columns: &[ArrayRef]) -> arrow_row::Rows {
         self.converter
             .convert_columns(columns)
             .expect("the columns have the planned types")

@@ -1,11 +1,10 @@
-//! The operators that a plan is made of.
+//! The [`Operator`] trait, and the operators that execute a plan.
 
 pub mod aggregate;
 pub mod deliver;
 pub mod first;
 pub(crate) mod groups;
 pub mod join;
-pub(crate) mod latest;
 pub mod over;
 pub(crate) mod restored;
 pub(crate) mod row_buffer;
@@ -20,8 +19,9 @@ pub(crate) mod ttl;
 pub mod unnest;
 #[cfg(test)]
 mod updating_tests;
+pub(crate) mod upsert;
 
-/// The rows of a batch as texts, for tests.
+/// Formats the rows of a batch, for tests.
 #[cfg(test)]
 pub(crate) fn rows_of(batch: &crate::batch::RecordBatch) -> Vec<String> {
     use arrow_cast::display::{ArrayFormatter, FormatOptions};
@@ -30,7 +30,7 @@ pub(crate) fn rows_of(batch: &crate::batch::RecordBatch) -> Vec<String> {
         .columns()
         .iter()
         .map(|column| match column.data_type() {
-            // Moments as numbers: short, and the same as in the tests' own computation.
+            // Timestamps as numbers are short, and match the tests' reference results.
             arrow_schema::DataType::Timestamp(..) => arrow_cast::cast(column, &arrow_schema::DataType::Int64).unwrap(),
             _ => column.clone(),
         })

@@ -11,12 +11,12 @@ use arrow_select::take::take;
 /// A batch of fewer rows is put together with the one before it, if that one is small, too.
 const SMALL: usize = 1_024;
 
-/// [`Pile::merge`] copies at most this much, far less than the offsets of one text column can address.
+/// [`RowBuffer::merge`] copies at most this much, far less than the offsets of one text column can address.
 const MERGED_BYTES_MAX: usize = 256 << 20;
 
 /// The rows, with numbers that go up by one.
 #[derive(Debug)]
-pub(crate) struct Pile {
+pub(crate) struct RowBuffer {
     pieces: VecDeque<Piece>,
     /// How many pieces there were before the first.
     dropped: u32,
@@ -43,10 +43,10 @@ impl Piece {
     }
 }
 
-impl Pile {
+impl RowBuffer {
     /// An empty pile, whose first row will have this number.
-    pub(crate) fn new(start: u32) -> Pile {
-        Pile {
+    pub(crate) fn new(start: u32) -> RowBuffer {
+        RowBuffer {
             pieces: VecDeque::new(),
             dropped: 0,
             end: start,
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn rows_keep_their_numbers_however_small_their_batches_are() {
-        let mut pile = Pile::new(1);
+        let mut pile = RowBuffer::new(1);
         let mut places = vec![0];
         let mut next = 1;
         for size in [700, 1, 2, 3, 2_000, 1, 1, 1, 1, 900, 500, 30, 1_500, 7] {

@@ -83,7 +83,7 @@ pub struct WindowAggregate {
     /// The lowest watermark at which a window fires or a slice expires.
     due: EventTime,
     now: i64,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     /// True for an aggregate without GROUP BY, which emits one row even for empty input.
     is_all: bool,
@@ -148,7 +148,7 @@ impl WindowAggregate {
             watermark: BEGINNING,
             due: END,
             now: 0,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
         }
     }
@@ -201,11 +201,11 @@ impl WindowAggregate {
         closes: EventTime,
         output: &mut Output,
     ) -> Option<RecordBatch> {
-        let floors = self.floors.as_ref()?;
+        let restored_watermarks = self.restored_watermarks.as_ref()?;
         let late: BooleanArray = self
             .hashes
             .iter()
-            .map(|&hash| Some(floors.of(hash) >= closes))
+            .map(|&hash| Some(restored_watermarks.of(hash) >= closes))
             .collect();
         if late.true_count() == 0 {
             return None;
@@ -273,7 +273,7 @@ impl WindowAggregate {
             .map(|&key| Arc::clone(batch.column(key)))
             .collect();
         let furthest = self
-            .floors
+            .restored_watermarks
             .as_ref()
             .map_or(BEGINNING, RestoredWatermarks::highest)
             .max(self.watermark);
@@ -290,8 +290,9 @@ impl WindowAggregate {
                 continue;
             };
             pane.groups.find(&keys, &self.hashes, &mut slots);
-            slots
-                .retain(|&slot| slot != NO_SLOT && takes_rows.contains(&self.reached(pane.groups.hash(slot as usize))));
+            slots.retain(|&slot| {
+                slot != NO_SLOT && takes_rows.contains(&self.effective_watermark(pane.groups.hash(slot as usize)))
+            });
             slots.sort_unstable();
             slots.dedup();
             self.emit_as(operation, pane, &slots, Some((slices, window)), output);
@@ -299,8 +300,11 @@ impl WindowAggregate {
     }
 
     /// The effective watermark for the key with this hash.
-    fn reached(&self, hash: u64) -> EventTime {
-        let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(hash));
+    fn effective_watermark(&self, hash: u64) -> EventTime {
+        let floor = self
+            .restored_watermarks
+            .as_ref()
+            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
         self.watermark.max(floor)
     }
 
@@ -324,10 +328,10 @@ impl WindowAggregate {
             &made
         };
         let all = 0..pane.groups.len() as u32;
-        let slots: Vec<u32> = match &self.floors {
+        let slots: Vec<u32> = match &self.restored_watermarks {
             None => all.collect(),
-            Some(floors) => all
-                .filter(|&slot| floors.of(pane.groups.hash(slot as usize)) < last)
+            Some(restored_watermarks) => all
+                .filter(|&slot| restored_watermarks.of(pane.groups.hash(slot as usize)) < last)
                 .collect(),
         };
         self.give(pane, &slots, Some((slices, window)), output);
@@ -456,9 +460,9 @@ impl Operator for WindowAggregate {
                     .or(none)
                     .filter(|_| !self.shape.aggregates.is_empty())
                 {
-                    let reached = |slot: &u32| self.reached(pane.groups.hash(*slot as usize));
+                    let effective_watermark = |slot: &u32| self.effective_watermark(pane.groups.hash(*slot as usize));
                     let slots: Vec<u32> = (0..pane.groups.len() as u32)
-                        .filter(|slot| reached(slot) < END)
+                        .filter(|slot| effective_watermark(slot) < END)
                         .collect();
                     self.give(&pane, &slots, None, output);
                 }
@@ -466,8 +470,12 @@ impl Operator for WindowAggregate {
             }
             Slicing::Clock { .. } | Slicing::Unwindowed => {}
         }
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -501,7 +509,7 @@ impl Operator for WindowAggregate {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
         for (slice, pane) in &mut self.panes {
             let slots = pane.take_changed(all);
@@ -516,7 +524,7 @@ impl Operator for WindowAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        RestoredWatermarks::restore(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restored::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
             let pane = pane.or_insert_with(|| Pane::new(&self.shape));

@@ -30,17 +30,21 @@ impl RestoredWatermarks {
     /// Writes the watermark of each owned key group, run-length encoded: the maximum of `watermark` and the restored
     /// one.
     pub(crate) fn put(
-        floors: Option<&RestoredWatermarks>,
+        restored_watermarks: Option<&RestoredWatermarks>,
         owned: Range<usize>,
         watermark: EventTime,
         bytes: &mut Vec<u8>,
     ) {
-        let reached: Vec<EventTime> = owned
+        let effective_watermark: Vec<EventTime> = owned
             .clone()
-            .map(|group| floors.map_or(watermark, |floors| floors.0[group].max(watermark)))
+            .map(|group| {
+                restored_watermarks.map_or(watermark, |restored_watermarks| {
+                    restored_watermarks.0[group].max(watermark)
+                })
+            })
             .collect();
         let mut start = owned.start;
-        for run in reached.chunk_by(|one, other| one == other) {
+        for run in effective_watermark.chunk_by(|one, other| one == other) {
             bytes.extend_from_slice(&(start as u32).to_le_bytes());
             start += run.len();
             bytes.extend_from_slice(&(start as u32).to_le_bytes());
@@ -49,10 +53,12 @@ impl RestoredWatermarks {
     }
 
     /// Restores the watermarks from a part whose common blocks contain nothing else.
-    pub(crate) fn restore(floors: &mut Option<RestoredWatermarks>, part: &Part<'_>) -> Result<(), Fault> {
-        let floors = floors.get_or_insert_with(RestoredWatermarks::new);
+    pub(crate) fn restore(restored_watermarks: &mut Option<RestoredWatermarks>, part: &Part<'_>) -> Result<(), Fault> {
+        let restored_watermarks = restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         let mut blocks = part.common.iter();
-        blocks.try_for_each(|block| floors.get(block)).ok_or_else(corrupt_state)
+        blocks
+            .try_for_each(|block| restored_watermarks.get(block))
+            .ok_or_else(corrupt_state)
     }
 
     /// Reads the block of one worker.

@@ -31,7 +31,7 @@ use crate::state::{Part, Writer};
 /// The version of the state format.
 const FORMAT: u8 = 1;
 /// The number of groups to emit before yielding to other operators.
-const PART_GROUPS: usize = 16 * ROWS_MAX;
+const GROUPS_PER_CALL: usize = 16 * ROWS_MAX;
 /// The minimum number of deleted groups for a compaction.
 const COMPACTION_MIN: usize = 4 * ROWS_MAX;
 
@@ -373,7 +373,7 @@ impl Operator for UpdatingAggregate {
             self.noted = all.chunks(ROWS_MAX).map(noted).collect();
         }
         let mut given = 0;
-        while given < PART_GROUPS
+        while given < GROUPS_PER_CALL
             && let Some(noted) = self.noted.pop()
         {
             given += noted.slots.len();

@@ -10,7 +10,7 @@ use arrow_array::{ArrayRef, RecordBatch};
 
 use crate::batch::{EventTime, ROWS_MAX};
 use crate::operator::Fault;
-use crate::operators::row_buffer::Pile;
+use crate::operators::row_buffer::RowBuffer;
 
 /// The end of a chain. Row numbers start after it.
 const NONE: u32 = 0;
@@ -36,7 +36,7 @@ const NO_LINK: Link = Link {
 /// The buffered rows of one join side that can still match.
 #[derive(Debug)]
 pub(super) struct JoinBuffer {
-    pile: Pile,
+    pile: RowBuffer,
     /// A ring buffer with row `n` at `n & mask`, like `matched`.
     links: Vec<Link>,
     /// The newest row of each bucket.
@@ -63,7 +63,7 @@ pub(super) struct JoinBuffer {
 impl JoinBuffer {
     pub(super) fn new(retention_ms: i64, outer: bool) -> JoinBuffer {
         JoinBuffer {
-            pile: Pile::new(NONE + 1),
+            pile: RowBuffer::new(NONE + 1),
             links: Vec::new(),
             heads: Vec::new(),
             retention_ms,
@@ -229,16 +229,16 @@ impl JoinBuffer {
 
     /// For an outer side: returns the unmatched rows that have expired by `watermark`, each only once.
     pub(super) fn take_unmatched(&mut self, watermark: EventTime) -> Vec<u32> {
-        let mut alone = Vec::new();
+        let mut unmatched = Vec::new();
         while self.due.peek().is_some_and(|Reverse((end, _))| *end <= watermark) {
             if let Some(Reverse((_, row))) = self.due.pop() {
                 let at = self.at(row);
                 // Mark the row as matched, so that it is not emitted again.
-                alone.extend((!std::mem::replace(&mut self.matched[at], true)).then_some(row));
+                unmatched.extend((!std::mem::replace(&mut self.matched[at], true)).then_some(row));
             }
         }
-        alone.sort_unstable();
-        alone
+        unmatched.sort_unstable();
+        unmatched
     }
 
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.

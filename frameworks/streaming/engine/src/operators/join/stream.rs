@@ -1,12 +1,12 @@
-//! Pairs the rows of two streams that have equal keys, and whose times are near where that is asked for.
+//! Symmetric hash join of two append-only streams, optionally with a time interval (interval join).
 //!
-//! A pair is given out as soon as its second row comes. A row is kept for as long as a partner may come that is not late; that
-//! is for ever where times do not matter, unless the other input is bounded: then it is until that has ended.
+//! A pair is emitted as soon as its second row arrives. A row is buffered while it can still match a row that is not
+//! late. Without an interval, that is forever, or until the other input ends if it is bounded.
 //!
-//! Rows that are late find those partners that are still kept. An outer join gives every row of its outer side, late or not: a
-//! row without a partner when it is over, at once if it was over when it came.
+//! Late rows match the rows that are still buffered. An outer join emits every row of its outer side, late or not: an
+//! unmatched row when it expires, or at once if it arrives expired.
 //!
-//! A snapshot names the rows of outer sides by numbers, so that the next one can say which of them have found a partner since.
+//! Snapshots number the rows of outer sides, so that a later delta can list the rows that have matched since.
 
 use std::collections::HashMap;
 
@@ -26,28 +26,28 @@ use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// How near the times of two rows must be.
+/// The time bounds of an interval join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Near {
-    /// The columns of the left and the right time.
+    /// The left and right event-time columns.
     pub times: [usize; 2],
-    /// The least that the right time may be after the left one, in milliseconds.
+    /// The minimum of the right time minus the left time, in milliseconds.
     pub lower_ms: i64,
-    /// The most that the right time may be after the left one, in milliseconds.
+    /// The maximum of the right time minus the left time, in milliseconds.
     pub upper_ms: i64,
 }
 
-/// Pairs rows as they come.
+/// Joins two append-only streams, and emits matches immediately.
 #[derive(Debug)]
 pub struct StreamJoin {
     pairs: Matcher,
     sides: [Side; 2],
-    /// The inputs whose end makes it needless to keep the rows of the other.
+    /// The bounded inputs. When one ends, the buffer of the other side is dropped.
     bounded: [bool; 2],
     delay_ms: i64,
     watermark: EventTime,
-    floors: Option<RestoredWatermarks>,
-    /// Whether there may be rows that were over when their state was taken over.
+    restored_watermarks: Option<RestoredWatermarks>,
+    /// True after a restore, until the rows that had already expired are dropped.
     restored: bool,
     hashes: Vec<u64>,
 }
@@ -55,18 +55,19 @@ pub struct StreamJoin {
 #[derive(Debug)]
 struct Side {
     keys: Vec<usize>,
-    /// The columns that must not be NULL.
-    needed: Vec<usize>,
-    /// The column of the time, and how much later a partner's may be: at least, and at most.
+    /// The key and time columns, which must not be NULL.
+    not_null: Vec<usize>,
+    /// The time column, and the minimum and maximum offset of a matching row.
     near: Option<(usize, i64, i64)>,
     outer: bool,
     codec: RowCodec,
-    kept: JoinBuffer,
-    /// The rows that were read by the group and number under which they were written down, for an outer side.
+    buffer: JoinBuffer,
+    /// For an outer side during a restore: maps the key group and stored number of a row to its new number.
     read: HashMap<(KeyGroup, u32), u32>,
 }
 
-/// The tag of a block in a snapshot is the side; with this, it holds numbers of rows that have found a partner, and no rows.
+/// The tag of a snapshot block is the side. With this flag, the block lists the numbers of matched rows instead of
+/// rows.
 const MATCHED: u8 = 2;
 
 impl Side {
@@ -83,32 +84,32 @@ impl Side {
         let outer = shape.is_outer(side);
         let retention_ms = near.map_or(EventTime::MAX, |(_, _, most)| most);
         Side {
-            needed: keys.iter().copied().chain(near.map(|(time, ..)| time)).collect(),
+            not_null: keys.iter().copied().chain(near.map(|(time, ..)| time)).collect(),
             keys,
             near,
             outer,
             codec: RowCodec::new(&shape.inputs[side]),
-            kept: JoinBuffer::new(retention_ms, outer),
+            buffer: JoinBuffer::new(retention_ms, outer),
             read: HashMap::new(),
         }
     }
 
-    /// Writes down what is new, or everything.
+    /// Writes the new rows, or all rows for a base snapshot.
     fn snapshot(&mut self, tag: u8, writer: &mut Writer, hashes: &mut Vec<u64>) {
-        let changed = self.kept.take_newly_matched();
-        for (first, batch) in self.kept.take_unwritten(writer.is_base()) {
+        let changed = self.buffer.take_newly_matched();
+        for (first, batch) in self.buffer.take_unwritten(writer.is_base()) {
             key::hashes(&batch, &self.keys, hashes);
             self.codec.put(&batch, hashes, tag, writer, |row, bytes| {
                 if self.outer {
                     let row = first + row as u32;
                     bytes.extend_from_slice(&row.to_le_bytes());
-                    bytes.push(u8::from(self.kept.is_matched(row)));
+                    bytes.push(u8::from(self.buffer.is_matched(row)));
                 }
             });
         }
         if !writer.is_base() {
-            for row in changed.into_iter().filter(|&row| self.kept.has(row)) {
-                writer.block(key::group(self.kept.link(row).hash), |bytes| {
+            for row in changed.into_iter().filter(|&row| self.buffer.has(row)) {
+                writer.block(key::group(self.buffer.link(row).hash), |bytes| {
                     bytes.push(tag | MATCHED);
                     bytes.extend_from_slice(&row.to_le_bytes());
                 });
@@ -116,29 +117,29 @@ impl Side {
         }
     }
 
-    /// Takes over what was written down.
-    fn restore(&mut self, read: &Read<'_>, hashes: &mut Vec<u64>) -> Result<(), Fault> {
+    /// Restores the rows of one snapshot part.
+    fn restore(&mut self, read: &RestoredRows<'_>, hashes: &mut Vec<u64>) -> Result<(), Fault> {
         let mut numbers = read.numbers.iter();
         for batch in self.codec.batches(&read.rows)? {
             key::hashes(&batch, &self.keys, hashes);
             let rows = batch.num_rows();
-            let first = self.kept.push(batch.clone(), hashes, times(self.near, &batch))?;
+            let first = self.buffer.push(batch.clone(), hashes, times(self.near, &batch))?;
             for (row, &(group, number, matched)) in (first..).zip(numbers.by_ref().take(rows)) {
                 self.read.insert((group, number), row);
                 if matched {
-                    self.kept.set_matched(row);
+                    self.buffer.set_matched(row);
                 }
             }
         }
         for row in read.matched.iter().filter_map(|row| self.read.get(row)) {
-            self.kept.set_matched(*row);
+            self.buffer.set_matched(*row);
         }
         Ok(())
     }
 }
 
 impl StreamJoin {
-    /// An operator for rows of two streams. The rows that it gives out may be `delay_ms` behind the watermark.
+    /// Creates the operator. Its output may lag the watermark by `delay_ms`.
     pub fn new(shape: &Shape, near: Option<Near>, delay_ms: i64) -> StreamJoin {
         StreamJoin {
             pairs: shape.pairs(),
@@ -146,13 +147,13 @@ impl StreamJoin {
             bounded: [false; 2],
             delay_ms,
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             restored: false,
             hashes: Vec::new(),
         }
     }
 
-    /// An operator for inputs of which some are bounded. The input opposite an outer side must be.
+    /// Creates the operator for bounded inputs. The input opposite an outer side must be bounded.
     pub(crate) fn with_bounded(shape: &Shape, bounded: [bool; 2]) -> StreamJoin {
         StreamJoin {
             bounded,
@@ -160,68 +161,76 @@ impl StreamJoin {
         }
     }
 
-    /// Emits the rows of an outer side that expire at a watermark without a partner.
-    fn give_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
-        let kept = &mut self.sides[port].kept;
-        for rows in kept.take_unmatched(watermark).chunks(ROWS_MAX) {
-            let columns = kept.columns(rows.iter().copied());
+    /// Emits the unmatched rows of an outer side that expire at `watermark`.
+    fn emit_expired(&mut self, port: usize, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
+        let buffer = &mut self.sides[port].buffer;
+        for rows in buffer.take_unmatched(watermark).chunks(ROWS_MAX) {
+            let columns = buffer.columns(rows.iter().copied());
             self.pairs.emit_unmatched(port, columns, rows.len(), output)?;
         }
         Ok(())
     }
 
-    /// Forgets rows that were over already for the worker whose state was taken over.
-    fn settle(&mut self) -> Result<(), Fault> {
+    /// After a restore, drops the rows that had expired before the snapshot.
+    fn finish_restore(&mut self) -> Result<(), Fault> {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
-        let Some(floors) = &self.floors else { return Ok(()) };
+        let Some(restored_watermarks) = &self.restored_watermarks else {
+            return Ok(());
+        };
         for side in &mut self.sides {
             side.read = HashMap::new();
-            side.kept.compact(|hash, end| end > floors.of(hash))?;
+            side.buffer.compact(|hash, end| end > restored_watermarks.of(hash))?;
         }
         Ok(())
     }
 
-    /// Keeps those rows that are not over. Those that are, and have found no partner, are given out by an outer side.
-    fn keep(
+    /// Buffers the rows that have not expired. On an outer side, emits those that expired unmatched.
+    fn store(
         &mut self,
         port: usize,
         mut batch: RecordBatch,
         mut matched: Vec<bool>,
         output: &mut Output,
     ) -> Result<(), Fault> {
-        let over = self.over(port, &batch);
-        if over.contains(&true) {
-            let alone = over.iter().zip(&matched).map(|(over, matched)| *over && !matched);
-            let alone: Vec<bool> = alone.collect();
-            if alone.contains(&true) {
-                let (alone, _) = split(&batch, &alone.into())?;
-                self.emit_unmatched(port, &alone, output)?;
+        let expired = self.expired(port, &batch);
+        if expired.contains(&true) {
+            let unmatched = expired
+                .iter()
+                .zip(&matched)
+                .map(|(expired, matched)| *expired && !matched);
+            let unmatched: Vec<bool> = unmatched.collect();
+            if unmatched.contains(&true) {
+                let (unmatched, _) = split(&batch, &unmatched.into())?;
+                self.emit_unmatched(port, &unmatched, output)?;
             }
-            (_, batch) = split(&batch, &over.clone().into())?;
-            retain(&mut self.hashes, &over);
-            retain(&mut matched, &over);
+            (_, batch) = split(&batch, &expired.clone().into())?;
+            retain(&mut self.hashes, &expired);
+            retain(&mut matched, &expired);
         }
         if batch.num_rows() == 0 {
             return Ok(());
         }
         let side = &mut self.sides[port];
         let times = times(side.near, &batch);
-        let first = side.kept.push(batch.clone(), &self.hashes, times)?;
+        let first = side.buffer.push(batch.clone(), &self.hashes, times)?;
         let found = (first..).zip(matched).filter(|(_, matched)| *matched);
-        found.for_each(|(row, _)| side.kept.set_matched(row));
+        found.for_each(|(row, _)| side.buffer.set_matched(row));
         Ok(())
     }
 
-    /// Which rows of a batch can find no partner any more that is not late. `self.hashes` are theirs.
-    fn over(&self, port: usize, batch: &RecordBatch) -> Vec<bool> {
+    /// Returns, for each row, whether it has expired. `self.hashes` must belong to `batch`.
+    fn expired(&self, port: usize, batch: &RecordBatch) -> Vec<bool> {
         let side = &self.sides[port];
         let times = times(side.near, batch);
         let is_expired = |(row, hash): (usize, &u64)| {
-            let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(*hash));
+            let floor = self
+                .restored_watermarks
+                .as_ref()
+                .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(*hash));
             let time = times.map_or(0, |times| times[row]);
-            side.kept.is_expired(time, self.watermark.max(floor))
+            side.buffer.is_expired(time, self.watermark.max(floor))
         };
         self.hashes.iter().enumerate().map(is_expired).collect()
     }
@@ -232,10 +241,10 @@ impl StreamJoin {
     }
 }
 
-/// Keeps what belongs to rows that are not over.
-fn retain<T>(values: &mut Vec<T>, over: &[bool]) {
-    let mut over = over.iter();
-    values.retain(|_| over.next() == Some(&false));
+/// Retains the values of the rows that have not expired.
+fn retain<T>(values: &mut Vec<T>, expired: &[bool]) {
+    let mut expired = expired.iter();
+    values.retain(|_| expired.next() == Some(&false));
 }
 
 fn times(near: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]> {
@@ -245,10 +254,10 @@ fn times(near: Option<(usize, i64, i64)>, batch: &RecordBatch) -> Option<&[i64]>
 
 impl Operator for StreamJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
-        self.settle()?;
-        let (batch, alone) = split_nulls(batch, &self.sides[port].needed)?;
-        if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
-            self.emit_unmatched(port, &alone, output)?;
+        self.finish_restore()?;
+        let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
+        if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
+            self.emit_unmatched(port, &unmatched, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -266,26 +275,30 @@ impl Operator for StreamJoin {
             watermark: self.watermark,
         };
         let mut matched = vec![false; if mine.outer { batch.num_rows() } else { 0 }];
-        self.pairs.find(&probe, &mut others.kept, &mut matched, output)?;
-        self.keep(port, batch, matched, output)
+        self.pairs.find(&probe, &mut others.buffer, &mut matched, output)?;
+        self.store(port, batch, matched, output)
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
-        self.settle()?;
+        self.finish_restore()?;
         self.watermark = watermark;
         for port in [0, 1] {
-            self.give_expired(port, watermark, output)?;
-            self.sides[port].kept.forget(watermark)?;
+            self.emit_expired(port, watermark, output)?;
+            self.sides[port].buffer.forget(watermark)?;
         }
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
 
     fn fan_out(&self, port: usize, batch: &RecordBatch) -> usize {
-        let (own, others) = (&self.sides[port], &self.sides[1 - port].kept);
-        // The times of an interval join rule out most of the kept rows.
+        let (own, others) = (&self.sides[port], &self.sides[1 - port].buffer);
+        // The time bounds of an interval join rule out most buffered rows.
         match others.only_hash() {
             Some(hash) if own.near.is_none() && has_only_hash(batch, &own.keys, hash) => others.len(),
             _ => 0,
@@ -297,10 +310,10 @@ impl Operator for StreamJoin {
     }
 
     fn end_input(&mut self, port: usize, output: &mut Output) -> Result<(), Fault> {
-        self.settle()?;
-        self.give_expired(1 - port, END, output)?;
-        self.sides[1 - port].kept.close();
-        self.sides[port].kept.seal();
+        self.finish_restore()?;
+        self.emit_expired(1 - port, END, output)?;
+        self.sides[1 - port].buffer.close();
+        self.sides[port].buffer.seal();
         Ok(())
     }
 
@@ -313,12 +326,12 @@ impl Operator for StreamJoin {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
-        self.settle()?;
-        if self.sides.iter().any(|side| side.kept.is_renumbered()) {
+        self.finish_restore()?;
+        if self.sides.iter().any(|side| side.buffer.is_renumbered()) {
             writer.replace();
         }
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         for (number, side) in self.sides.iter_mut().enumerate() {
             side.snapshot(number as u8, writer, &mut self.hashes);
         }
@@ -327,8 +340,8 @@ impl Operator for StreamJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         self.restored = true;
-        RestoredWatermarks::restore(&mut self.floors, part)?;
-        let mut read = [Read::default(), Read::default()];
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
+        let mut read = [RestoredRows::default(), RestoredRows::default()];
         for (group, block) in &part.blocks {
             let tag = *block.first().ok_or_else(corrupt_state)?;
             let side = usize::from(tag & 1);
@@ -343,21 +356,21 @@ impl Operator for StreamJoin {
     }
 
     fn state_bytes(&self) -> usize {
-        self.sides.iter().map(|side| side.kept.bytes()).sum()
+        self.sides.iter().map(|side| side.buffer.bytes()).sum()
     }
 }
 
-/// What a part of a snapshot says of one side.
+/// The contents of a snapshot part for one side.
 #[derive(Debug, Default)]
-struct Read<'a> {
+struct RestoredRows<'a> {
     rows: Vec<&'a [u8]>,
-    /// For an outer side, the group and number of each row, and whether it had found a partner.
+    /// For an outer side: the key group, number and matched flag of each row.
     numbers: Vec<(KeyGroup, u32, bool)>,
-    /// Rows of this part or those before it that had found one since.
+    /// Rows of this or an earlier part that matched after they were written.
     matched: Vec<(KeyGroup, u32)>,
 }
 
-impl<'a> Read<'a> {
+impl<'a> RestoredRows<'a> {
     fn block(&mut self, kind: u8, group: KeyGroup, block: &'a [u8], outer: bool) -> Option<()> {
         let mut reader = Reader(block);
         while !reader.is_empty() {

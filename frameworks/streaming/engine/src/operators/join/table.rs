@@ -1,9 +1,9 @@
-//! Gives each row of a stream the row that a table has for its key when it comes.
+//! Lookup join: joins each row of a stream with the current table row for its key.
 //!
-//! The table has one row for each key, the last that came, until a row comes that deletes it. A row of the stream does not wait:
-//! one that comes before the table's has no partner. That the table was read first is the business of the sources.
+//! The table stores the last row of each key, until a deletion arrives. Stream rows do not wait: a row that arrives
+//! before its table row does not match. The sources ensure that the table is read first.
 //!
-//! In a snapshot the tag of a block says whether its rows are there or were deleted.
+//! In a snapshot, the tag of a block says whether its rows are present or deleted.
 
 use std::sync::Arc;
 
@@ -19,19 +19,19 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
-use crate::operators::latest::{LastRows, Stored, Upserts};
 use crate::operators::restored::corrupt_state;
 use crate::operators::row_codec::RowCodec;
+use crate::operators::upsert::{LastRows, RowStore, Upserts};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// Pairs a stream, the left input, with a table, the right one.
+/// Joins a stream (left) with the current state of a table (right).
 #[derive(Debug)]
 pub struct TableJoin {
     pairs: Matcher,
     keys: [Vec<usize>; 2],
     outer: bool,
-    /// The column of the table's rows that is TRUE for those that delete; it is no column of the table.
+    /// The BOOLEAN input column that marks deletions. It is not stored in the table.
     deletes: Option<usize>,
     table: LastRows,
     codec: RowCodec,
@@ -40,16 +40,16 @@ pub struct TableJoin {
 }
 
 /// The tags of blocks in a snapshot.
-const THERE: u8 = 0;
+const PRESENT: u8 = 0;
 const DELETED: u8 = 1;
 
 impl TableJoin {
-    /// An operator for rows of a stream and of a table, whose primary key is the right key. Only rows of the left side may be
-    /// given out without a partner. If the table's records end with [`changes::OPERATION`], a retraction deletes the row of its key.
+    /// Creates the operator. The right key is the table's primary key, and only the left side can be outer. If the
+    /// table's records end with [`changes::OPERATION`], a retraction deletes the row of its key.
     pub fn new(shape: &Shape) -> TableJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         TableJoin {
-            // That keys are equal is known from the table.
+            // The lookup already guarantees equal keys.
             pairs: Matcher::new(
                 [left, right],
                 Arc::clone(&shape.schema),
@@ -66,7 +66,7 @@ impl TableJoin {
         }
     }
 
-    /// Makes the table's rows have one column more, which is TRUE where a row deletes that of its key.
+    /// Declares an extra column of the table's records, which is TRUE for deletions.
     pub fn with_deletes(self, column: usize) -> TableJoin {
         TableJoin {
             deletes: Some(column),
@@ -78,7 +78,7 @@ impl TableJoin {
         if let Some(column) = self.deletes {
             let flags = batch.remove_column(column);
             let flags = flags.as_boolean_opt();
-            let flags = flags.ok_or_else(|| Fault("the column of deletions is no BOOLEAN".to_owned()))?;
+            let flags = flags.ok_or_else(|| Fault("the deletion column of the table is not BOOLEAN".to_owned()))?;
             let operations = flags
                 .iter()
                 .map(|flag| if flag == Some(true) { DELETE } else { INSERT });
@@ -115,7 +115,7 @@ impl TableJoin {
         if rows.len() == batch.num_rows() && chosen.is_none() {
             output.give(pairs);
         } else if self.outer {
-            // Each row stays in its place, with the table's row or with none.
+            // Keep the row order, and pad unmatched rows with NULL.
             let mut places = vec![None; batch.num_rows()];
             for (place, row) in rows.values().iter().enumerate() {
                 let is_true = chosen.as_ref().is_none_or(|chosen| chosen.value(place));
@@ -160,7 +160,7 @@ impl Operator for TableJoin {
         let table = &self.table;
         let slots = table.unsaved(writer.is_base()).into_iter().map(|(_, slot)| slot);
         let (there, deleted): (Vec<u32>, Vec<u32>) = slots.partition(|slot| table.has_row(*slot));
-        for (tag, slots) in [(THERE, there), (DELETED, deleted)] {
+        for (tag, slots) in [(PRESENT, there), (DELETED, deleted)] {
             for slots in slots.chunks(ROWS_MAX) {
                 let hashes: Vec<u64> = slots.iter().map(|&slot| table.keys().hash(slot as usize)).collect();
                 self.codec.put(&table.batch(slots)?, &hashes, tag, writer, |_, _| {});

@@ -1,8 +1,10 @@
-//! Pairs the rows of two inputs that have equal keys, where rows may be taken back or be without a partner: a pair goes when one of its
-//! rows goes, and a row that had no partner is taken back when it finds one.
+//! Changelog join: an equi-join whose inputs may retract rows, or whose outer side is unbounded. A pair is retracted
+//! with either of its rows. A NULL-padded row is retracted at its first match.
 //!
-//! What comes is paired at once with what the other side has. So a pair may come and go within an epoch; whoever looks at its end sees
-//! what is left. Where rows are forgotten after a time, the pairs that they made go with them, unless all that comes out stays.
+//! Each change is joined with the other side at once, so a pair may be inserted and retracted within an epoch. When a
+//! row's TTL passes, its pairs are retracted, unless the output is append-only.
+//!
+//! The stored state is:
 //!
 //! ```text
 //! common block of a part: 1 u8 · up to when rows were forgotten, by key group
@@ -30,12 +32,12 @@ use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
-/// In the tag of a block: the count is all that there is of the row.
-const WHOLE: u8 = 2;
+/// A flag in the tag of a block: counts are absolute, not increments.
+const ABSOLUTE_COUNT: u8 = 2;
 
-/// One input.
+/// The state of one input.
 #[derive(Debug)]
 struct Side {
     schema: SchemaRef,
@@ -43,29 +45,29 @@ struct Side {
     outer: bool,
     format: RowFormat,
     rows: Rows,
-    /// Rows that are not written down as they are: their slots and bytes, with how many more there are.
+    /// Changes since the last snapshot: slot, row, count increment and arrival time.
     unwritten: Vec<(u32, Box<[u8]>, i32, u32)>,
     expiry: Option<Expiry>,
 }
 
-/// The operator.
+/// Joins two changelogs.
 #[derive(Debug)]
 pub struct UpdatingJoin {
     pairs: Matcher,
-    /// What comes out; it need not say what happened where nothing can be taken back.
+    /// The output schema. It has no operation column if the output is append-only.
     schema: SchemaRef,
     sides: [Side; 2],
     /// The keys of both sides.
     groups: Groups,
-    /// Up to when rows were forgotten by those whose state was taken over.
-    floors: Option<RestoredWatermarks>,
-    forgotten: i64,
+    /// The restored TTL cutoff of each key group.
+    restored_watermarks: Option<RestoredWatermarks>,
+    ttl_cutoff: i64,
     restored: bool,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
 
-/// Rows that come or go, without what happened to them.
+/// A batch of insertions and retractions, with the operation column split off.
 struct Incoming<'a> {
     side: usize,
     batch: &'a RecordBatch,
@@ -74,8 +76,7 @@ struct Incoming<'a> {
 }
 
 impl UpdatingJoin {
-    /// An operator for rows of two inputs, of which each may say what happened to its rows, and each forgets rows after some time, in
-    /// milliseconds, if it says so.
+    /// Creates the operator. Each input is a changelog or append-only, and has an optional state TTL.
     pub fn new(shape: &Shape, ttl_ms: [Option<i64>; 2]) -> UpdatingJoin {
         let inputs = [0, 1].map(|side| changes::without(&shape.inputs[side]));
         let plain = changes::without(&shape.schema);
@@ -97,20 +98,20 @@ impl UpdatingJoin {
         let data_type = |&key: &usize| inputs[LEFT].field(key).data_type().clone();
         let types: Vec<DataType> = shape.keys[LEFT].iter().map(data_type).collect();
         UpdatingJoin {
-            // That keys are equal is known from their slots.
+            // Equal slots already guarantee equal keys.
             pairs: Matcher::new([&inputs[0], &inputs[1]], plain, [&[], &[]], shape.condition.clone()),
             schema: Arc::clone(&shape.schema),
             sides: [side(0), side(1)],
             groups: Groups::new(&types),
-            floors: None,
-            forgotten: BEGINNING,
+            restored_watermarks: None,
+            ttl_cutoff: BEGINNING,
             restored: false,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
     }
 
-    /// Gives out rows that come or go.
+    /// Emits insertions and retractions.
     fn give(&self, batch: RecordBatch, signs: Vec<i8>, output: &mut Output) -> Result<(), Fault> {
         if !changes::are_in(&self.schema) {
             output.give(batch);
@@ -121,7 +122,7 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Gives out rows of one side with NULLs for the other.
+    /// Emits rows of one side, padded with NULL for the other.
     fn emit_unmatched(
         &self,
         side: usize,
@@ -129,15 +130,15 @@ impl UpdatingJoin {
         signs: Vec<i8>,
         output: &mut Output,
     ) -> Result<(), Fault> {
-        let mut alone = Output::default();
-        self.pairs.emit_unmatched(side, columns, signs.len(), &mut alone)?;
-        for (_, batch) in alone.drain() {
+        let mut unmatched = Output::default();
+        self.pairs.emit_unmatched(side, columns, signs.len(), &mut unmatched)?;
+        for (_, batch) in unmatched.drain() {
             self.give(batch, signs.clone(), output)?;
         }
         Ok(())
     }
 
-    /// Which of the pairs of rows that come and rows of the other side are true: their columns are made, in as many batches as need be.
+    /// Calls `each` with batches of the pairs between `incoming` and the other side that satisfy the condition.
     fn each_pair(
         &self,
         incoming: &Incoming<'_>,
@@ -149,14 +150,14 @@ impl UpdatingJoin {
             for number in others.rows.of(slot) {
                 found.push((place, number));
                 if found.len() == ROWS_MAX {
-                    self.true_pairs(incoming, &mut found, &mut each)?;
+                    self.filter_pairs(incoming, &mut found, &mut each)?;
                 }
             }
         }
-        self.true_pairs(incoming, &mut found, &mut each)
+        self.filter_pairs(incoming, &mut found, &mut each)
     }
 
-    fn true_pairs(
+    fn filter_pairs(
         &self,
         incoming: &Incoming<'_>,
         found: &mut Vec<(u32, u32)>,
@@ -192,8 +193,8 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Takes rows that come or go: gives out the pairs that they make, and what that means for rows without a partner. `numbers` are
-    /// those of rows that are forgotten.
+    /// Applies changes: emits their pairs, and updates the NULL-padded rows of both sides. `numbers` is set if the
+    /// changes are expired rows, which are then removed.
     fn change(&mut self, incoming: &Incoming<'_>, numbers: Option<&[u32]>, output: &mut Output) -> Result<(), Fault> {
         let side = incoming.side;
         let (mine_outer, other_outer) = (self.sides[side].outer, self.sides[1 - side].outer);
@@ -204,7 +205,7 @@ impl UpdatingJoin {
             for (pair, &(place, number)) in (0..).zip(pairs) {
                 let sign = incoming.signs[place as usize];
                 let count = self.sides[1 - side].rows.row(number).count;
-                // A row that is there twice makes two pairs; one that went before it came takes them back.
+                // A row with count 2 makes two pairs. A negative count inverts the sign.
                 for _ in 0..count.unsigned_abs() {
                     places.push(pair);
                     signs.push(if count < 0 { -sign } else { sign });
@@ -223,7 +224,7 @@ impl UpdatingJoin {
             };
             self.give(batch, signs, output)
         })?;
-        self.settle_others(1 - side, found_by_others, output)?;
+        self.update_match_counts(1 - side, found_by_others, output)?;
         if mine_outer {
             let (mut places, mut signs) = (Vec::new(), Vec::new());
             for (place, _) in (0..).zip(&partners).filter(|(_, partners)| **partners == 0) {
@@ -231,24 +232,25 @@ impl UpdatingJoin {
                 signs.push(incoming.signs[place as usize]);
             }
             if !places.is_empty() {
-                let alone = take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(defect)?;
-                self.emit_unmatched(side, alone.columns().to_vec(), signs, output)?;
+                let unmatched = take_record_batch(incoming.batch, &UInt32Array::from(places)).map_err(defect)?;
+                self.emit_unmatched(side, unmatched.columns().to_vec(), signs, output)?;
             }
         }
         match numbers {
             Some(numbers) => numbers
                 .iter()
                 .for_each(|number| drop(self.sides[side].rows.remove(*number))),
-            None => self.keep(incoming, &partners),
+            None => self.store(incoming, &partners),
         }
         Ok(())
     }
 
-    /// Rows of a side have found partners, or lost some: those that had none are taken back, and those that have none now are given.
-    fn settle_others(&mut self, side: usize, found: HashMap<u32, i64>, output: &mut Output) -> Result<(), Fault> {
+    /// Updates the match counts of an outer side. Retracts the NULL-padded rows that now match, and inserts those that
+    /// no longer do.
+    fn update_match_counts(&mut self, side: usize, found: HashMap<u32, i64>, output: &mut Output) -> Result<(), Fault> {
         let mut found: Vec<(u32, i64)> = found.into_iter().filter(|(_, more)| *more != 0).collect();
         found.sort_unstable();
-        let (mut alone, mut signs) = (Vec::new(), Vec::new());
+        let (mut unmatched, mut signs) = (Vec::new(), Vec::new());
         for (number, more) in found {
             let row = self.sides[side].rows.row_mut(number);
             let before = row.partners;
@@ -259,11 +261,11 @@ impl UpdatingJoin {
                 _ => continue,
             };
             for _ in 0..row.count.unsigned_abs() {
-                alone.push(number);
+                unmatched.push(number);
                 signs.push(if row.count < 0 { -sign } else { sign });
             }
         }
-        for (numbers, signs) in alone.chunks(ROWS_MAX).zip(signs.chunks(ROWS_MAX)) {
+        for (numbers, signs) in unmatched.chunks(ROWS_MAX).zip(signs.chunks(ROWS_MAX)) {
             let of_side = &self.sides[side];
             let rows = numbers.iter().map(|number| &*of_side.rows.row(*number).bytes);
             let columns = of_side.format.columns(rows);
@@ -272,8 +274,8 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Keeps rows that come, and forgets those that go.
-    fn keep(&mut self, incoming: &Incoming<'_>, partners: &[i64]) {
+    /// Applies the changes to the stored rows.
+    fn store(&mut self, incoming: &Incoming<'_>, partners: &[i64]) {
         let side = &mut self.sides[incoming.side];
         let since = side.expiry.as_ref().map_or(UNKNOWN, Expiry::now);
         let rows = side.format.rows(incoming.batch.columns());
@@ -285,7 +287,7 @@ impl UpdatingJoin {
         }
     }
 
-    /// Forgets the rows of a side that came long ago.
+    /// Removes the rows of a side whose TTL has passed.
     fn expire(&mut self, side: usize, output: &mut Output) -> Result<(), Fault> {
         let of_side = &mut self.sides[side];
         let Some(expiry) = &mut of_side.expiry else {
@@ -303,7 +305,7 @@ impl UpdatingJoin {
                 old.push(number);
             }
         }
-        self.forgotten = self.forgotten.max(i64::from(over));
+        self.ttl_cutoff = self.ttl_cutoff.max(i64::from(over));
         if !changes::are_in(&self.schema) {
             let rows = &mut self.sides[side].rows;
             old.into_iter().for_each(|number| drop(rows.remove(number)));
@@ -326,19 +328,20 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Forgets what was forgotten before it was taken over, and counts the partners of rows that are given out without one.
-    fn settle(&mut self) -> Result<(), Fault> {
+    /// After a restore, drops the rows that had expired before the snapshot, and recomputes the match counts of outer
+    /// sides.
+    fn finish_restore(&mut self) -> Result<(), Fault> {
         if !std::mem::take(&mut self.restored) {
             return Ok(());
         }
-        let floors = self.floors.take();
+        let restored_watermarks = self.restored_watermarks.take();
         for side in self.sides.iter_mut().filter(|side| side.expiry.is_some()) {
             let all: Vec<u32> = side.rows.all().collect();
             for number in all {
                 let row = side.rows.row(number);
-                let floor = floors
-                    .as_ref()
-                    .map_or(BEGINNING, |floors| floors.of(self.groups.hash(row.slot as usize)));
+                let floor = restored_watermarks.as_ref().map_or(BEGINNING, |restored_watermarks| {
+                    restored_watermarks.of(self.groups.hash(row.slot as usize))
+                });
                 if row.since > UNKNOWN && i64::from(row.since) <= floor {
                     side.rows.remove(number);
                 }
@@ -380,7 +383,7 @@ impl UpdatingJoin {
         Ok(())
     }
 
-    /// Finds the slots of rows of a side, which have no NULL in their keys.
+    /// Looks up the slots of rows whose keys contain no NULL.
     fn find(&mut self, side: usize, batch: &RecordBatch) {
         let keys = &self.sides[side].keys;
         key::hashes(batch, keys, &mut self.hashes);
@@ -392,7 +395,7 @@ impl UpdatingJoin {
 
     fn read(&mut self, block: &[u8]) -> Result<(), Fault> {
         let (tag, block) = block.split_first().ok_or_else(corrupt_state)?;
-        let (side, is_whole) = (usize::from(tag & 1), tag & WHOLE != 0);
+        let (side, is_whole) = (usize::from(tag & 1), tag & ABSOLUTE_COUNT != 0);
         let mut reader = Reader(block);
         let mut read = Vec::new();
         while !reader.is_empty() {
@@ -421,7 +424,7 @@ impl UpdatingJoin {
 }
 
 impl Side {
-    /// Takes a row that comes or goes.
+    /// Adds `more` to the count of a row.
     fn add(&mut self, slot: u32, bytes: &[u8], more: i32, partners: i64, since: u32) {
         let known = match self.rows.is_indexed() || more < 0 {
             true => self.rows.find(slot, bytes),
@@ -438,7 +441,7 @@ impl Side {
         }
     }
 
-    /// Writes down what has changed, or everything, with the key group of each row.
+    /// Writes the changed rows, or all rows for a base snapshot.
     fn write(&mut self, tag: u8, groups: &Groups, writer: &mut Writer) {
         let unwritten = std::mem::take(&mut self.unwritten);
         let is_whole = self.rows.is_indexed();
@@ -463,7 +466,7 @@ impl Side {
         if is_whole {
             rows.dedup_by_key(|(group, bytes, ..)| (*group, *bytes));
         }
-        let tag = if is_whole { tag | WHOLE } else { tag };
+        let tag = if is_whole { tag | ABSOLUTE_COUNT } else { tag };
         for rows in rows.chunk_by(|one, other| one.0 == other.0) {
             writer.block(rows[0].0, |bytes| {
                 bytes.push(tag);
@@ -477,7 +480,7 @@ impl Side {
     }
 }
 
-/// Whether rows come or go.
+/// 1 for each insertion, -1 for each retraction.
 fn signs(operations: Option<Int8Array>, rows: usize) -> Vec<i8> {
     match operations {
         Some(operations) => operations.values().iter().map(|operation| operation.signum()).collect(),
@@ -487,13 +490,13 @@ fn signs(operations: Option<Int8Array>, rows: usize) -> Vec<i8> {
 
 impl Operator for UpdatingJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
-        self.settle()?;
-        // A key with a NULL in it is equal to none.
-        let (batch, alone) = split_nulls(batch, &self.sides[port].keys)?;
-        if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
-            let (alone, operations) = changes::split(alone);
-            let signs = signs(operations, alone.num_rows());
-            self.emit_unmatched(port, alone.columns().to_vec(), signs, output)?;
+        self.finish_restore()?;
+        // A key that contains NULL matches nothing.
+        let (batch, unmatched) = split_nulls(batch, &self.sides[port].keys)?;
+        if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
+            let (unmatched, operations) = changes::split(unmatched);
+            let signs = signs(operations, unmatched.num_rows());
+            self.emit_unmatched(port, unmatched.columns().to_vec(), signs, output)?;
         }
         if batch.num_rows() == 0 {
             return Ok(());
@@ -525,12 +528,12 @@ impl Operator for UpdatingJoin {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
-        self.settle()?;
+        self.finish_restore()?;
         self.expire(0, output)?;
         self.expire(1, output)
     }
 
-    /// Its rows may be of any time.
+    /// Output rows can have any event time.
     fn watermark_delay_ms(&self) -> i64 {
         i64::MAX
     }
@@ -540,16 +543,16 @@ impl Operator for UpdatingJoin {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
-        self.settle()?;
+        self.finish_restore()?;
         let is_new = self.sides.iter().any(|side| !side.unwritten.is_empty());
         let expires = self.sides.iter().any(|side| side.expiry.is_some());
         if !writer.is_base() && !is_new && !expires {
             return Ok(());
         }
-        let (owned, forgotten) = (writer.owned(), self.forgotten);
+        let (owned, ttl_cutoff) = (writer.owned(), self.ttl_cutoff);
         writer.for_owners(|bytes| {
             bytes.push(FORMAT);
-            RestoredWatermarks::put(None, owned, forgotten, bytes);
+            RestoredWatermarks::put(None, owned, ttl_cutoff, bytes);
         });
         for (tag, side) in (0..).zip(&mut self.sides) {
             side.write(tag, &self.groups, writer);
@@ -559,11 +562,15 @@ impl Operator for UpdatingJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         self.restored = true;
-        let floors = self.floors.get_or_insert_with(RestoredWatermarks::new);
+        let restored_watermarks = self.restored_watermarks.get_or_insert_with(RestoredWatermarks::new);
         for block in &part.common {
             match block.split_first() {
-                Some((&FORMAT, floor)) => floors.get(floor).ok_or_else(corrupt_state)?,
-                _ => return Err(Fault("its snapshot is of a later version".to_owned())),
+                Some((&FORMAT, floor)) => restored_watermarks.get(floor).ok_or_else(corrupt_state)?,
+                _ => {
+                    return Err(Fault(
+                        "failed to restore state: the snapshot was written by a newer version".to_owned(),
+                    ));
+                }
             }
         }
         part.blocks.iter().try_for_each(|(_, block)| self.read(block))

@@ -1,13 +1,13 @@
-//! Gives each row of a stream the row that a table had for its key at the event time of the row.
+//! Temporal join: joins each row of a stream with the table version that was valid at the row's event time.
 //!
-//! The table keeps for each key the versions that somebody may still ask for, by their times. A row of the stream waits until the
-//! watermark has passed its time. A version that comes later counts for later rows only: what was given out is not corrected.
+//! The table stores, for each key, the versions that can still be needed. A stream row waits until the watermark passes
+//! its time. A late version affects only later rows: emitted results are not corrected.
 //!
-//! A deletion is a version without a row. Its record may have no time, or only that of the deleted row, so it counts from the key's
-//! newest version at the earliest.
+//! A deletion is a version without a row. Its record may have no time, or only the time of the deleted row, so it takes
+//! effect no earlier than the key's newest version.
 //!
-//! In a snapshot the tag of a block says whether it has versions of keys, or rows of the stream that wait. A deletion is a
-//! version of zero bytes.
+//! In a snapshot, the tag of a block says whether it holds versions or waiting stream rows. A deletion is a version of
+//! zero bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
-use crate::operators::latest::{Stored, Upserts};
 use crate::operators::restored;
+use crate::operators::upsert::{RowStore, Upserts};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
@@ -39,7 +39,7 @@ const WAITING: u8 = 1;
 
 type Row = Box<[u8]>;
 
-/// Pairs a stream, the left input, with the versions of a table, the right one.
+/// Joins a stream (left) with a versioned table (right).
 #[derive(Debug)]
 pub struct VersionJoin {
     pairs: Matcher,
@@ -49,13 +49,13 @@ pub struct VersionJoin {
     times: [usize; 2],
     outer: bool,
     groups: Groups,
-    /// The versions of each key, by their times.
+    /// The versions of each key, sorted by time.
     versions: Vec<Vec<(EventTime, Row)>>,
     changed: Vec<bool>,
-    /// Rows of the stream by their times, each with the hash of its key and whether it was written down.
+    /// Waiting stream rows by time: key hash, row, and whether it is in a snapshot.
     waiting: BTreeMap<EventTime, Vec<(u64, Row, bool)>>,
     watermark: EventTime,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -73,8 +73,8 @@ fn times(batch: &RecordBatch, column: usize) -> Vec<Option<EventTime>> {
 }
 
 impl VersionJoin {
-    /// An operator for rows of a stream and of a table, whose primary key is the right key. `times` are the columns of the event
-    /// time and of that from which on a row of the table counts.
+    /// Creates the operator. The right key is the table's primary key. `times` are the stream's event-time column and
+    /// the table's valid-from column.
     pub fn new(shape: &Shape, times: [usize; 2]) -> VersionJoin {
         let (left, right) = (&shape.inputs[0], &changes::without(&shape.inputs[1]));
         let key = |&key: &usize| right.field(key).data_type().clone();
@@ -96,7 +96,7 @@ impl VersionJoin {
             changed: Vec::new(),
             waiting: BTreeMap::new(),
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -138,7 +138,7 @@ impl VersionJoin {
                 Some(same) => *same = version,
                 None => versions.insert(place, version),
             }
-            // Nobody asks for those before the one that counts now.
+            // Versions older than the one valid at the watermark are no longer needed.
             let past = versions.partition_point(|(known, _)| *known <= self.watermark);
             versions.drain(..past.saturating_sub(1));
             self.changed[*slot as usize] = true;
@@ -152,7 +152,7 @@ impl VersionJoin {
         let mut late = Vec::new();
         for (row, time) in times(batch, self.times[LEFT]).into_iter().enumerate() {
             let hash = self.hashes[row];
-            match time.filter(|time| *time > self.reached(hash)) {
+            match time.filter(|time| *time > self.effective_watermark(hash)) {
                 Some(time) => {
                     let row = rows.row(row).as_ref().into();
                     self.waiting.entry(time).or_default().push((hash, row, false));
@@ -167,13 +167,16 @@ impl VersionJoin {
         Ok(())
     }
 
-    /// How far the watermark has come for the rows of a hash.
-    fn reached(&self, hash: u64) -> EventTime {
-        let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(hash));
+    /// The effective watermark for the key with this hash.
+    fn effective_watermark(&self, hash: u64) -> EventTime {
+        let floor = self
+            .restored_watermarks
+            .as_ref()
+            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
         self.watermark.max(floor)
     }
 
-    /// Gives out rows whose time the watermark has passed.
+    /// Joins and emits rows that the watermark has passed.
     fn give(&mut self, rows: &[Row], output: &mut Output) -> Result<(), Fault> {
         let columns = self.formats[LEFT].columns(rows.iter().map(AsRef::as_ref));
         let batch = RecordBatch::try_new(Arc::clone(&self.stream), columns).map_err(defect)?;
@@ -204,7 +207,7 @@ impl VersionJoin {
             self.pairs
                 .batch([batch.columns().to_vec(), theirs].concat(), batch.num_rows())
         };
-        // Without a partner a row is no pair, whatever the condition says of NULL.
+        // A row without a version never matches, even if the condition is TRUE for NULL.
         let pairs = joined(places.clone())?;
         let chosen = self.pairs.chosen(&pairs)?;
         let is_pair = |row: usize| places[row].is_some() && chosen.as_ref().is_none_or(|chosen| chosen.value(row));
@@ -233,7 +236,7 @@ impl VersionJoin {
     }
 }
 
-impl Stored for VersionJoin {
+impl RowStore for VersionJoin {
     fn has_row(&self, slot: u32) -> bool {
         self.versions[slot as usize]
             .last()
@@ -261,11 +264,11 @@ impl Operator for VersionJoin {
             && *entry.key() <= watermark
         {
             let (time, rows) = entry.remove_entry();
-            // What was given out before it was taken over is not given again.
-            let floors = self.floors.as_ref();
-            let rows = rows
-                .into_iter()
-                .filter(|(hash, ..)| floors.is_none_or(|floors| floors.of(*hash) < time));
+            // Skip rows that were emitted before the restore.
+            let restored_watermarks = self.restored_watermarks.as_ref();
+            let rows = rows.into_iter().filter(|(hash, ..)| {
+                restored_watermarks.is_none_or(|restored_watermarks| restored_watermarks.of(*hash) < time)
+            });
             due.extend(rows.map(|(_, row, _)| row));
             if due.len() >= ROWS_MAX {
                 self.give(&std::mem::take(&mut due), output)?;
@@ -275,8 +278,12 @@ impl Operator for VersionJoin {
             self.give(&due, output)?;
         }
         self.watermark = watermark;
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -287,7 +294,7 @@ impl Operator for VersionJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
         let changed = (0..).zip(&self.changed).filter(|(_, changed)| all || **changed);
         let group = |slot: u32| key::group(self.groups.hash(slot as usize));
@@ -323,7 +330,7 @@ impl Operator for VersionJoin {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        RestoredWatermarks::restore(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restored::blocks(part, |reader| {
             let tag = reader.u8()?;
             while !reader.is_empty() {

@@ -1,8 +1,7 @@
-//! Pairs the rows of two streams that have equal keys and lie in the same window.
+//! Window join: pairs the rows of two streams that have equal keys and the same window.
 //!
-//! The rows of a window wait, as they came, until the watermark reaches its last millisecond. Then the rows of the smaller side
-//! are made a table, and those of the larger side look for their partners there. Rows that come for a window that is over are
-//! late, and dropped.
+//! Rows are buffered until the watermark reaches the window's last millisecond. Then the smaller side is built into a
+//! hash table, which the larger side probes. Rows for a window that has fired are late, and are not joined.
 
 use std::collections::BTreeMap;
 
@@ -20,31 +19,31 @@ use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::restored::corrupt_state;
-use crate::operators::row_buffer::Pile;
+use crate::operators::row_buffer::RowBuffer;
 use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// End and start of a window, so that the first is over first.
+/// (end, start), so that windows sort in firing order.
 type Window = (EventTime, EventTime);
 
-/// Pairs rows within windows.
+/// Joins two streams within windows.
 #[derive(Debug)]
 pub struct WindowJoin {
     pairs: Matcher,
     sides: [Side; 2],
     windows: BTreeMap<Window, [Rows; 2]>,
     watermark: EventTime,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
 }
 
 #[derive(Debug)]
 struct Side {
-    /// The columns by whose hash rows are found, and belong to a worker.
-    routed: Vec<usize>,
-    /// The columns that must not be NULL.
-    needed: Vec<usize>,
+    /// The columns that are hashed, for both the lookup and the exchange.
+    partition_columns: Vec<usize>,
+    /// The key and window columns, which must not be NULL.
+    not_null: Vec<usize>,
     window: (usize, usize),
     outer: bool,
     codec: RowCodec,
@@ -53,28 +52,28 @@ struct Side {
 /// The rows of one side in one window.
 #[derive(Debug)]
 struct Rows {
-    pile: Pile,
-    /// Rows from here on have not been written down.
+    pile: RowBuffer,
+    /// The first row that is in no snapshot yet.
     unwritten: u32,
 }
 
 impl Rows {
     fn new() -> Rows {
         Rows {
-            pile: Pile::new(0),
+            pile: RowBuffer::new(0),
             unwritten: 0,
         }
     }
 }
 
 impl WindowJoin {
-    /// An operator for rows of two streams whose windows are these columns: start and end.
+    /// Creates the operator. `windows` has the start and end columns of each input.
     pub fn new(shape: &Shape, windows: [(usize, usize); 2]) -> WindowJoin {
         let side = |side: usize| {
             let (keys, window) = (&shape.keys[side], windows[side]);
             Side {
-                routed: route(keys, window),
-                needed: [&**keys, &[window.0, window.1]].concat(),
+                partition_columns: route(keys, window),
+                not_null: [&**keys, &[window.0, window.1]].concat(),
                 window,
                 outer: shape.is_outer(side),
                 codec: RowCodec::new(&shape.inputs[side]),
@@ -85,19 +84,19 @@ impl WindowJoin {
             sides: [side(0), side(1)],
             windows: BTreeMap::new(),
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
         }
     }
 
-    /// Takes rows that are all of one window.
+    /// Buffers rows that all belong to `window`.
     fn take(&mut self, side: usize, window: Window, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let last = window.0.saturating_sub(1);
         if last <= self.watermark {
             output.give_at(LATE, batch);
             return Ok(());
         }
-        let batch = self.in_time(side, last, batch)?;
+        let batch = self.drop_late(side, last, batch)?;
         if batch.num_rows() > 0 {
             let rows = self.windows.entry(window).or_insert_with(|| [Rows::new(), Rows::new()]);
             rows[side].pile.push(batch);
@@ -105,22 +104,28 @@ impl WindowJoin {
         Ok(())
     }
 
-    /// Drops rows of key groups that were taken over from a worker that has given their window out.
-    fn in_time(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, Fault> {
-        let Some(floors) = &self.floors else { return Ok(batch) };
-        key::hashes(&batch, &self.sides[side].routed, &mut self.hashes);
-        let in_time: BooleanArray = self.hashes.iter().map(|&hash| Some(floors.of(hash) < last)).collect();
-        if in_time.true_count() == batch.num_rows() {
+    /// Drops the rows whose window fired before the restore.
+    fn drop_late(&mut self, side: usize, last: EventTime, batch: RecordBatch) -> Result<RecordBatch, Fault> {
+        let Some(restored_watermarks) = &self.restored_watermarks else {
+            return Ok(batch);
+        };
+        key::hashes(&batch, &self.sides[side].partition_columns, &mut self.hashes);
+        let drop_late: BooleanArray = self
+            .hashes
+            .iter()
+            .map(|&hash| Some(restored_watermarks.of(hash) < last))
+            .collect();
+        if drop_late.true_count() == batch.num_rows() {
             return Ok(batch);
         }
-        split(&batch, &in_time).map(|(in_time, _)| in_time)
+        split(&batch, &drop_late).map(|(drop_late, _)| drop_late)
     }
 
-    /// Splits a batch by window. Nothing of a window is NULL.
+    /// Splits a batch by window. The window columns contain no NULL.
     fn by_window(&mut self, side: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let (start, end) = self.sides[side].window;
-        let moments = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>().values();
-        let (starts, ends) = (moments(start), moments(end));
+        let timestamps = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>().values();
+        let (starts, ends) = (timestamps(start), timestamps(end));
         let Some(first) = ends.first().copied().zip(starts.first().copied()) else {
             return Ok(());
         };
@@ -138,7 +143,7 @@ impl WindowJoin {
         Ok(())
     }
 
-    /// Gives out the pairs of a window.
+    /// Joins and emits a window.
     fn fire(&mut self, window: Window, rows: &[Rows; 2], output: &mut Output) -> Result<(), Fault> {
         let last = window.0.saturating_sub(1);
         let count = |side: usize| rows[side].pile.end() as usize;
@@ -146,16 +151,16 @@ impl WindowJoin {
         if count(fewer) == 0 && !self.sides[more].outer {
             return Ok(());
         }
-        let mut kept = JoinBuffer::new(EventTime::MAX, self.sides[fewer].outer);
-        kept.reserve(count(fewer))?;
+        let mut buffer = JoinBuffer::new(EventTime::MAX, self.sides[fewer].outer);
+        buffer.reserve(count(fewer))?;
         for (_, batch) in rows[fewer].pile.from(0) {
-            let batch = self.in_time(fewer, last, batch)?;
-            key::hashes(&batch, &self.sides[fewer].routed, &mut self.hashes);
-            kept.push(batch, &self.hashes, None)?;
+            let batch = self.drop_late(fewer, last, batch)?;
+            key::hashes(&batch, &self.sides[fewer].partition_columns, &mut self.hashes);
+            buffer.push(batch, &self.hashes, None)?;
         }
         for (_, batch) in rows[more].pile.from(0) {
-            let batch = self.in_time(more, last, batch)?;
-            key::hashes(&batch, &self.sides[more].routed, &mut self.hashes);
+            let batch = self.drop_late(more, last, batch)?;
+            key::hashes(&batch, &self.sides[more].partition_columns, &mut self.hashes);
             let outer = self.sides[more].outer;
             let mut matched = vec![false; if outer { batch.num_rows() } else { 0 }];
             let probe = ProbeBatch {
@@ -165,16 +170,16 @@ impl WindowJoin {
                 near: None,
                 watermark: BEGINNING,
             };
-            self.pairs.find(&probe, &mut kept, &mut matched, output)?;
+            self.pairs.find(&probe, &mut buffer, &mut matched, output)?;
             if outer {
-                let (_, alone) = split(&batch, &BooleanArray::from(matched))?;
-                self.emit_unmatched(more, &alone, output)?;
+                let (_, unmatched) = split(&batch, &BooleanArray::from(matched))?;
+                self.emit_unmatched(more, &unmatched, output)?;
             }
         }
         if self.sides[fewer].outer {
-            let alone: Vec<u32> = kept.rows().filter(|&row| !kept.is_matched(row)).collect();
-            for rows in alone.chunks(ROWS_MAX) {
-                let columns = kept.columns(rows.iter().copied());
+            let unmatched: Vec<u32> = buffer.rows().filter(|&row| !buffer.is_matched(row)).collect();
+            for rows in unmatched.chunks(ROWS_MAX) {
+                let columns = buffer.columns(rows.iter().copied());
                 self.pairs.emit_unmatched(fewer, columns, rows.len(), output)?;
             }
         }
@@ -187,7 +192,7 @@ impl WindowJoin {
     }
 }
 
-/// The columns by which the rows of one side find their worker: the key, or the window where there is none.
+/// The columns by which one side is partitioned: the key, or the window if the key is empty.
 pub fn route(keys: &[usize], (start, end): (usize, usize)) -> Vec<usize> {
     if keys.is_empty() {
         vec![start, end]
@@ -198,9 +203,9 @@ pub fn route(keys: &[usize], (start, end): (usize, usize)) -> Vec<usize> {
 
 impl Operator for WindowJoin {
     fn batch(&mut self, port: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
-        let (batch, alone) = split_nulls(batch, &self.sides[port].needed)?;
-        if let Some(alone) = alone.filter(|_| self.sides[port].outer) {
-            self.emit_unmatched(port, &alone, output)?;
+        let (batch, unmatched) = split_nulls(batch, &self.sides[port].not_null)?;
+        if let Some(unmatched) = unmatched.filter(|_| self.sides[port].outer) {
+            self.emit_unmatched(port, &unmatched, output)?;
         }
         self.by_window(port, batch, output)
     }
@@ -214,8 +219,12 @@ impl Operator for WindowJoin {
             let (window, rows) = entry.remove_entry();
             self.fire(window, &rows, output)?;
         }
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -226,12 +235,12 @@ impl Operator for WindowJoin {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         for rows in self.windows.values_mut() {
             for (number, (side, rows)) in self.sides.iter().zip(rows).enumerate() {
                 let from = if writer.is_base() { 0 } else { rows.unwritten };
                 for (_, batch) in rows.pile.from(from) {
-                    key::hashes(&batch, &side.routed, &mut self.hashes);
+                    key::hashes(&batch, &side.partition_columns, &mut self.hashes);
                     side.codec.put(&batch, &self.hashes, number as u8, writer, |_, _| {});
                 }
                 rows.unwritten = rows.pile.end();
@@ -255,7 +264,7 @@ impl Operator for WindowJoin {
                 self.by_window(side, batch, &mut Output::default())?;
             }
         }
-        RestoredWatermarks::restore(&mut self.floors, part)
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)
     }
 
     fn state_bytes(&self) -> usize {

@@ -1,4 +1,4 @@
-//! Frames: which of the sorted rows of a partition a function reads for each row.
+//! Window frames: the range of a partition's sorted rows that an OVER function reads for each row.
 
 use std::ops::Range;
 
@@ -10,31 +10,36 @@ use crate::batch::EventTime;
 use crate::operators::aggregate::accumulator::{digits, ordered};
 use crate::plan::{Bound, Descending, Frame};
 
-/// The rows of one partition within [`Sorted`].
+/// The rows of one partition within [`SortedRows`].
 #[derive(Debug, Clone)]
-pub(super) struct Run {
+pub(super) struct PartitionRows {
     pub(super) slot: u32,
-    /// All that are kept.
+    /// All buffered rows.
     pub(super) all: Range<usize>,
-    /// Those that are emitted now.
-    pub(super) given: Range<usize>,
+    /// The rows to emit now.
+    pub(super) emitted: Range<usize>,
 }
 
-/// The sorted rows of some partitions, one partition after the other.
+/// The sorted rows of several partitions, concatenated.
 #[derive(Debug)]
-pub(super) struct Sorted {
+pub(super) struct SortedRows {
     pub(super) columns: Vec<ArrayRef>,
-    /// The columns of the order, if there are any.
+    /// The encoded ORDER BY columns, if any.
     order: Option<arrow_row::Rows>,
     /// The peer group of each row.
     groups: Vec<usize>,
-    /// The first row of each peer group, and last the number of rows.
+    /// The first row of each peer group, followed by the total number of rows.
     starts: Vec<usize>,
 }
 
-impl Sorted {
-    pub(super) fn new(columns: Vec<ArrayRef>, order: Option<arrow_row::Rows>, runs: &[Run], has_peers: bool) -> Sorted {
-        let mut sorted = Sorted {
+impl SortedRows {
+    pub(super) fn new(
+        columns: Vec<ArrayRef>,
+        order: Option<arrow_row::Rows>,
+        runs: &[PartitionRows],
+        has_peers: bool,
+    ) -> SortedRows {
+        let mut sorted = SortedRows {
             columns,
             order,
             groups: Vec::new(),
@@ -52,7 +57,7 @@ impl Sorted {
         sorted
     }
 
-    /// Bytes that are equal for rows that are equal in the order.
+    /// The encoded sort key of a row.
     pub(super) fn order_of(&self, place: usize) -> &[u8] {
         self.order.as_ref().map_or(&[], |order| order.row(place).data())
     }
@@ -63,17 +68,17 @@ impl Sorted {
     }
 }
 
-/// The frames of one call.
+/// Computes the frames of one function call.
 pub(super) struct Frames<'a> {
-    sorted: &'a Sorted,
+    sorted: &'a SortedRows,
     start: Bound,
     end: Bound,
-    /// Only for RANGE with a distance.
-    keys: Option<Keys<'a>>,
+    /// Only for RANGE with an offset.
+    keys: Option<RangeKeys<'a>>,
 }
 
-/// The column that RANGE measures.
-struct Keys<'a> {
+/// The sort column of a RANGE frame.
+struct RangeKeys<'a> {
     column: &'a ArrayRef,
     /// 1 for an ascending order, -1 for a descending one.
     sign: i8,
@@ -81,11 +86,11 @@ struct Keys<'a> {
     ascending: Vec<i128>,
 }
 
-impl<'a> Keys<'a> {
-    fn new(sorted: &'a Sorted, order: &[(usize, Descending)], key: usize) -> Keys<'a> {
+impl<'a> RangeKeys<'a> {
+    fn new(sorted: &'a SortedRows, order: &[(usize, Descending)], key: usize) -> RangeKeys<'a> {
         let (column, Descending(is_descending)) = order[key];
         let (column, sign) = (&sorted.columns[column], if is_descending { -1 } else { 1 });
-        // The first column of the order is the key or `key IS NULL`. Either has the NULLs first if it descends.
+        // The first sort column is the key or `key IS NULL`. In both cases, NULLs come first if it descends.
         let null = if order[0].1.0 { i128::MIN } else { i128::MAX };
         let value: Box<dyn Fn(usize) -> i128> = match column.as_primitive_opt::<Float64Type>() {
             Some(doubles) => Box::new(|row| ordered(doubles.value(row) + 0.0).into()),
@@ -95,14 +100,14 @@ impl<'a> Keys<'a> {
             true => value(row) * i128::from(sign),
             false => null,
         });
-        Keys {
+        RangeKeys {
             column,
             sign,
             ascending: ascending.collect(),
         }
     }
 
-    /// The key at a distance from a row. NULL is near only to NULL.
+    /// The key of a row plus the offset of `bound`. NULL is within range only of NULL.
     fn moved(&self, place: usize, bound: Bound) -> i128 {
         match bound {
             Bound::Range(distance) if self.column.is_valid(place) => self.ascending[place] + i128::from(distance),
@@ -117,7 +122,7 @@ impl<'a> Keys<'a> {
 }
 
 impl<'a> Frames<'a> {
-    pub(super) fn new(frame: Frame, sorted: &'a Sorted, order: &[(usize, Descending)]) -> Frames<'a> {
+    pub(super) fn new(frame: Frame, sorted: &'a SortedRows, order: &[(usize, Descending)]) -> Frames<'a> {
         let (start, end) = frame.bounds();
         let is_range = |bound: Bound| matches!(bound, Bound::Range(_) | Bound::RangeOfDouble(_));
         let key = match frame {
@@ -128,18 +133,18 @@ impl<'a> Frames<'a> {
             sorted,
             start,
             end,
-            keys: (is_range(start) || is_range(end)).then(|| Keys::new(sorted, order, key)),
+            keys: (is_range(start) || is_range(end)).then(|| RangeKeys::new(sorted, order, key)),
         }
     }
 
-    /// The frame of a row, as far as its rows are kept.
-    pub(super) fn of(&self, run: &Run, place: usize) -> Range<usize> {
+    /// The frame of a row, limited to the buffered rows.
+    pub(super) fn of(&self, run: &PartitionRows, place: usize) -> Range<usize> {
         let start = self.position(self.start, run, place, false);
         start..self.position(self.end, run, place, true).max(start)
     }
 
-    /// The first row of a frame, or the one behind its last.
-    fn position(&self, bound: Bound, run: &Run, place: usize, is_end: bool) -> usize {
+    /// The start or the exclusive end of a frame.
+    fn position(&self, bound: Bound, run: &PartitionRows, place: usize, is_end: bool) -> usize {
         let moved = |from: usize, distance: i64| (from + usize::from(is_end)).saturating_add_signed(distance as isize);
         let position = match (bound, &self.keys) {
             (Bound::Rows(distance), _) => moved(place, distance),
@@ -158,13 +163,14 @@ impl<'a> Frames<'a> {
         position.clamp(run.all.start, run.all.end)
     }
 
-    /// Whether no further row can fall into the frame of a row. All rows up to the watermark are sorted.
-    pub(super) fn is_complete(&self, run: &Run, place: usize, watermark: EventTime) -> bool {
+    /// Returns true if no further row can enter the frame of a row. All rows up to the watermark are sorted.
+    pub(super) fn is_complete(&self, run: &PartitionRows, place: usize, watermark: EventTime) -> bool {
         let groups = &self.sorted.groups;
         match self.end {
             Bound::Rows(distance) => distance < (run.all.end - place) as i64,
             Bound::Groups(distance) => distance <= (groups[run.all.end - 1] - groups[place]) as i64,
-            // Only stored jobs get here with a frame to the end of the partition. They read the rows so far.
+            // Only jobs stored by older releases get here with an UNBOUNDED FOLLOWING frame. They read the rows seen so
+            // far.
             _ => self.completes_at(place).is_none_or(|time| time <= watermark),
         }
     }

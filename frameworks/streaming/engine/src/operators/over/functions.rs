@@ -8,7 +8,7 @@ use arrow_schema::ArrowError;
 use arrow_select::interleave::interleave;
 use arrow_select::take::take;
 
-use super::frame::{Frames, Run, Sorted};
+use super::frame::{Frames, PartitionRows, SortedRows};
 use super::pane::Part;
 use crate::batch::{DataType, SchemaRef};
 use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
@@ -28,9 +28,9 @@ pub(super) struct Call {
 }
 
 /// Each emitted row with its partition, in the order of the results.
-fn given(runs: &[Run]) -> impl Iterator<Item = (&Run, usize)> {
+fn emitted(runs: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
     runs.iter()
-        .flat_map(|run| run.given.clone().map(move |place| (run, place)))
+        .flat_map(|run| run.emitted.clone().map(move |place| (run, place)))
 }
 
 impl Call {
@@ -96,15 +96,15 @@ impl Call {
     }
 
     /// The first row of a partition that is still needed once its rows are emitted.
-    pub(super) fn first_needed(&self, frames: &Frames<'_>, run: &Run) -> usize {
-        let last = run.given.end - 1;
+    pub(super) fn first_needed(&self, frames: &Frames<'_>, run: &PartitionRows) -> usize {
+        let last = run.emitted.end - 1;
         match self.frame() {
-            Frame::Before { .. } | Frame::All => run.given.end,
+            Frame::Before { .. } | Frame::All => run.emitted.end,
             // The last emitted row says how far the accumulator has read.
             _ if self.is_running() => frames.of(run, last).end.min(last),
             frame => match frame.bounds().0 {
                 Bound::Rows(distance) => run
-                    .given
+                    .emitted
                     .end
                     .saturating_add_signed(distance as isize)
                     .max(run.all.start),
@@ -116,16 +116,16 @@ impl Call {
     /// The result for each emitted row.
     pub(super) fn results(
         &self,
-        sorted: &Sorted,
+        sorted: &SortedRows,
         frames: &Frames<'_>,
-        runs: &[Run],
+        runs: &[PartitionRows],
         ranks: &[Ranks],
         running: Option<&mut Box<dyn Accumulator>>,
     ) -> Result<ArrayRef, ArrowError> {
         let argument = self.planned.argument.map(|column| &sorted.columns[column]);
         let rank = |which: usize| Arc::new(Int64Array::from_iter_values(ranks.iter().map(|ranks| ranks[which])));
-        let shares = |of: &dyn Fn(&Run, Range<usize>) -> f64| {
-            let shares = given(runs).map(|(run, place)| of(run, sorted.peers(place)));
+        let shares = |of: &dyn Fn(&PartitionRows, Range<usize>) -> f64| {
+            let shares = emitted(runs).map(|(run, place)| of(run, sorted.peers(place)));
             Arc::new(Float64Array::from_iter_values(shares))
         };
         Ok(match self.planned.function {
@@ -133,7 +133,8 @@ impl Call {
             OverFunction::Rank => rank(1),
             OverFunction::DenseRank => rank(2),
             OverFunction::Tile(tiles) => {
-                let tiles = given(runs).map(|(run, place)| tile(place - run.all.start, run.all.len(), tiles as usize));
+                let tiles =
+                    emitted(runs).map(|(run, place)| tile(place - run.all.start, run.all.len(), tiles as usize));
                 Arc::new(Int64Array::from_iter_values(tiles))
             }
             OverFunction::PercentRank => {
@@ -159,7 +160,12 @@ impl Call {
     }
 
     /// LAG and LEAD.
-    fn shifted(&self, sorted: &Sorted, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+    fn shifted(
+        &self,
+        sorted: &SortedRows,
+        frames: &Frames<'_>,
+        runs: &[PartitionRows],
+    ) -> Result<ArrayRef, ArrowError> {
         let OverCall { argument, default, .. } = self.planned;
         let null = new_null_array(&self.planned.data_type, 1);
         let arrays = [argument, default].map(|column| column.map_or(&*null, |column| &*sorted.columns[column]));
@@ -167,18 +173,23 @@ impl Call {
             Some(other) if argument.is_some() => (0, other),
             _ => (1, if default.is_some() { place } else { 0 }),
         };
-        interleave(&arrays, &given(runs).map(source).collect::<Vec<_>>())
+        interleave(&arrays, &emitted(runs).map(source).collect::<Vec<_>>())
     }
 
     /// Aggregates each frame from its rows.
-    fn sliding(&self, argument: Option<&ArrayRef>, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+    fn sliding(
+        &self,
+        argument: Option<&ArrayRef>,
+        frames: &Frames<'_>,
+        runs: &[PartitionRows],
+    ) -> Result<ArrayRef, ArrowError> {
         let compute = |frames: Vec<Range<usize>>| {
             let parts: Vec<(u32, Range<usize>)> = (0..).zip(frames).collect();
             accumulated(self.accumulator(parts.len()).as_mut(), argument, &parts)
         };
         let (mut results, mut sources) = (Vec::new(), Vec::new());
         let (mut pending, mut rows) = (Vec::new(), 0);
-        for (run, place) in given(runs) {
+        for (run, place) in emitted(runs) {
             let frame = frames.of(run, place);
             if pending.last() != Some(&frame) {
                 if rows > 0 && rows + frame.len() > FRAMES_ROWS_MAX {
@@ -196,8 +207,8 @@ impl Call {
 }
 
 /// Counts the emitted rows, and returns the ranks of each.
-pub(super) fn ranks(parts: &mut [Part], runs: &[Run], sorted: &Sorted) -> Vec<Ranks> {
-    let rank = |(run, place): (&Run, usize)| {
+pub(super) fn ranks(parts: &mut [Part], runs: &[PartitionRows], sorted: &SortedRows) -> Vec<Ranks> {
+    let rank = |(run, place): (&PartitionRows, usize)| {
         let part = &mut parts[run.slot as usize];
         part.number += 1;
         if part.number == 1 || sorted.order_of(place) != &*part.peer {
@@ -207,7 +218,7 @@ pub(super) fn ranks(parts: &mut [Part], runs: &[Run], sorted: &Sorted) -> Vec<Ra
         }
         [part.number, part.rank, part.dense_rank]
     };
-    given(runs).map(rank).collect()
+    emitted(runs).map(rank).collect()
 }
 
 /// The bucket of a row, from 1. The first buckets have one row more than the others.
@@ -221,7 +232,12 @@ fn tile(row: usize, rows: usize, tiles: usize) -> i64 {
 }
 
 /// The first, last or nth value of each frame that is not NULL.
-fn picked(function: Function, argument: &ArrayRef, frames: &Frames<'_>, runs: &[Run]) -> Result<ArrayRef, ArrowError> {
+fn picked(
+    function: Function,
+    argument: &ArrayRef,
+    frames: &Frames<'_>,
+    runs: &[PartitionRows],
+) -> Result<ArrayRef, ArrowError> {
     let valid: Vec<usize> = (0..argument.len()).filter(|row| argument.is_valid(*row)).collect();
     let pick = |(run, place)| {
         let frame = frames.of(run, place);
@@ -233,7 +249,7 @@ fn picked(function: Function, argument: &ArrayRef, frames: &Frames<'_>, runs: &[
         };
         row.map(|row| *row as u32)
     };
-    take(argument, &given(runs).map(pick).collect::<UInt32Array>(), None)
+    take(argument, &emitted(runs).map(pick).collect::<UInt32Array>(), None)
 }
 
 /// Adds rows to groups of an accumulator, and returns the result of each.
@@ -288,17 +304,17 @@ fn growing(
     running: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
-    runs: &[Run],
+    runs: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let mut rounds = Rounds::default();
     for run in runs {
-        let before = (run.all.start..run.given.start).next_back();
+        let before = (run.all.start..run.emitted.start).next_back();
         let mut read = before.map_or(run.all.start, |before| frames.of(run, before).end);
         let step = |place| {
             let end = frames.of(run, place).end;
             std::mem::replace(&mut read, end)..end
         };
-        rounds.add(run.slot, run.given.clone().map(step));
+        rounds.add(run.slot, run.emitted.clone().map(step));
     }
     rounds.results(running, argument)
 }
@@ -308,7 +324,7 @@ fn shrinking(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
     frames: &Frames<'_>,
-    runs: &[Run],
+    runs: &[PartitionRows],
 ) -> Result<ArrayRef, ArrowError> {
     let mut rounds = Rounds::default();
     for (slot, run) in (0..).zip(runs) {
@@ -317,7 +333,7 @@ fn shrinking(
             let start = frames.of(run, place).start;
             start..std::mem::replace(&mut read, start)
         };
-        rounds.add(slot, run.given.clone().rev().map(step));
+        rounds.add(slot, run.emitted.clone().rev().map(step));
         rounds.sources[first..].reverse();
     }
     rounds.results(accumulator, argument)

@@ -19,15 +19,15 @@ use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 use arrow_select::take::{take, take_record_batch};
 
-use self::frame::{Frames, Run, Sorted};
+use self::frame::{Frames, PartitionRows, SortedRows};
 use self::functions::{Call, ranks};
 use self::pane::Pane;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
-use crate::operators::aggregate::floors::Floors;
 use crate::operators::aggregate::pane::sort_by_group;
+use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{RowFormat, canonical_doubles};
 use crate::operators::restored;
 use crate::plan::{Descending, Due, OverCall};
@@ -48,7 +48,7 @@ pub struct Over {
     order_format: RowFormat,
     panes: BTreeMap<EventTime, Pane>,
     watermark: EventTime,
-    floors: Option<Floors>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -88,7 +88,7 @@ impl Over {
             order_format: RowFormat::new(order.iter().map(|(column, _)| (data_type(*column), false))),
             panes: BTreeMap::new(),
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -128,13 +128,15 @@ impl Over {
         };
         let times: Vec<EventTime> = (0..batch.num_rows()).map(time).collect();
         key::hashes(&batch, &self.partition, &mut self.hashes);
-        let floors = self.floors.as_ref();
-        let reached = |row: usize| {
-            floors
-                .map_or(BEGINNING, |floors| floors.of(self.hashes[row]))
+        let restored_watermarks = self.restored_watermarks.as_ref();
+        let effective_watermark = |row: usize| {
+            restored_watermarks
+                .map_or(BEGINNING, |restored_watermarks| {
+                    restored_watermarks.of(self.hashes[row])
+                })
                 .max(self.watermark)
         };
-        let is_late = |row: &usize| times[*row] <= reached(*row);
+        let is_late = |row: &usize| times[*row] <= effective_watermark(*row);
         let (late, rest): (Vec<usize>, Vec<usize>) = (0..times.len()).partition(is_late);
         if late.is_empty() {
             return (batch, times);
@@ -163,23 +165,23 @@ impl Over {
             part.order(until, self.due != Due::Arrival);
             if part.open > 0 {
                 let end = count + part.rows.len();
-                runs.push(Run {
+                runs.push(PartitionRows {
                     slot,
                     all: count..end,
-                    given: end - part.open..end,
+                    emitted: end - part.open..end,
                 });
                 count = end;
             }
             if count >= ROWS_MAX || count > 0 && place + 1 == slots.len() {
-                let given = self.give(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
-                given.map_err(|error| Fault(error.to_string()))?;
+                let emitted = self.give(pane, std::mem::take(&mut runs), (!ended).then_some(until), output);
+                emitted.map_err(|error| Fault(error.to_string()))?;
                 count = 0;
             }
         }
         Ok(())
     }
 
-    fn sorted(&self, pane: &Pane, runs: &[Run]) -> Sorted {
+    fn sorted(&self, pane: &Pane, runs: &[PartitionRows]) -> SortedRows {
         let rows = runs.iter().flat_map(|run| pane.parts[run.slot as usize].rows.iter());
         let found = self.format.columns(rows.map(AsRef::as_ref));
         let mut all: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(found).collect();
@@ -187,14 +189,14 @@ impl Over {
         let all: Vec<ArrayRef> = all.into_iter().map(|(_, values)| values).collect();
         let order = self.order.iter().map(|(column, _)| canonical_doubles(&all[*column]));
         let order = (!self.order.is_empty()).then(|| self.order_format.rows(&order.collect::<Vec<_>>()));
-        Sorted::new(all, order, runs, self.due != Due::Arrival)
+        SortedRows::new(all, order, runs, self.due != Due::Arrival)
     }
 
     /// Emits the open rows whose frames are complete at a watermark, or without one all of them.
     fn give(
         &self,
         pane: &mut Pane,
-        mut runs: Vec<Run>,
+        mut runs: Vec<PartitionRows>,
         watermark: Option<EventTime>,
         output: &mut Output,
     ) -> Result<(), ArrowError> {
@@ -210,19 +212,19 @@ impl Over {
                 watermark
                     .is_some_and(|watermark| !frames.iter().all(|frames| frames.is_complete(run, *place, watermark)))
             };
-            if let Some(first) = run.given.clone().find(is_open) {
-                run.given.end = first;
+            if let Some(first) = run.emitted.clone().find(is_open) {
+                run.emitted.end = first;
                 let times = frames.iter().filter_map(|frames| frames.completes_at(first));
                 part.wake = times.max().filter(|time| Some(*time) > watermark);
             }
-            part.open -= run.given.len();
-            part.changed |= !run.given.is_empty();
+            part.open -= run.emitted.len();
+            part.changed |= !run.emitted.is_empty();
         }
-        runs.retain(|run| !run.given.is_empty());
+        runs.retain(|run| !run.emitted.is_empty());
         if runs.is_empty() {
             return Ok(());
         }
-        let places = runs.iter().flat_map(|run| run.given.clone());
+        let places = runs.iter().flat_map(|run| run.emitted.clone());
         let places = UInt32Array::from_iter_values(places.map(|place| place as u32));
         let mut columns = Vec::with_capacity(self.schema.fields().len());
         for column in &sorted.columns {
@@ -245,7 +247,7 @@ impl Over {
                 .iter()
                 .zip(&frames)
                 .map(|(call, frames)| call.first_needed(frames, run));
-            let first = needed.fold(run.given.end, usize::min);
+            let first = needed.fold(run.emitted.end, usize::min);
             pane.parts[run.slot as usize].rows.drain(..first - run.all.start);
         }
         Ok(())
@@ -322,8 +324,12 @@ impl Operator for Over {
             self.advance(watermark, output)?;
         }
         self.watermark = watermark;
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -343,7 +349,7 @@ impl Operator for Over {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| Floors::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let all = writer.is_base();
         for (last, pane) in &self.panes {
             let changed = (0..).zip(&pane.parts).filter(|(_, part)| all || part.changed);
@@ -363,7 +369,7 @@ impl Operator for Over {
     }
 
     fn restore(&mut self, part: &StatePart<'_>) -> Result<(), Fault> {
-        Floors::take_over(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restored::blocks(part, |reader| {
             let last = reader.i64()?;
             let mut pane = self.panes.remove(&last).unwrap_or_else(|| self.pane());

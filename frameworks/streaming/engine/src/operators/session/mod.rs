@@ -51,7 +51,7 @@ pub struct SessionAggregate {
     spare: Vec<Box<dyn Accumulator>>,
     /// The last millisecond of the sessions that are over.
     watermark: EventTime,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     key_slots: Vec<u32>,
 }
@@ -92,15 +92,18 @@ impl SessionAggregate {
             blank,
             spare,
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
             key_slots: Vec::new(),
         }
     }
 
     /// How far the watermark has come for the groups of a hash.
-    fn reached(&self, hash: u64) -> EventTime {
-        let floor = self.floors.as_ref().map_or(BEGINNING, |floors| floors.of(hash));
+    fn effective_watermark(&self, hash: u64) -> EventTime {
+        let floor = self
+            .restored_watermarks
+            .as_ref()
+            .map_or(BEGINNING, |restored_watermarks| restored_watermarks.of(hash));
         self.watermark.max(floor)
     }
 
@@ -109,9 +112,9 @@ impl SessionAggregate {
         let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
         let mut late = Vec::new();
         for (row, &key) in self.key_slots.iter().enumerate() {
-            let reached = self.reached(self.hashes[row]);
+            let effective_watermark = self.effective_watermark(self.hashes[row]);
             let time = times.is_valid(row).then(|| times.value(row));
-            match time.and_then(|time| self.open.take(key, time, reached)) {
+            match time.and_then(|time| self.open.take(key, time, effective_watermark)) {
                 Some(slot) => slots.push(slot),
                 None => late.push(row as u32),
             }
@@ -250,10 +253,10 @@ impl Operator for SessionAggregate {
         let over = self.open.over(watermark);
         if !over.is_empty() {
             let mut given = over.clone();
-            if let Some(floors) = &self.floors {
+            if let Some(restored_watermarks) = &self.restored_watermarks {
                 given.retain(|&slot| {
                     let hash = self.groups.hash(self.open.key_of(slot) as usize);
-                    floors.of(hash) < self.open.last_moment(slot)
+                    restored_watermarks.of(hash) < self.open.last_moment(slot)
                 });
             }
             self.give(&given, output);
@@ -263,8 +266,12 @@ impl Operator for SessionAggregate {
             }
             self.tidy();
         }
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -279,7 +286,7 @@ impl Operator for SessionAggregate {
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         let keys = self.open.keys_to_write(writer.is_base());
         let hash = |key: u32| self.groups.hash(key as usize);
         let mut keys: Vec<(u16, u32)> = keys.into_iter().map(|key| (key::group(hash(key)), key)).collect();
@@ -293,7 +300,7 @@ impl Operator for SessionAggregate {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        RestoredWatermarks::restore(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restored::blocks(part, |reader| {
             while !reader.is_empty() {
                 self.get(reader)?;

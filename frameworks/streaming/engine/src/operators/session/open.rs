@@ -84,14 +84,14 @@ impl Open {
     }
 
     /// Takes a row into a session, which it may begin, and returns its slot; none where the row is late, because the session
-    /// would be over when the watermark is at `reached`.
-    pub(super) fn take(&mut self, key: u32, time: EventTime, reached: EventTime) -> Option<u32> {
+    /// would be over when the watermark is at `effective_watermark`.
+    pub(super) fn take(&mut self, key: u32, time: EventTime, effective_watermark: EventTime) -> Option<u32> {
         let mut found = None;
         let mut slot = self.heads.get(key as usize).copied().unwrap_or(NONE);
         while slot != NONE {
             let session = self.sessions[slot as usize];
             let near = time <= session.last.saturating_add(self.gap) && session.first <= time.saturating_add(self.gap);
-            if near && self.last_moment(slot) > reached {
+            if near && self.last_moment(slot) > effective_watermark {
                 match found {
                     None => found = Some(slot),
                     Some(into) => self.join(into, slot),
@@ -106,7 +106,7 @@ impl Open {
             self.change(key);
             return Some(slot);
         }
-        (time.saturating_add(self.gap) - 1 > reached).then(|| self.begin(key, time, time))
+        (time.saturating_add(self.gap) - 1 > effective_watermark).then(|| self.begin(key, time, time))
     }
 
     fn join(&mut self, into: u32, from: u32) {

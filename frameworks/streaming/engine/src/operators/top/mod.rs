@@ -24,8 +24,8 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::latest::Latest;
 use crate::operators::restored;
+use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -45,15 +45,15 @@ pub struct TopN {
     key_types: Vec<DataType>,
     window: Option<(usize, usize)>,
     n: usize,
-    /// Does all the work of an operator from [`TopN::latest`].
-    latest: Option<Box<Latest>>,
+    /// Does all the work of an operator from [`TopN::upsert`].
+    latest: Option<Box<UpsertMaterializer>>,
     number: bool,
     format: RowFormat,
     /// The columns in the order in which the format has them: those that say which row is first, and then the others.
     columns: Vec<usize>,
     panes: BTreeMap<Window, Pane>,
     watermark: EventTime,
-    floors: Option<RestoredWatermarks>,
+    restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
     slots: Vec<u32>,
 }
@@ -151,7 +151,7 @@ impl TopN {
             columns: columns.into_iter().map(|(column, _)| column).collect(),
             panes: BTreeMap::new(),
             watermark: BEGINNING,
-            floors: None,
+            restored_watermarks: None,
             hashes: Vec::new(),
             slots: Vec::new(),
         }
@@ -160,7 +160,7 @@ impl TopN {
     /// An operator that gives out, at the end of the input, the last row that came of each key.
     pub fn latest(schema: &SchemaRef, keys: &[usize]) -> TopN {
         TopN {
-            latest: Some(Box::new(Latest::new(Arc::clone(schema), keys))),
+            latest: Some(Box::new(UpsertMaterializer::new(Arc::clone(schema), keys))),
             ..TopN::new(schema, Arc::clone(schema), keys, &[], 1, None, false)
         }
     }
@@ -213,8 +213,9 @@ impl TopN {
     /// Gives out what a window has, but not the partitions that were given out before they were taken over.
     fn give(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), Fault> {
         let is_due = |slot: usize| {
-            let floors = self.floors.as_ref();
-            floors.is_none_or(|floors| floors.of(pane.groups.hash(slot)) < window.0)
+            let restored_watermarks = self.restored_watermarks.as_ref();
+            restored_watermarks
+                .is_none_or(|restored_watermarks| restored_watermarks.of(pane.groups.hash(slot)) < window.0)
         };
         let slots = (0..pane.rows.len()).filter(|&slot| is_due(slot));
         let rows: Vec<(i64, &[u8])> = slots
@@ -283,8 +284,12 @@ impl Operator for TopN {
             }
             self.give(window, &pane, output)?;
         }
-        if self.floors.as_ref().is_some_and(|floors| floors.highest() <= watermark) {
-            self.floors = None;
+        if self
+            .restored_watermarks
+            .as_ref()
+            .is_some_and(|restored_watermarks| restored_watermarks.highest() <= watermark)
+        {
+            self.restored_watermarks = None;
         }
         Ok(())
     }
@@ -302,7 +307,7 @@ impl Operator for TopN {
             return latest.snapshot(writer);
         }
         let (watermark, owned) = (self.watermark, writer.owned());
-        writer.for_owners(|bytes| RestoredWatermarks::put(self.floors.as_ref(), owned, watermark, bytes));
+        writer.for_owners(|bytes| RestoredWatermarks::put(self.restored_watermarks.as_ref(), owned, watermark, bytes));
         for ((last, start), pane) in &mut self.panes {
             let changed = (0..)
                 .zip(&pane.changed)
@@ -331,7 +336,7 @@ impl Operator for TopN {
         if let Some(latest) = &mut self.latest {
             return latest.restore(part);
         }
-        RestoredWatermarks::restore(&mut self.floors, part)?;
+        RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
         restored::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
             while !reader.is_empty() {

@@ -19,9 +19,9 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::latest::Latest;
 use crate::operators::restored::corrupt_state;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
+use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -29,7 +29,7 @@ use crate::state::{Part, Writer};
 /// The version of the state.
 const FORMAT: u8 = 1;
 /// So many rows are given out before others have their turn.
-const PART_ROWS: usize = 32 * ROWS_MAX;
+const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
 /// What is kept of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct UpdatingTop {
     partition: Vec<usize>,
     most: usize,
     /// Does all the work for [`Which::Last`].
-    latest: Option<Box<Latest>>,
+    latest: Option<Box<UpsertMaterializer>>,
     number: bool,
     /// The column that says what happened to the rows that come in.
     operation: Option<usize>,
@@ -99,7 +99,10 @@ impl UpdatingTop {
         let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
         let (most, latest) = match which {
             Which::First(most) => (most, None),
-            Which::Last => (1, Some(Box::new(Latest::new(Arc::clone(&schema), partition)))),
+            Which::Last => (
+                1,
+                Some(Box::new(UpsertMaterializer::new(Arc::clone(&schema), partition))),
+            ),
         };
         UpdatingTop {
             schema,
@@ -361,7 +364,7 @@ impl Operator for UpdatingTop {
             self.noted = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
         }
         let mut given = 0;
-        while given < PART_ROWS && !self.noted.is_empty() {
+        while given < ROWS_PER_CALL && !self.noted.is_empty() {
             let from = self.noted.len() - self.noted.len().min(ROWS_MAX.div_ceil(self.most));
             let noted = self.noted.split_off(from);
             let mut rows = Vec::new();

@@ -1,7 +1,9 @@
-//! The last row of each key.
+//! Upsert materialization: keeps the last row of each key, and turns upserts into a changelog.
 //!
-//! [`Upserts`] has the rules for deletions and unchanged values, and [`LastRows`] stores the rows. [`Latest`] gives them to other
-//! steps. Lookup joins read the same store, and versioned joins follow the same rules.
+//! [`Upserts`] has the rules for deletions and unchanged values, [`LastRows`] stores the rows, and [`UpsertMaterializer`] is the
+//! operator. Lookup joins use the same store, and temporal joins the same rules.
+//!
+//! The stored state is:
 //!
 //! ```text
 //! common block of a part: 1 u8
@@ -10,7 +12,7 @@
 //! A part with another common block is in the format of [`super::top::TopN`], which earlier releases wrote for bounded tables.
 
 mod key_changes;
-mod rows;
+mod last_rows;
 #[cfg(test)]
 mod tests;
 mod upserts;
@@ -19,8 +21,8 @@ use arrow_array::RecordBatch;
 use arrow_select::filter::filter_record_batch;
 
 pub(crate) use self::key_changes::KeyChanges;
-pub(crate) use self::rows::LastRows;
-pub(crate) use self::upserts::{Stored, Upserts};
+pub(crate) use self::last_rows::LastRows;
+pub(crate) use self::upserts::{RowStore, Upserts};
 use crate::batch::{END, EventTime, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::operator::{Fault, Operator, Output};
@@ -31,23 +33,23 @@ use crate::operators::ttl::UNKNOWN;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
-/// The batches that are given out before other operators have their turn.
-const TURN_BATCHES: usize = 32;
+/// The number of batches to emit before yielding to other operators.
+const BATCHES_PER_CALL: usize = 32;
 
-/// Gives the changes of a table at the end of each epoch, or its rows at the end of the input.
+/// Emits the changelog of a table at the end of each epoch, or its final rows at the end of the input.
 #[derive(Debug)]
-pub(crate) struct Latest {
+pub(crate) struct UpsertMaterializer {
     schema: SchemaRef,
     format: RowFormat,
     rows: LastRows,
-    /// The keys that changed in this epoch, each with the record that was last given out for it.
+    /// The keys that changed in this epoch, each with the record last emitted for it.
     pending: Vec<(u32, Option<u32>)>,
     is_pending: Vec<bool>,
-    /// Whether the restored rows were never given out.
+    /// True if the restored rows were never emitted.
     is_unsent: bool,
-    /// Whether the final rows were given out, so that a restart must not find them.
+    /// True once the final rows are emitted. The next snapshot then drops them.
     is_emitted: bool,
 }
 
@@ -55,11 +57,11 @@ fn defect(error: arrow_schema::ArrowError) -> Fault {
     Fault(error.to_string())
 }
 
-impl Latest {
-    /// An operator that gives rows of `schema`: as changes if that has [`changes::OPERATION`].
-    pub(crate) fn new(schema: SchemaRef, keys: &[usize]) -> Latest {
+impl UpsertMaterializer {
+    /// Creates the operator. It emits a changelog if `schema` has [`changes::OPERATION`].
+    pub(crate) fn new(schema: SchemaRef, keys: &[usize]) -> UpsertMaterializer {
         let plain = changes::without(&schema);
-        Latest {
+        UpsertMaterializer {
             schema,
             format: RowFormat::new(plain.fields().iter().map(|field| (field.data_type().clone(), false))),
             rows: LastRows::new(&plain, keys),
@@ -82,8 +84,8 @@ impl Latest {
         }
     }
 
-    /// Gives the retraction and the new row of each key next to each other, unless they are equal.
-    fn give_changes(&self, keys: &[(u32, Option<u32>)], output: &mut Output) -> Result<(), Fault> {
+    /// Emits the retraction and the new row of each key next to each other, unless they are equal.
+    fn emit_changes(&self, keys: &[(u32, Option<u32>)], output: &mut Output) -> Result<(), Fault> {
         let (mut records, mut operations, mut updates) = (Vec::new(), Vec::new(), Vec::new());
         for &(slot, old) in keys {
             let new = self.rows.row_of(slot);
@@ -107,10 +109,10 @@ impl Latest {
         Ok(())
     }
 
-    /// Removes the keys of a block of a snapshot, and returns the rows that they have there.
-    fn read_block<'a>(&mut self, block: &'a [u8], is_of_top: bool) -> Option<Vec<&'a [u8]>> {
-        // That format has the bounds of a window before all keys, and nothing behind each.
-        let (before_all, behind_each) = if is_of_top { (16, 0) } else { (0, 4) };
+    /// Reads a snapshot block: removes the current rows of its keys, and returns their stored rows.
+    fn read_block<'a>(&mut self, block: &'a [u8], is_top_n_format: bool) -> Option<Vec<&'a [u8]>> {
+        // The top-N format has window bounds before the keys, and no unused field after each key.
+        let (before_all, behind_each) = if is_top_n_format { (16, 0) } else { (0, 4) };
         let (mut reader, mut rows) = (Reader(block), Vec::new());
         reader.take(before_all)?;
         while !reader.is_empty() {
@@ -123,13 +125,15 @@ impl Latest {
         Some(rows)
     }
 
-    /// Removes the rows that an earlier release had given out at the end of the input, and kept in its state.
+    /// Removes the rows that an earlier release emitted at the end of the input, but kept in its state.
     fn forget_emitted(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        let mut floors = None;
-        RestoredWatermarks::restore(&mut floors, part)?;
-        if let Some(floors) = floors.filter(|floors| floors.highest() == END) {
+        let mut restored_watermarks = None;
+        RestoredWatermarks::restore(&mut restored_watermarks, part)?;
+        if let Some(restored_watermarks) =
+            restored_watermarks.filter(|restored_watermarks| restored_watermarks.highest() == END)
+        {
             for slot in self.rows.all_slots() {
-                if floors.of(self.rows.keys().hash(slot as usize)) == END {
+                if restored_watermarks.of(self.rows.keys().hash(slot as usize)) == END {
                     self.rows.forget(slot);
                 }
             }
@@ -138,7 +142,7 @@ impl Latest {
     }
 }
 
-impl Operator for Latest {
+impl Operator for UpsertMaterializer {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         if !self.retracts() {
             self.rows.apply(Upserts::new(batch), output, |_, _| {})?;
@@ -169,12 +173,12 @@ impl Operator for Latest {
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
         self.queue_unsent();
-        let from = self.pending.len().saturating_sub(TURN_BATCHES * ROWS_MAX / 2);
+        let from = self.pending.len().saturating_sub(BATCHES_PER_CALL * ROWS_MAX / 2);
         let keys = self.pending.split_off(from);
         keys.iter()
             .for_each(|(slot, _)| self.is_pending[*slot as usize] = false);
         for keys in keys.chunks(ROWS_MAX / 2) {
-            self.give_changes(keys, output)?;
+            self.emit_changes(keys, output)?;
         }
         // Pending keys refer to replaced records.
         match self.pending.is_empty() {
@@ -187,7 +191,7 @@ impl Operator for Latest {
         !self.pending.is_empty()
     }
 
-    /// The final rows are of all times.
+    /// The final rows can have any event time.
     fn watermark_delay_ms(&self) -> i64 {
         if self.retracts() { 0 } else { i64::MAX }
     }
@@ -227,21 +231,23 @@ impl Operator for Latest {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        let is_of_top = part.common.iter().any(|block| block.len() != 1);
-        if !is_of_top && part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault("its snapshot is of a later version".to_owned()));
+        let is_top_n_format = part.common.iter().any(|block| block.len() != 1);
+        if !is_top_n_format && part.common.iter().any(|block| **block != [FORMAT]) {
+            return Err(Fault(
+                "failed to restore state: the snapshot was written by a newer version".to_owned(),
+            ));
         }
         for (_, block) in &part.blocks {
-            let rows = self.read_block(block, is_of_top).ok_or_else(corrupt_state)?;
+            let rows = self.read_block(block, is_top_n_format).ok_or_else(corrupt_state)?;
             for rows in rows.chunks(ROWS_MAX) {
                 let columns = self.format.columns(rows.iter().copied());
                 let rows = RecordBatch::try_new(changes::without(&self.schema), columns);
                 self.rows.restore(rows.map_err(defect)?, false);
             }
         }
-        if is_of_top && self.retracts() {
+        if is_top_n_format && self.retracts() {
             self.is_unsent = true;
-        } else if is_of_top {
+        } else if is_top_n_format {
             self.forget_emitted(part)?;
         }
         self.rows.compact()

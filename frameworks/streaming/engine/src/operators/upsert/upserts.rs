@@ -1,7 +1,8 @@
-//! The rules by which the records of a table change its rows.
+//! Upsert semantics: how records change the rows of a table.
 //!
-//! A record replaces the row of its key, or deletes it whatever its other columns say. Where a table has deletions, Debezium's
-//! placeholder stands for the value of the key's previous row. Without a previous row it becomes NULL, with a warning.
+//! A record replaces the row of its key, or deletes it regardless of its other columns. If a table has deletions,
+//! Debezium's placeholder for an unchanged value is replaced by the value in the key's previous row. Without a previous
+//! row it becomes NULL, with a warning.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,29 +14,29 @@ use crate::changes;
 use crate::format::unavailable;
 use crate::operator::{Fault, Output, UNKNOWN_VALUE};
 
-/// The rows that an operator has stored, by the slots of their keys.
-pub(crate) trait Stored {
-    /// Whether a key has a row.
+/// Access to the rows that an operator has stored, by key slot.
+pub(crate) trait RowStore {
+    /// Returns true if the key has a row.
     fn has_row(&self, slot: u32) -> bool;
 
-    /// The columns of the newest rows of some keys that have one. There is at least one key.
+    /// The columns of the newest rows of `slots`. There is at least one slot, and each has a row.
     fn newest(&self, slots: &[u32]) -> Vec<ArrayRef>;
 }
 
-/// A batch of records of a table.
+/// A batch of upserts and deletions.
 #[derive(Debug)]
 pub(crate) struct Upserts {
     pub(crate) rows: RecordBatch,
     operations: Option<Int8Array>,
 }
 
-/// The arrays that a resolved column takes its values from.
+/// Indices of the arrays from which a resolved column is interleaved.
 const BATCH: usize = 0;
 const NULL: usize = 1;
 const STORED: usize = 2;
 
 impl Upserts {
-    /// Records whose last column may be [`changes::OPERATION`].
+    /// The last column of `batch` may be [`changes::OPERATION`].
     pub(crate) fn new(batch: RecordBatch) -> Upserts {
         let (rows, operations) = changes::split(batch);
         Upserts { rows, operations }
@@ -47,12 +48,13 @@ impl Upserts {
             .is_some_and(|operations| operations.value(row) < 0)
     }
 
-    /// Replaces the placeholders of unchanged values. `slots` identifies the key of each record, whose columns are `keys`.
+    /// Replaces the placeholders of unchanged values. `keys` are the key columns, and `slots` has the key slot of each
+    /// record.
     pub(crate) fn resolve(
         &mut self,
         keys: &[usize],
         slots: &[u32],
-        stored: &impl Stored,
+        stored: &impl RowStore,
         output: &mut Output,
     ) -> Result<(), Fault> {
         if self.operations.is_none() {
@@ -103,7 +105,7 @@ impl Upserts {
             let mut fields = self.rows.schema_ref().fields().iter().zip(&columns);
             if let Some((field, _)) = fields.find(|(field, values)| !field.is_nullable() && values.null_count() > 0) {
                 return Err(Fault(format!(
-                    "{} of {key} is NOT NULL, but {UNKNOWN_VALUE}",
+                    "column {} of {key} is NOT NULL, but {UNKNOWN_VALUE}",
                     field.name()
                 )));
             }

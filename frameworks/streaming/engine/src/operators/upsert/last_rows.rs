@@ -1,16 +1,16 @@
-//! The store of the last row of each key, in columns.
+//! A columnar store of the last row of each key.
 
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch};
 
-use super::{Stored, Upserts};
+use super::{RowStore, Upserts};
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, NO_SLOT};
-use crate::operators::row_buffer::Pile;
+use crate::operators::row_buffer::RowBuffer;
 use crate::state::codec::Reader;
 
 /// The last row of each key. Slots and record numbers are valid until the next [`LastRows::compact`].
@@ -21,11 +21,11 @@ pub(crate) struct LastRows {
     keys: Groups,
     /// The last record of each key.
     entries: Vec<Entry>,
-    /// The records, also replaced ones.
-    records: Pile,
-    /// How many keys are deleted.
+    /// All records, including replaced ones.
+    records: RowBuffer,
+    /// The number of deleted keys.
     deleted: usize,
-    /// How many of them the snapshots know to be deleted.
+    /// The number of deleted keys whose deletion is in a snapshot.
     forgettable: usize,
     hashes: Vec<u64>,
     slots: Vec<u32>,
@@ -35,7 +35,7 @@ pub(crate) struct LastRows {
 struct Entry {
     record: u32,
     is_deleted: bool,
-    /// Whether the snapshots lack this record.
+    /// True if the record is in no snapshot yet.
     is_unsaved: bool,
 }
 
@@ -60,7 +60,7 @@ impl LastRows {
             key_columns: key_columns.to_vec(),
             keys: Groups::new(&types),
             entries: Vec::new(),
-            records: Pile::new(0),
+            records: RowBuffer::new(0),
             deleted: 0,
             forgettable: 0,
             hashes: Vec::new(),
@@ -68,7 +68,7 @@ impl LastRows {
         }
     }
 
-    /// Applies records. `before` gets the slot of each, and the number of the row that the key had before the batch.
+    /// Applies records. Calls `before` with the slot of each, and the record that its key had before the batch.
     pub(crate) fn apply(
         &mut self,
         mut records: Upserts,
@@ -85,7 +85,7 @@ impl LastRows {
         Ok(())
     }
 
-    /// Takes rows of a snapshot, or deletions.
+    /// Restores rows or deletions from a snapshot.
     pub(crate) fn restore(&mut self, rows: RecordBatch, are_deletions: bool) {
         self.locate(&rows);
         self.store(rows, |_| are_deletions);
@@ -99,7 +99,7 @@ impl LastRows {
         Some(())
     }
 
-    /// Removes the row of a key without a trace in the next snapshot.
+    /// Removes the row of a key without recording a deletion in the next snapshot.
     pub(super) fn forget(&mut self, slot: u32) {
         self.set(slot, Entry::NONE);
     }
@@ -144,7 +144,7 @@ impl LastRows {
         self.forgettable = self.forgettable + usize::from(entry.is_forgettable()) - usize::from(old.is_forgettable());
     }
 
-    /// Frees replaced records and deleted keys, once they take more room than the rest.
+    /// Frees replaced records and deleted keys, once they outnumber the rest.
     pub(crate) fn compact(&mut self) -> Result<(), Fault> {
         if self.records.end() as usize <= 2 * (self.entries.len() - self.forgettable) + 4 * ROWS_MAX {
             return Ok(());
@@ -182,19 +182,19 @@ impl LastRows {
         }
     }
 
-    /// The number of the record that is the row of a key.
+    /// The number of the current record of a key.
     pub(super) fn row_of(&self, slot: u32) -> Option<u32> {
         let entry = self.entries[slot as usize];
         (!entry.is_deleted).then_some(entry.record)
     }
 
-    /// The columns of some records, of which there is at least one.
+    /// Gathers the columns of `records`, which must not be empty.
     pub(super) fn columns(&self, records: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
         let places: Vec<(u32, u32)> = records.map(|record| (self.records.piece_of(record), record)).collect();
         self.records.columns(&places)
     }
 
-    /// The last records of some keys: rows, or unsaved deletions.
+    /// The last records of `slots`: rows, or unsaved deletions.
     pub(crate) fn batch(&self, slots: &[u32]) -> Result<RecordBatch, Fault> {
         RecordBatch::try_new(Arc::clone(&self.schema), self.newest(slots)).map_err(|error| Fault(error.to_string()))
     }
@@ -215,13 +215,13 @@ impl LastRows {
         self.forgettable = self.deleted;
     }
 
-    /// The approximate memory in use.
+    /// The approximate memory size.
     pub(crate) fn bytes(&self) -> usize {
         self.keys.bytes() + self.records.bytes() + self.entries.capacity() * size_of::<Entry>()
     }
 }
 
-impl Stored for LastRows {
+impl RowStore for LastRows {
     fn has_row(&self, slot: u32) -> bool {
         !self.entries[slot as usize].is_deleted
     }

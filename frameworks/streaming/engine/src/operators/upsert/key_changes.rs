@@ -10,10 +10,10 @@ use arrow_select::interleave::interleave;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
 
-/// Puts a deletion of the old key before each such update.
+/// Inserts a deletion of the old key before each update that changes the key.
 ///
-/// A record has its row, then [`crate::changes::DELETES`], then one column of [`crate::changes::BEFORE`] for each column of the key.
-/// The last ones are removed.
+/// An input record has the row, then [`crate::changes::DELETES`], then one [`crate::changes::BEFORE`] column for each
+/// key column. The output omits the `BEFORE` columns.
 #[derive(Debug)]
 pub(crate) struct KeyChanges {
     pub(crate) keys: Vec<usize>,
@@ -32,7 +32,7 @@ impl KeyChanges {
         let format = RowFormat::new(old_keys.iter().map(|key| (key.data_type().clone(), false)));
         let (old, new) = (format.rows(old_keys), format.rows(batch.project(&self.keys)?.columns()));
         let deletes = records.column(width - 1).as_boolean();
-        // Each is the row itself (0) or its deletion (1).
+        // Each pick is the row itself (0) or its deletion (1).
         let mut picks = Vec::with_capacity(batch.num_rows());
         for row in 0..batch.num_rows() {
             let has_moved = old_keys.iter().all(|key| key.is_valid(row)) && old.row(row) != new.row(row);

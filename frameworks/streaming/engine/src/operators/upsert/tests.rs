@@ -44,7 +44,7 @@ fn instances(retracts: bool) -> Instances<impl FnMut() -> Box<dyn Operator>> {
     } else {
         plain(true)
     };
-    let make = move || Box::new(Latest::new(Arc::clone(&schema), &[0])) as Box<dyn Operator>;
+    let make = move || Box::new(UpsertMaterializer::new(Arc::clone(&schema), &[0])) as Box<dyn Operator>;
     Instances::new(make, vec![vec![0]], 2)
 }
 
@@ -84,7 +84,7 @@ proptest! {
 
 #[test]
 fn replaced_rows_and_deleted_keys_are_freed() {
-    let mut latest = Latest::new(changes::with(&plain(true)), &[0]);
+    let mut latest = UpsertMaterializer::new(changes::with(&plain(true)), &[0]);
     let mut sizes = Vec::new();
     for round in 0..24 {
         let keys = |round: i64| round * 2_000..(round + 1) * 2_000;
@@ -110,8 +110,9 @@ fn replaced_rows_and_deleted_keys_are_freed() {
 fn an_unknown_value_is_a_warning_or_fails_a_not_null_column() {
     let records = [(1, Some("a")), (1, Some(PLACEHOLDER)), (2, Some(PLACEHOLDER))];
     let mut output = Output::default();
-    let mut apply =
-        |schema: SchemaRef| Latest::new(Arc::clone(&schema), &[0]).batch(0, batch_of(&schema, &records), &mut output);
+    let mut apply = |schema: SchemaRef| {
+        UpsertMaterializer::new(Arc::clone(&schema), &[0]).batch(0, batch_of(&schema, &records), &mut output)
+    };
     apply(plain(true)).unwrap();
     let fault = apply(plain(false)).unwrap_err().0;
     assert!(
