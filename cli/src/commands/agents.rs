@@ -9,7 +9,7 @@ use proffer_proto::v1::{AgentId, AgentInfo, Attribute, DrainState, TimeInfo};
 use proffer_sdk::operator::OperatorClient;
 use serde::Serialize;
 
-use super::resources::{self, Range, ResourcesField, Totals, Typed};
+use super::resources::{self, Range, ResourcesField, Totals, TypedValue};
 use super::{ClusterArgs, OutputArgs, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Dual, OptionalText, Row, optional};
@@ -68,7 +68,7 @@ struct AgentRow {
     version: OptionalText,
     /// The part of `total` that is reserved, by role.
     reserved: BTreeMap<String, Totals>,
-    attributes: BTreeMap<String, Dual<Typed>>,
+    attributes: BTreeMap<String, Dual<TypedValue>>,
     /// Unix time in milliseconds.
     unreachable_since_ms: Option<i64>,
     /// The agent starts no tasks, because its disk is full.
@@ -300,13 +300,13 @@ fn row(agent: &Agent) -> AgentRow {
 }
 
 /// Converts attributes to typed values that display in the syntax of `--attributes`.
-fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<Typed>> {
+fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<TypedValue>> {
     let value = |attribute: &Attribute| match (&attribute.text, &attribute.scalar, &attribute.set) {
-        (Some(text), ..) => Dual::new(Typed::Text(text.value.clone()), &text.value),
-        (_, Some(scalar), _) => Dual::new(Typed::Scalar(scalar.value), scalar.value.to_string()),
+        (Some(text), ..) => Dual::new(TypedValue::Text(text.value.clone()), &text.value),
+        (_, Some(scalar), _) => Dual::new(TypedValue::Scalar(scalar.value), scalar.value.to_string()),
         (.., Some(set)) => {
             let text = format!("{{{}}}", set.item.join(","));
-            Dual::new(Typed::Set(set.item.iter().cloned().collect()), text)
+            Dual::new(TypedValue::Set(set.item.iter().cloned().collect()), text)
         }
         _ => {
             let ranges = attribute.ranges.iter().flat_map(|ranges| &ranges.range);
@@ -314,7 +314,7 @@ fn attributes(attributes: &[Attribute]) -> BTreeMap<String, Dual<Typed>> {
             let (ranges, texts): (Vec<Range>, Vec<String>) = ranges
                 .map(|(begin, end)| (Range { begin, end }, format!("{begin}-{end}")))
                 .unzip();
-            Dual::new(Typed::Ranges(ranges), format!("[{}]", texts.join(",")))
+            Dual::new(TypedValue::Ranges(ranges), format!("[{}]", texts.join(",")))
         }
     };
     let pairs = attributes

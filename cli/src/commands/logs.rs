@@ -128,7 +128,7 @@ pub(crate) async fn copy(
     } else {
         // Fetch the scoped token first: later, a denial would look like a missing file.
         let pass = passes.token(Right::Read).await;
-        pass.map_err(|error| session::read_failure(&error))?;
+        pass.map_err(|error| session::refused(&error))?;
     }
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
     let within = if is_in_pod(task) {
@@ -290,7 +290,7 @@ pub(crate) async fn connect_to_agent(
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, passes.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
-        true => session::read_failure(&error),
+        true => session::refused(&error),
         false => Failure::new(
             FailureKind::Unreachable,
             format!("agent {} does not respond at {address}: {error}", task.agent_id),

@@ -1,4 +1,4 @@
-//! `proffer maintenance`.
+//! `proffer maintenance`: schedules, starts and stops maintenance of machines.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,14 +17,14 @@ use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MaintenanceCommand {
-    /// List scheduled maintenance: times, tasks that still run, and answers of frameworks.
+    /// List scheduled maintenance with its times, remaining tasks, and responses of frameworks.
     Ls {
         #[command(flatten)]
         cluster: ClusterArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Schedule maintenance of machines; frameworks are asked to move their tasks before.
+    /// Schedule maintenance of machines; frameworks are asked to move their tasks first.
     Schedule {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -37,7 +37,7 @@ pub(crate) enum MaintenanceCommand {
         /// Duration in seconds; unknown by default.
         #[arg(long = "for", value_name = "SECONDS")]
         duration: Option<u32>,
-        /// Do not warn of machines without a known agent.
+        /// Do not warn about machines without a known agent.
         #[arg(long)]
         force: bool,
     },
@@ -71,32 +71,37 @@ pub(crate) enum MaintenanceCommand {
 struct MachineRow {
     machine: String,
     state: &'static str,
-    /// Milliseconds since 1970.
+    /// Start of the window, as Unix time in milliseconds.
     from_ms: Option<i64>,
     for_seconds: Option<i64>,
     accepted: Vec<String>,
     declined: Vec<String>,
     asked: Vec<String>,
-    /// How many agents are known there, and how many tasks and executors run there. Unset where the machine is down, or the master
-    /// does not tell.
+    /// Number of agents on the machine; `running` counts its tasks and executors. `None` if the machine is down or the
+    /// master does not report them.
     agents: Option<u32>,
     running: Option<u32>,
 }
 
 impl MachineRow {
-    /// How long until the machine goes.
-    fn left(&self) -> Option<Duration> {
+    /// Returns the time until the window starts.
+    fn time_until_start(&self) -> Option<Duration> {
         let from = Duration::from_millis(u64::try_from(self.from_ms?).ok()?);
         Some(from.saturating_sub(unix_time::now()))
     }
 
-    /// Where it stands, for people.
-    fn stage(&self) -> &'static str {
+    /// Returns the value of the STATE column.
+    fn displayed_state(&self) -> &'static str {
         match (self.state, self.agents, self.running) {
             ("down", ..) => "down",
             (_, Some(0), _) => "no agent",
             (_, _, Some(0)) => "empty",
-            _ if self.left().is_some_and(|left| !left.is_zero()) => "planned",
+            _ if self
+                .time_until_start()
+                .is_some_and(|time_until_start| !time_until_start.is_zero()) =>
+            {
+                "planned"
+            }
             _ => self.state,
         }
     }
@@ -112,9 +117,9 @@ impl Row for MachineRow {
         let span = self.for_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         vec![
             self.machine.clone(),
-            self.stage().to_owned(),
+            self.displayed_state().to_owned(),
             shown(self.running.map(|running| running.to_string())),
-            shown(self.left().map(format_duration)),
+            shown(self.time_until_start().map(format_duration)),
             shown(span.map(Duration::from_secs).map(format_duration)),
             self.accepted.join(","),
             self.declined.join(","),
@@ -143,36 +148,37 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
                     nanoseconds: nanoseconds(Duration::from_secs(seconds.into())),
                 }),
             };
-            plan(&cluster, &machines, Some(unavailability)).await?;
+            update_schedule(&cluster, &machines, Some(unavailability)).await?;
             if !force {
                 warn_without_agent(&cluster, &machines).await;
             }
             Ok(())
         }
-        MaintenanceCommand::Unschedule { cluster, machines } => plan(&cluster, &machines, None).await,
+        MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
         MaintenanceCommand::Start { cluster, machines } => {
-            let done = cluster.operator().start_maintenance(named(&machines)).await;
+            let done = cluster.operator().start_maintenance(machine_ids(&machines)).await;
             done.map_err(|error| cluster.failure(error))
         }
         MaintenanceCommand::Stop { cluster, machines } => {
-            let done = cluster.operator().stop_maintenance(named(&machines)).await;
+            let done = cluster.operator().stop_maintenance(machine_ids(&machines)).await;
             done.map_err(|error| cluster.failure(error))
         }
     }
 }
 
-/// Warns of scheduled machines without an agent: most often they are misspelt.
+/// Warns about scheduled machines without an agent, which usually means a typo.
 async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     let mut operator = cluster.operator();
-    // The schedule is changed already, so a failure here is not one of the command.
+    // The schedule has already changed, so an error here must not fail the command.
     let Ok(status) = operator.get_maintenance_status().await else {
         return;
     };
-    let machines = named(machines);
+    let machines = machine_ids(machines);
     for machine in status.draining_machines {
         if machine.agents == Some(0) && machines.contains(&machine.id) {
             eprintln!(
-                "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance unschedule {}` cancels",
+                "warning: no agent is known on {}; `proffer agents` lists the hosts, and `proffer maintenance \
+                 unschedule {}` cancels",
                 show(&machine.id),
                 shell_word(machine.id.hostname.as_deref().unwrap_or(machine.id.ip()))
             );
@@ -180,8 +186,8 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     }
 }
 
-/// An address is one, everything else is a host name.
-fn named(machines: &[String]) -> Vec<MachineId> {
+/// Parses each machine as an IP address, or else as a host name.
+fn machine_ids(machines: &[String]) -> Vec<MachineId> {
     let of = |text: &String| match text.parse::<IpAddr>() {
         Ok(_) => MachineId {
             hostname: None,
@@ -195,12 +201,16 @@ fn named(machines: &[String]) -> Vec<MachineId> {
     machines.iter().map(of).collect()
 }
 
-/// The schedule is one document: it is read, changed and put back.
-async fn plan(cluster: &ClusterArgs, machines: &[String], when: Option<Unavailability>) -> Result<(), Failure> {
+/// Read-modify-write of the schedule, which the API treats as one document.
+async fn update_schedule(
+    cluster: &ClusterArgs,
+    machines: &[String],
+    when: Option<Unavailability>,
+) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let schedule = operator.get_maintenance_schedule().await;
     let mut windows = schedule.map_err(|error| cluster.failure(error))?.windows;
-    let machine_ids = named(machines);
+    let machine_ids = machine_ids(machines);
     let known = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
     if when.is_none()
         && let Some(unknown) = machine_ids.iter().find(|machine| !known(machine))

@@ -1,4 +1,4 @@
-//! `proffer masters`.
+//! `proffer masters`: lists masters, changes the group's membership, and transfers leadership.
 
 mod backup;
 
@@ -23,7 +23,7 @@ pub(crate) enum MastersCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Make a master that has joined (`proffer master --join`) a voting member.
+    /// Promote a master that has joined (`proffer master --join`) to a voting member.
     Add {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -58,11 +58,11 @@ pub(crate) enum MastersCommand {
         output: OutputArgs,
         #[command(flatten)]
         wait: WaitArgs,
-        /// New leader, by `host:port` or id; by default the present one chooses.
+        /// New leader, by `host:port` or id; by default the current leader chooses.
         #[arg(id = "member", value_name = "MASTER")]
         master: Option<String>,
     },
-    /// Back up the state of the masters into a file.
+    /// Back up the masters' state to a file.
     Backup {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -78,7 +78,7 @@ pub(crate) enum MastersCommand {
     Restore {
         #[command(flatten)]
         output: OutputArgs,
-        /// New work directory for the master; it must not contain one yet.
+        /// Work directory to create; it must not already hold a master's state.
         #[arg(
             long,
             env = "PROFFER_MASTER_WORK_DIR",
@@ -91,7 +91,7 @@ pub(crate) enum MastersCommand {
     },
 }
 
-/// How long a change of the group may take.
+/// Timeout of a membership change.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct WaitArgs {
     /// Seconds to wait for the change.
@@ -101,14 +101,14 @@ pub(crate) struct WaitArgs {
 
 #[derive(Debug, Serialize)]
 struct MasterRow {
-    /// Text, as programs that read numbers as floating point would lose its last digits.
+    /// A string, because JSON readers that use floating point would lose digits.
     id: String,
     address: String,
     role: &'static str,
     leads: bool,
     version: String,
     level: u32,
-    /// Only a leader knows these of the others.
+    /// Replication status, which only the leader knows.
     reachable: Option<bool>,
     behind: Option<u64>,
     receives_snapshot: Option<bool>,
@@ -147,7 +147,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             output,
             work_dir,
             file,
-        } => return backup::take(&cluster, &output, work_dir.as_deref(), &file).await,
+        } => return backup::create(&cluster, &output, work_dir.as_deref(), &file).await,
         MastersCommand::Restore { output, work_dir, file } => return backup::restore(&output, &work_dir, &file),
         MastersCommand::Ls { cluster, output } => {
             let listed = group(&cluster).list().await;
@@ -160,7 +160,9 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             master,
             replaces,
         } => {
-            let added = changer(&cluster, &wait).add(&master, replaces.as_deref()).await;
+            let added = client_with_wait(&cluster, &wait)
+                .add(&master, replaces.as_deref())
+                .await;
             (cluster, output, added)
         }
         MastersCommand::Rm {
@@ -169,10 +171,10 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             wait,
             master,
         } => {
-            let removed = changer(&cluster, &wait).remove(&master).await;
+            let removed = client_with_wait(&cluster, &wait).remove(&master).await;
             if removed.is_ok() {
                 eprintln!(
-                    "the removed master keeps its cluster.key: `proffer access rotate-key` gives the cluster another"
+                    "the removed master still has cluster.key; run `proffer access rotate-key` to replace the key"
                 );
             }
             (cluster, output, removed)
@@ -183,7 +185,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
             wait,
             master,
         } => {
-            let transferred = changer(&cluster, &wait).transfer(master.as_deref()).await;
+            let transferred = client_with_wait(&cluster, &wait).transfer(master.as_deref()).await;
             (cluster, output, transferred)
         }
     };
@@ -199,7 +201,7 @@ fn group(cluster: &ClusterArgs) -> GroupClient {
     GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout))
 }
 
-fn changer(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
+fn client_with_wait(cluster: &ClusterArgs, wait: &WaitArgs) -> GroupClient {
     group(cluster).patience(Duration::from_secs(wait.wait))
 }
 

@@ -1,4 +1,4 @@
-//! The commands that ask a running cluster, one file each.
+//! The subcommands, one module each, and the arguments and helpers that they share.
 
 pub(crate) mod access;
 pub(crate) mod agents;
@@ -51,10 +51,10 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{Format, printable};
 use crate::target::Selection;
 
-/// Where a master of this machine is reached.
+/// Default address of a master on this machine.
 pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 
-/// How every asking command finds its cluster and prints.
+/// The resolved target cluster of a command.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterArgs {
     /// The masters, with the credential for them.
@@ -63,7 +63,7 @@ pub(crate) struct ClusterArgs {
     pub(crate) timeout: u64,
     /// The context whose token is used.
     context: Option<String>,
-    /// A flag or a variable names the cluster.
+    /// True if a flag or an environment variable selected the cluster.
     is_explicit: bool,
 }
 
@@ -96,13 +96,13 @@ impl clap::FromArgMatches for ClusterArgs {
     }
 }
 
-/// How a listing is printed.
+/// Output options of a list.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct OutputArgs {
     /// Output format.
     #[arg(long, short = 'o', value_enum, default_value_t = Format::Table)]
     pub(crate) output: Format,
-    /// Show the list again and again until Ctrl-C, every 2 seconds unless told otherwise.
+    /// Refresh the list until Ctrl-C, every 2 seconds by default.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
           value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub(crate) watch: Option<u64>,
@@ -116,7 +116,7 @@ pub(crate) struct FormatArgs {
     pub(crate) output: Format,
 }
 
-/// `--output`, with `--json` as another way to write `-o json`.
+/// `--output`, with `--json` as a shorthand for `-o json`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct FormatOrJsonArgs {
     #[command(flatten)]
@@ -137,7 +137,7 @@ impl ClusterArgs {
         OperatorClient::new(self.master.clone()).timeout(Duration::from_secs(self.timeout))
     }
 
-    /// Returns whether the token is that of the current context, for masters on other machines.
+    /// Returns true if the current context, rather than a flag, selected masters on other machines.
     pub(crate) fn is_implicitly_remote(&self) -> bool {
         let is_local = self.master.addresses().iter().any(|address| address == DEFAULT_MASTER);
         self.context.is_some() && !self.is_explicit && !is_local
@@ -152,7 +152,7 @@ impl ClusterArgs {
         self.access().whoami().await.map_err(|error| self.failure(error))
     }
 
-    /// The task that a text names, of which the agent is to be called.
+    /// Looks up a task by id or prefix, for a command that then calls the task's agent.
     pub(crate) async fn task(
         &self,
         operator: &mut OperatorClient,
@@ -162,15 +162,15 @@ impl ClusterArgs {
         let tasks = operator.get_tasks().await.map_err(|error| {
             let mut failure = self.failure(error);
             if failure.kind == FailureKind::Unreachable {
-                failure.message += "; only that one knows on which agent the task runs, where root finds its output below `sandboxes` in \
-                                    the work directory";
+                failure.message += "; without a leader the task's agent cannot be found, but root on that agent can read the \
+                 output below `sandboxes` in the work directory";
             }
             failure
         })?;
         find_task(&all_tasks(tasks), text, framework)
     }
 
-    /// Turns the error of a call into what a person and a program are told.
+    /// Converts a call error to a failure with an exit code.
     pub(crate) fn failure(&self, error: CallError) -> Failure {
         match error {
             CallError::Rejected(text) => Failure::new(FailureKind::Rejected, text),
@@ -178,7 +178,7 @@ impl ClusterArgs {
         }
     }
 
-    /// Turns the error of a call about the group of masters into a failure.
+    /// Converts the error of a membership call to a failure.
     pub(crate) fn group_failure(&self, error: GroupError) -> Failure {
         match error {
             GroupError::Rejected(text) | GroupError::Refused(text) => Failure::new(FailureKind::Rejected, text),
@@ -189,7 +189,7 @@ impl ClusterArgs {
         }
     }
 
-    /// No leading master of the credential's cluster answered.
+    /// Builds the failure for when no leading master of the credential's cluster responded.
     pub(crate) fn unreachable(&self, why: impl std::fmt::Display) -> Failure {
         if self.master.have_other_key() {
             let text = format!("{why}; check the address, or get a new token and run `proffer login`");
@@ -211,7 +211,8 @@ impl ClusterArgs {
     }
 }
 
-/// Says on standard error that the last answer is incomplete, where it is: agents come back one by one after an election.
+/// Warns on standard error if the last response was incomplete, because agents are still reregistering after an
+/// election.
 pub(crate) fn warn_incomplete(operator: &OperatorClient) {
     if let Some(incomplete) = operator.incomplete() {
         eprintln!(
@@ -221,17 +222,17 @@ pub(crate) fn warn_incomplete(operator: &OperatorClient) {
     }
 }
 
-/// The resources as people read them; text that cannot be read as resources is left out by the master already.
+/// Formats resources for display.
 pub(crate) fn show(resources: &[Resource]) -> String {
     resources::field(resources).to_string()
 }
 
-/// `TASK_RUNNING` as `RUNNING`.
+/// Returns the state without its prefix: `RUNNING` for `TASK_RUNNING`.
 pub(crate) fn state_name(state: TaskState) -> &'static str {
     state.as_str_name().trim_start_matches("TASK_")
 }
 
-/// Whether the task has not ended.
+/// Returns true if the task is not in a terminal state.
 pub(crate) fn is_active(task: &Task) -> bool {
     !proffer_sdk::is_terminal(task.state())
 }
@@ -241,7 +242,7 @@ pub(crate) fn all_tasks(tasks: master::response::GetTasks) -> Vec<Task> {
     [tasks.tasks, tasks.unreachable_tasks, tasks.completed_tasks].concat()
 }
 
-/// The one task that the text names: its whole id, or the beginning of one id alone; active tasks are preferred.
+/// Finds a task by its id or a unique prefix, preferring active tasks.
 pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> Result<Task, Failure> {
     let in_framework = |task: &&Task| framework.is_none_or(|id| task.framework_id.value == id);
     let exact: Vec<&Task> = tasks
@@ -266,10 +267,10 @@ pub(crate) fn find_task(tasks: &[Task], text: &str, framework: Option<&str>) -> 
             let names: Vec<String> = several
                 .iter()
                 .take(8)
-                .map(|task| format!("{} of {}", task.task_id, task.framework_id))
+                .map(|task| format!("{} (framework {})", task.task_id, task.framework_id))
                 .collect();
             let text = format!(
-                "`{text}` names {} tasks: {}; add --framework or more of the id",
+                "`{text}` matches {} tasks: {}; add --framework or more of the id",
                 several.len(),
                 names.join(", ")
             );

@@ -1,4 +1,4 @@
-//! `proffer offers`.
+//! `proffer offers`: lists outstanding offers.
 
 use proffer_proto::v1::Offer;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! `proffer open`: the web pages in a browser.
+//! `proffer open`: opens the web UI in a browser.
 
 use std::process::{Command, Stdio};
 
@@ -8,12 +8,12 @@ use super::ClusterArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::{output, pages};
 
-/// What opens an address on a desktop.
+/// The program that opens a URL on a desktop.
 const OPENER: &str = "xdg-open";
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct OpenArgs {
-    /// Print the address and open nothing. It logs a browser in once, within a minute.
+    /// Print the URL instead of opening it. It logs one browser in, and expires after a minute.
     #[arg(long)]
     print: bool,
 }
@@ -35,7 +35,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
     if args.print {
         return Ok(());
     }
-    // What a browser says on its terminal is of no interest.
+    // Discard the browser's terminal output.
     let opener = Command::new(OPENER)
         .arg(&address)
         .stdout(Stdio::null())
@@ -48,7 +48,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
             format!("{OPENER} found no browser; open the address above"),
         )),
         Err(_) => {
-            let text = format!("there is no {OPENER} on this machine; open the address above in a browser");
+            let text = format!("{OPENER} is not installed; open the address above in a browser");
             Err(Failure::new(FailureKind::Unsupported, text))
         }
     }

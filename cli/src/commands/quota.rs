@@ -1,4 +1,4 @@
-//! `proffer quota`.
+//! `proffer quota`: lists, sets and removes quotas.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::output::{self, Row};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List the quotas of roles and what they use.
+    /// List the quota and usage of each role.
     Ls {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -30,10 +30,11 @@ pub(crate) enum QuotaCommand {
         /// Name of the role.
         #[arg(required_unless_present = "file", conflicts_with = "file")]
         role: Option<String>,
-        /// Guarantee for the role and the roles below it, such as `cpus:4;mem:1024;ports:10`; `none` removes it. Unchanged by default.
+        /// Guarantee for the role and its children, such as `cpus:4;mem:1024;ports:10`; `none` removes it. Unchanged by
+        /// default.
         #[arg(long, value_name = "AMOUNTS", conflicts_with = "file")]
         guarantee: Option<String>,
-        /// Limit for the role and the roles below it; `none` removes it. Unchanged by default.
+        /// Limit for the role and its children; `none` removes it. Unchanged by default.
         #[arg(long, value_name = "AMOUNTS", conflicts_with = "file")]
         limit: Option<String>,
         /// File with complete quotas, in the format of `proffer quota ls -o json`; `-` reads standard input.
@@ -52,20 +53,20 @@ pub(crate) enum QuotaCommand {
     },
 }
 
-/// How a change is made.
+/// Options of a quota change.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
     output: OutputArgs,
-    /// Only check the change, and list all problems.
+    /// Only validate the change, and list all violations.
     #[arg(long)]
     dry_run: bool,
-    /// Allow guarantees above the size of the cluster, and limits below the current use.
+    /// Allow guarantees above the cluster's capacity, and limits below the current usage.
     #[arg(long, conflicts_with = "dry_run")]
     force: bool,
 }
 
-/// Amounts by the names of resources.
+/// Amounts by resource name.
 pub(super) type Amounts = BTreeMap<String, f64>;
 
 #[derive(Debug, Serialize)]
@@ -94,7 +95,7 @@ impl Row for QuotaRow {
     }
 }
 
-/// One entry of a file.
+/// One role's quota in a `--file`.
 #[derive(Debug, Deserialize)]
 struct FileEntry {
     role: String,
@@ -138,7 +139,7 @@ fn to_wire(amounts: Amounts) -> BTreeMap<String, value::Scalar> {
     amounts.map(|(name, value)| (name, value::Scalar { value })).collect()
 }
 
-/// As a person writes them.
+/// Formats amounts as `cpus:4;mem:1024`.
 pub(super) fn show_amounts(amounts: &Amounts) -> String {
     let parts: Vec<String> = amounts
         .iter()
@@ -151,14 +152,14 @@ pub(super) fn show_amounts(amounts: &Amounts) -> String {
     }
 }
 
-/// `cpus:4;ports:10`, or `none`.
+/// Parses `cpus:4;ports:10` or `none`.
 fn parse(text: &str, option: &str) -> Result<Amounts, Failure> {
     if text == "none" {
         return Ok(Amounts::new());
     }
     let usage = |problem: String| {
         let accepted = "amounts such as `cpus:4;mem:1024;ports:10`, or `none`";
-        Failure::new(FailureKind::Usage, format!("{option}: {problem}; accepted: {accepted}"))
+        Failure::new(FailureKind::Usage, format!("{option}: {problem}; expected {accepted}"))
     };
     let mut amounts = Amounts::new();
     for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
@@ -166,13 +167,13 @@ fn parse(text: &str, option: &str) -> Result<Amounts, Failure> {
             .split_once(':')
             .ok_or_else(|| usage(format!("`{part}` has no `:`")))?;
         let parsed = value.trim().parse();
-        let value = parsed.map_err(|_| usage(format!("`{value}` is no number")))?;
+        let value = parsed.map_err(|_| usage(format!("`{value}` is not a number")))?;
         if amounts.insert(name.trim().to_owned(), value).is_some() {
-            return Err(usage(format!("{name} is there twice")));
+            return Err(usage(format!("{name} appears twice")));
         }
     }
     if amounts.is_empty() {
-        return Err(usage("is empty".to_owned()));
+        return Err(usage("the value is empty".to_owned()));
     }
     Ok(amounts)
 }
@@ -197,7 +198,7 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
         } => {
             let configs = match (role, file) {
                 (_, Some(file)) => read(&file)?,
-                (Some(role), None) => vec![changed(&cluster, role, guarantee, limit).await?],
+                (Some(role), None) => vec![merged_quota(&cluster, role, guarantee, limit).await?],
                 (None, None) => Vec::new(),
             };
             update(&cluster, &change, configs).await
@@ -228,8 +229,8 @@ fn rows(status: &QuotaStatus) -> Vec<QuotaRow> {
     status.configs.iter().map(of).collect()
 }
 
-/// What a role is to have, where only a part of it may be named.
-async fn changed(
+/// Merges the given guarantee and limit into the role's current quota.
+async fn merged_quota(
     cluster: &ClusterArgs,
     role: String,
     guarantee: Option<String>,
@@ -238,7 +239,7 @@ async fn changed(
     let guarantee = guarantee.map(|text| parse(&text, "--guarantee")).transpose()?;
     let limit = limit.map(|text| parse(&text, "--limit")).transpose()?;
     if guarantee.is_none() && limit.is_none() {
-        let text = "one of --guarantee, --limit and --file is needed";
+        let text = "one of --guarantee, --limit and --file is required";
         return Err(Failure::new(FailureKind::Usage, text));
     }
     let status = cluster.operator().get_quota().await;
@@ -260,7 +261,10 @@ fn read(file: &Path) -> Result<Vec<QuotaConfig>, Failure> {
     };
     let bad = |error: &dyn std::fmt::Display| {
         let accepted = r#"[{"role":"ads","guarantees":{"cpus":4},"limits":{"cpus":6}}]"#;
-        let text = format!("{} cannot be read: {error}; accepted: {accepted}", file.display());
+        let text = format!(
+            "cannot read quotas from {}: {error}; expected JSON such as {accepted}",
+            file.display()
+        );
         Failure::new(FailureKind::Usage, text)
     };
     let text = text.map_err(|error| bad(&error))?;

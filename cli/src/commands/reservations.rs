@@ -8,14 +8,14 @@ use super::ClusterArgs;
 use super::agents;
 use crate::exit::{Failure, FailureKind};
 
-/// What is reserved where.
+/// Arguments of `proffer reserve`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ReserveArgs {
     /// Agent: its id, a unique prefix of the id, or its host name.
     agent: String,
     /// Resources, such as `cpus:4;mem:1024;disk:2048`; mem and disk are in MiB.
     resources: String,
-    /// Role that gets the resources; roles below it can use them, too.
+    /// Role that gets the resources; its child roles can use them too.
     #[arg(long)]
     role: String,
     /// Name of the reservation.
@@ -26,7 +26,7 @@ pub(crate) struct ReserveArgs {
     label: Vec<String>,
 }
 
-/// What is no longer reserved.
+/// Arguments of `proffer unreserve`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct UnreserveArgs {
     /// Agent: its id, a unique prefix of the id, or its host name.
@@ -73,7 +73,7 @@ pub(crate) async fn reserve(cluster: &ClusterArgs, args: &ReserveArgs) -> Result
     Ok(())
 }
 
-/// Makes reserved resources of an agent everybody's again.
+/// Releases reserved resources of an agent.
 pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Result<(), Failure> {
     let mut operator = cluster.operator();
     let agents = operator.get_agents().await.map_err(|error| cluster.failure(error))?;
@@ -85,7 +85,7 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
     let reserved = reserved(here, &args.role, args.id.as_deref());
     let resources = match &args.resources {
         None => reserved,
-        Some(text) => chosen(&reserved, &parse(text)?)?,
+        Some(text) => match_reservations(&reserved, &parse(text)?)?,
     };
     if resources.is_empty() {
         let text = format!("the agent has no such reservation for the role `{}`", args.role);
@@ -103,7 +103,7 @@ pub(crate) async fn unreserve(cluster: &ClusterArgs, args: &UnreserveArgs) -> Re
     Ok(())
 }
 
-/// What is reserved dynamically for a role, without volumes.
+/// Returns the resources that are dynamically reserved for a role, excluding volumes.
 pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> Resources {
     let total = agent.and_then(|agent| Resources::from_wire(&agent.total_resources).ok());
     total.unwrap_or_default().unallocate().filter(|entry| {
@@ -114,9 +114,9 @@ pub(super) fn reserved(agent: Option<&Agent>, role: &str, id: Option<&str>) -> R
     })
 }
 
-/// So much of what is reserved, where it is clear of which reservation.
-fn chosen(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
-    let mut chosen = Resources::new();
+/// Gives each wanted resource the reservation that it has in `reserved`. Fails if there is none or more than one.
+fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure> {
+    let mut match_reservations = Resources::new();
     for entry in wanted {
         let same: Vec<&Key> = reserved
             .iter()
@@ -129,13 +129,13 @@ fn chosen(reserved: &Resources, wanted: &Resources) -> Result<Resources, Failure
             } else {
                 "more than one reservation"
             };
-            let text = format!("of `{}` there is {problem}; --id names one", entry.name());
+            let text = format!("`{}` has {problem} for this role; select one with --id", entry.name());
             return Err(Failure::new(FailureKind::NotFound, text));
         };
         let plain = wanted.filter(|other| other.key() == entry.key());
-        chosen += key.reservations().iter().fold(plain, Resources::reserve);
+        match_reservations += key.reservations().iter().fold(plain, Resources::reserve);
     }
-    Ok(chosen)
+    Ok(match_reservations)
 }
 
 pub(super) fn parse(text: &str) -> Result<Resources, Failure> {
@@ -164,9 +164,12 @@ mod tests {
         assert_eq!(reserved(Some(&agent), "web", Some("b")), of("cpus:2", "b"));
         assert!(reserved(Some(&agent), "db", None).is_empty());
         let wanted = parse("mem:10").expect("resources");
-        assert_eq!(chosen(&both, &wanted).expect("one has memory"), of("mem:10", "a"));
+        assert_eq!(
+            match_reservations(&both, &wanted).expect("one has memory"),
+            of("mem:10", "a")
+        );
         assert!(
-            chosen(&both, &parse("cpus:1").expect("resources")).is_err(),
+            match_reservations(&both, &parse("cpus:1").expect("resources")).is_err(),
             "two have cpus"
         );
     }

@@ -1,4 +1,4 @@
-//! Resources as fields of listings.
+//! Output fields for resources and attributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,23 @@ use serde::Serialize;
 
 use crate::output::Dual;
 
-/// Resources by name, and as `cpus:4;ports:[31000-32000]`.
+/// Resources that serialize by name and display as `cpus:4;ports:[31000-32000]`.
 pub(super) type ResourcesField = Dual<Totals>;
 
 /// Resources by name, summed over reservations.
-pub(super) type Totals = BTreeMap<String, Typed>;
+pub(super) type Totals = BTreeMap<String, TypedValue>;
 
 /// The value of a resource or an attribute.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-pub(super) enum Typed {
+pub(super) enum TypedValue {
     Scalar(f64),
     Ranges(Vec<Range>),
     Set(BTreeSet<String>),
     Text(String),
 }
 
-/// Both ends are included.
+/// An inclusive range.
 #[derive(Debug, Serialize)]
 pub(super) struct Range {
     pub(super) begin: u64,
@@ -51,14 +51,14 @@ fn totals(resources: &Resources) -> Totals {
     for entry in resources {
         let name = entry.name();
         let total = totals.entry(name.to_owned()).or_insert_with(|| match entry.quantity() {
-            Quantity::Scalar(_) => Typed::Scalar(resources.scalar(name).as_f64()),
+            Quantity::Scalar(_) => TypedValue::Scalar(resources.scalar(name).as_f64()),
             Quantity::Ranges(_) => {
                 let ranges = resources.ranges(name);
-                Typed::Ranges(ranges.intervals().map(|(begin, end)| Range { begin, end }).collect())
+                TypedValue::Ranges(ranges.intervals().map(|(begin, end)| Range { begin, end }).collect())
             }
-            Quantity::Set(_) => Typed::Set(BTreeSet::new()),
+            Quantity::Set(_) => TypedValue::Set(BTreeSet::new()),
         });
-        if let (Typed::Set(total), Quantity::Set(items)) = (total, entry.quantity()) {
+        if let (TypedValue::Set(total), Quantity::Set(items)) = (total, entry.quantity()) {
             total.extend(items.iter().cloned());
         }
     }

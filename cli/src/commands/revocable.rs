@@ -1,4 +1,4 @@
-//! `proffer revocable`.
+//! `proffer revocable`: lists revocable resources in use and pending preemptions.
 
 use proffer_proto::v1::master::response::get_loans::{Agent, Loan, Wanted};
 use serde::Serialize;
@@ -10,23 +10,23 @@ use crate::exit::Failure;
 use crate::output::{self, Row};
 
 #[derive(Debug, Serialize)]
-struct LoanRow {
+struct RevocableRow {
     agent: String,
     agent_id: String,
     framework: String,
     framework_id: String,
     role: String,
-    /// Unset for an offer that is not answered.
+    /// `None` for an outstanding offer.
     task: Option<String>,
     resources: ResourcesField,
-    /// Who wants something of the agent back.
+    /// The frameworks for which resources on this agent are being preempted.
     wanted_by: Vec<String>,
-    /// In how many seconds tasks are killed for that.
+    /// Seconds until the preemption kills tasks.
     killed_in: Option<f64>,
 }
 
-impl Row for LoanRow {
-    const TITLES: &'static [&'static str] = &["AGENT", "FRAMEWORK", "ROLE", "TASK", "RESOURCES", "WANTED BY"];
+impl Row for RevocableRow {
+    const TITLES: &'static [&'static str] = &["AGENT", "FRAMEWORK", "ROLE", "TASK", "RESOURCES", "PREEMPTED FOR"];
 
     fn cells(&self) -> Vec<String> {
         let wanted = match self.killed_in {
@@ -44,10 +44,10 @@ impl Row for LoanRow {
     }
 }
 
-fn row(agent: &Agent, loan: &Loan) -> LoanRow {
+fn row(agent: &Agent, loan: &Loan) -> RevocableRow {
     let wanted = agent.recall.iter().flat_map(|recall| &recall.wanted);
     let name = |wanted: &Wanted| format!("{} ({})", wanted.framework_name, wanted.role);
-    LoanRow {
+    RevocableRow {
         agent: agent.hostname.clone(),
         agent_id: agent.agent_id.value.clone(),
         framework: loan.framework_name.clone(),
@@ -68,11 +68,12 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs) -> Result<()
         .agents
         .iter()
         .flat_map(|agent| agent.loans.iter().map(move |loan| row(agent, loan)));
-    let rows: Vec<LoanRow> = rows.collect();
+    let rows: Vec<RevocableRow> = rows.collect();
     output::print(output.output, &rows)?;
     warn_incomplete(&operator);
     eprintln!(
-        "since the master was elected: {} offers of idle resources; {} tasks asked back, of which {} were returned and {} killed",
+        "since the master was elected: {} offers of idle resources; {} tasks preempted, of which {} stopped in \
+         time and {} were killed",
         loans.offers, loans.tasks_recalled, loans.tasks_returned, loans.tasks_killed
     );
     Ok(())

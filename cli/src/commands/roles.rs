@@ -1,4 +1,4 @@
-//! `proffer roles`.
+//! `proffer roles`: lists roles with their weights, quotas and resources.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ struct RoleRow {
     role: String,
     weight: f64,
     frameworks: Vec<String>,
-    /// Allocated to it or offered.
+    /// Resources allocated or offered to the role.
     resources: ResourcesField,
     guarantees: Amounts,
     limits: Amounts,

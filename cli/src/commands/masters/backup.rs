@@ -17,8 +17,8 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Where systemd has the state directories of units.
-const STATE: &str = "/var/lib";
+/// Parent of the state directories of systemd units.
+const SYSTEMD_STATE_ROOT: &str = "/var/lib";
 
 #[derive(Debug, Serialize)]
 struct BackupRow {
@@ -57,7 +57,7 @@ fn row(path: &Path, backup: &Backup) -> BackupRow {
     }
 }
 
-pub(super) async fn take(
+pub(super) async fn create(
     cluster: &ClusterArgs,
     output: &OutputArgs,
     work_dir: Option<&Path>,
@@ -71,10 +71,10 @@ pub(super) async fn take(
         Some(directory) => backup::from_work_directory(directory, VERSION).map_err(failed)?,
         None => group(cluster).backup().await.map_err(|error| failure(cluster, error))?,
     };
-    // Nobody should learn at a restore that a backup was never whole.
+    // Validate now, so that a truncated backup is not first noticed during a restore.
     let backup = Backup::decode(bytes.clone().into())
         .map_err(|problem| Failure::new(FailureKind::Failed, format!("the backup is incomplete: {problem}")))?;
-    // It holds the state of all frameworks, so nobody else may read it.
+    // The backup holds the state of all frameworks, so only its owner may read it.
     write_private(path, &bytes).map_err(|error| {
         let text = format!("cannot write {}: {error}", path.display());
         Failure::new(FailureKind::Failed, text)
@@ -85,8 +85,8 @@ pub(super) async fn take(
 pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Result<(), Failure> {
     let backup = Backup::read(path).map_err(failed)?;
     let row = row(path, &backup);
-    let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(STATE));
-    // A master often runs as another user than the person who restores it. A new directory gets the owner of its parent.
+    let directory = real_directory(&std::path::absolute(work_dir)?, Path::new(SYSTEMD_STATE_ROOT));
+    // The master often runs as a different user than this command. A new directory gets the owner of its parent.
     let owner = directory.ancestors().find_map(|path| path.metadata().ok());
     let is_new = !directory.exists();
     backup.restore(&directory, "", VERSION).map_err(failed)?;
@@ -104,7 +104,7 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
     let key = directory.join(keys::FILE);
     if !key.exists() {
         eprintln!(
-            "copy the cluster's key to {}, if it had one: agents with certificates speak to no master without it",
+            "copy the cluster's key to {}, if it had one: without it, agents with certificates cannot connect",
             key.display()
         );
     }
@@ -116,10 +116,10 @@ pub(super) fn restore(output: &OutputArgs, work_dir: &Path, path: &Path) -> Resu
     Ok(output::print(output.output, &[row])?)
 }
 
-/// The directory that a master will find at an absolute path, which need not exist.
+/// Resolves the directory that a master will use for an absolute path, which need not exist.
 ///
-/// With `DynamicUser=yes`, systemd keeps `STATE/NAME` in `STATE/private/NAME` and links to it. If the directory was moved away, the
-/// link dangles. If only the link was, systemd still uses the directory.
+/// With `DynamicUser=yes`, systemd keeps `/var/lib/NAME` in `/var/lib/private/NAME` and links to it. If the directory
+/// was moved away, the link dangles. If only the link was, systemd still uses the directory.
 fn real_directory(path: &Path, state: &Path) -> PathBuf {
     if let Ok(real) = path.canonicalize() {
         return real;
@@ -144,7 +144,7 @@ fn failed(error: backup::Error) -> Failure {
     Failure::new(kind, with_causes(&error))
 }
 
-/// Protects the directory and the master's files in it. Anything else in it stays as it is.
+/// Sets the owner and mode of the directory and of the master's files in it. Other files are not changed.
 fn protect_work_directory(directory: &Path, owner: Option<&Metadata>) -> io::Result<()> {
     let names = ["lock", "identity", "log", "snapshots", keys::FILE];
     let mut left: Vec<PathBuf> = names.iter().map(|name| directory.join(name)).collect();

@@ -1,11 +1,11 @@
-//! What the command requires of an agent besides CPUs and memory, and which requirement no agent meets.
+//! Placement constraints of `proffer run`, and diagnosis of the ones that no agent meets.
 
 use proffer_proto::networks;
 use proffer_proto::resources::{Ranges, Resources};
 use proffer_proto::v1::Attribute;
 use proffer_proto::v1::master::response::get_agents::Agent;
 
-/// The requirements.
+/// Requirements on an agent besides CPUs and memory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Constraints {
     pub(super) attributes: Vec<(String, String)>,
@@ -14,7 +14,7 @@ pub(super) struct Constraints {
 }
 
 impl Constraints {
-    /// What to wait for, if none of these agents could take the command even when idle.
+    /// Describes the first constraint that no agent could meet even when idle. The text follows "waiting for".
     pub(super) fn unmet(&self, agents: &[Agent]) -> Option<String> {
         let mut agents: Vec<&Agent> = agents.iter().collect();
         // The requirements that the remaining agents meet.
@@ -61,7 +61,7 @@ impl Constraints {
     }
 }
 
-/// Whether an agent with these attributes has a network.
+/// Returns true if an agent with these attributes has the network.
 pub(super) fn has_network(attributes: &[Attribute], network: &str) -> bool {
     networks::has_network(attributes, network) == Some(true)
 }

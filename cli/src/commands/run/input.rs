@@ -8,18 +8,19 @@ use proffer_sdk::operator::AgentClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::output::Access;
+use super::output::AgentEndpoint;
 use crate::commands::session::{self, rejected, stdio};
 use crate::exit::{Failure, FailureKind};
 
-/// Chunks that wait to be sent; a faster writer blocks.
+/// Capacity of the queue of input chunks; a full queue blocks the writer.
 const CHUNKS_MAX: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Forwards standard input until it ends. After a failure the task sees no end of file, so it cannot take a part for the whole.
+/// Forwards standard input until it ends. After a failure the task gets no end of file, so it cannot mistake partial
+/// input for complete.
 ///
-/// A broken connection is retried only before the first byte: afterwards nobody knows how much has arrived.
-pub(super) async fn feed(access: Access, container: ContainerId) -> Result<(), Failure> {
+/// A broken connection is retried only before the first byte, because afterwards it is unknown how much arrived.
+pub(super) async fn feed(access: AgentEndpoint, container: ContainerId) -> Result<(), Failure> {
     let mut input = stdio::read_input();
     let mut has_sent = false;
     loop {

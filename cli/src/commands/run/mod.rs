@@ -1,15 +1,15 @@
 //! `proffer run`: runs one command as a task of the cluster.
 //!
-//! It is a framework with one task. It subscribes, takes the first offer that fits, and copies the task's output while
-//! it runs. Then it removes the framework and ends as the command did. If this process dies, the masters remove the
-//! framework, and the task with it.
+//! The command is a framework with one task. It subscribes, accepts the first offer that fits, and copies the task's
+//! output. Then it removes the framework and exits with the task's exit code. If this process dies, the masters remove
+//! the framework and its task.
 
 mod constraints;
 mod input;
-mod launch;
 mod network;
 mod outcome;
 mod output;
+mod scheduler;
 mod waiting;
 
 use std::path::{Path, PathBuf};
@@ -26,25 +26,25 @@ use proffer_sdk::{Driver, Framework, Masters, Options, RunError, Sender, Task, w
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::exec::{Asked, variable};
+use super::exec::{Signals, variable};
 use super::session::stdio::{Stream, WriteError, warn};
 use super::{ClusterArgs, session};
 use crate::exit::{Failure, FailureKind};
 use constraints::{Constraints, has_network};
-use launch::{Event, Launcher, Place, Wish};
-use network::{Network, Published};
+use network::{Network, PublishedPort};
 use outcome::Outcome;
-use output::{Access, Copied, Source};
+use output::{AgentEndpoint, CopyResult, OutputStream};
+use scheduler::{Event, RunScheduler, TaskControl, TaskLocation};
 use waiting::Waiting;
 
-/// How long the task outlives this process, which may have lost its master for a moment.
+/// How long the task survives while this process is disconnected from the master.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the command may take to end when this process has died. Together with the time above it is less than ten seconds.
+/// Grace period of the task after this process has died. With the failover timeout it stays below ten seconds.
 const KILL_GRACE: Duration = Duration::from_secs(3);
-/// How long the masters may take to answer at the end.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for removing the framework at exit.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The user for whom root runs commands, as agents refuse tasks of root.
+/// Default task user when root runs the command, because agents reject root tasks.
 const UNPRIVILEGED_USER: &str = "nobody";
 
 #[derive(Debug, clap::Args)]
@@ -55,25 +55,26 @@ pub(crate) struct RunArgs {
     /// Memory for the command, such as 256MiB or 2GiB; a plain number is in MiB.
     #[arg(long, default_value = "256MiB", value_name = "SIZE", value_parser = mebibytes)]
     mem: f64,
-    /// Name of the task; by default that of the program.
+    /// Name of the task; by default the program's name.
     #[arg(long)]
     name: Option<String>,
-    /// Image to run from, such as `nginx:1.27`, in place of the agent's files. Without a command it runs its own.
+    /// Container image, such as `nginx:1.27`; by default the agent's file system is used. Without a command, the
+    /// image's own runs.
     #[arg(long, value_name = "NAME")]
     image: Option<String>,
-    /// Pass the words after `--` to the image's entry point, in place of the image's own arguments. Implied if the first begins with `-`.
+    /// Pass the words after `--` as arguments to the image's entry point. Implied if the first word begins with `-`.
     #[arg(long = "args", requires = "image")]
     as_arguments: bool,
-    /// Ask the registry whether the image has changed, even if the agent has it.
+    /// Check the registry for a newer image, even if the agent has it cached.
     #[arg(long, requires = "image")]
     pull: bool,
-    /// User that runs the command on the agent; by default your own, or `nobody` if you are root, or the one that the image names.
+    /// Unix user of the task; by default your own, `nobody` if you are root, or the image's user.
     #[arg(long, short)]
     user: Option<String>,
     /// Environment variable for the command; can be repeated.
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = variable)]
     env: Vec<(String, String)>,
-    /// Environment variable with a secret that `proffer secret put` has stored; can be repeated.
+    /// Environment variable set to a secret stored with `proffer secret put`; can be repeated.
     #[arg(long, value_name = "NAME=ROLE/SECRET", value_parser = variable)]
     secret: Vec<(String, String)>,
     /// File to fetch into the working directory first, as a URL or a path on the agent; can be repeated.
@@ -82,24 +83,24 @@ pub(crate) struct RunArgs {
     /// Run only on agents with this attribute; can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     attribute: Vec<(String, String)>,
-    /// Network of the command: `default` for an address of its own, one of a CNI plugin, or `host`. The default is `host`, but
-    /// `default` for the entry point of an image that exposes a port.
+    /// Network to join: `default` for a private address, the name of a CNI network, or `host`. The default is `host`,
+    /// except that the entry point of an image that exposes a port gets `default`.
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
-    /// Port at which the command listens in a network of its own, and which the host has too; can be repeated.
+    /// Publish a container port on the host; can be repeated.
     #[arg(long, short, value_name = "[HOST_PORT:]PORT[/udp]", value_parser = network::published)]
-    publish: Vec<Published>,
+    publish: Vec<PublishedPort>,
     /// Role whose resources are used; by default your only role, or else `*`.
     #[arg(long)]
     role: Option<String>,
-    /// End the command if it runs longer, such as 90s or 2h.
+    /// Kill the command after this time, such as 90s or 2h.
     #[arg(long, value_name = "DURATION", value_parser = proffer_settings::duration)]
     time_limit: Option<Duration>,
-    /// Forward standard input to the command; without this flag it is empty. Needs a credential, or the token of the agent, as `proffer exec`
-    /// does.
+    /// Forward standard input to the command; without this flag it is empty. Like `proffer exec`, it needs a credential
+    /// or the agent's token.
     #[arg(long, short)]
     interactive: bool,
-    /// File with the token of the agent; by default the agent's own file, which root can read on its machine.
+    /// File with the agent's token; by default the agent's own token file, which root can read on that machine.
     #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Program and its arguments. No shell is involved: for pipes and variables use `sh -c '...'`.
@@ -112,7 +113,7 @@ fn cpus(text: &str) -> Result<f64, String> {
     number.ok_or_else(|| "expected a number above 0, such as 0.5".into())
 }
 
-/// Reads a size in MiB.
+/// Parses a size and returns it in MiB.
 fn mebibytes(text: &str) -> Result<f64, String> {
     let size = match text.parse::<f64>() {
         Ok(size) => size,
@@ -125,7 +126,7 @@ fn mebibytes(text: &str) -> Result<f64, String> {
 }
 
 impl RunArgs {
-    /// The program and its arguments; none if the image's own command runs.
+    /// Returns the program and its arguments, or `None` if the image's entry point runs.
     fn program(&self) -> Option<(&String, &[String])> {
         let is_argument = |word: &str| self.as_arguments || self.image.is_some() && word.starts_with('-');
         self.command.split_first().filter(|(first, _)| !is_argument(first))
@@ -139,7 +140,8 @@ impl RunArgs {
         }
     }
 
-    /// A network that no agent lists is no constraint: an agent may have got it a moment ago, and otherwise reports why it lacks it.
+    /// Returns the placement constraints. A network that no agent lists is left out: an agent may have just got it, and
+    /// otherwise reports why it is missing.
     async fn constraints(&self, cluster: &ClusterArgs) -> Constraints {
         let mut network = self.network().required().map(str::to_owned);
         if let Some(name) = &network
@@ -161,7 +163,7 @@ impl RunArgs {
 
     fn name(&self) -> String {
         let program = || {
-            // Of an image without its tag.
+            // The image's name without its tag.
             let image = self
                 .image
                 .as_deref()
@@ -242,7 +244,7 @@ impl RunArgs {
         if let Some(user) = user {
             framework = framework.user(user);
         }
-        // So that the master itself knows what is too small, and can say so.
+        // Declare the minimum, so that the master can explain which offers are too small.
         let needed = format!("cpus:{};mem:{}", self.cpus, self.mem);
         let framework = framework.minimum(role, &[&needed]);
         let framework = framework.map_err(|rejection| Failure::new(FailureKind::Usage, rejection))?;
@@ -257,22 +259,22 @@ impl RunArgs {
     }
 }
 
-/// Why the command is not waited for any more.
-enum End {
-    /// It has ended, or never ran.
-    Told(Box<TaskStatus>),
-    /// Somebody interrupted this process before the launch, or while the last output was copied.
+/// The reason that the command stopped waiting for the task.
+enum Exit {
+    /// The task reached a terminal state.
+    TaskEnded(Box<TaskStatus>),
+    /// A signal arrived before the launch, or while the remaining output was copied.
     Interrupted(i32),
 }
 
-/// Runs the command and gives its exit code.
+/// Runs the command and returns its exit code.
 pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCode, Failure> {
     let role = args.role(cluster).await?;
     let constraints = args.constraints(cluster).await;
-    let mut asked = Asked::new()?;
-    let (events, mut heard) = mpsc::unbounded_channel();
+    let mut signals = Signals::new()?;
+    let (events, mut received) = mpsc::unbounded_channel();
     let driver = Driver::new(
-        Launcher::new(
+        RunScheduler::new(
             args.task(),
             args.interactive,
             args.network(),
@@ -285,75 +287,75 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
     let mut driving = tokio::spawn(driver.run());
     let ended = loop {
         tokio::select! {
-            // What the framework said last comes before its end.
+            // Handle the scheduler's last events before its exit.
             biased;
-            Some(event) = heard.recv() => match event {
+            Some(event) = received.recv() => match event {
                 Event::Subscribed(id) => run.waiting.subscribed(id),
                 Event::Launched(place) => run.place = Some(place),
                 Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive).await {
                     break Err(failure);
                 },
-                Event::Told(text) => warn(text),
-                Event::Ended(status) => break Ok(End::Told(status)),
+                Event::Notice(text) => warn(text),
+                Event::Ended(status) => break Ok(Exit::TaskEnded(status)),
             },
-            ended = &mut driving => return Err(lost(ended)),
-            signal = asked.next() => if run.interrupted() {
-                break Ok(End::Interrupted(signal));
+            ended = &mut driving => return Err(scheduler_failure(ended)),
+            signal = signals.next() => if run.interrupted() {
+                break Ok(Exit::Interrupted(signal));
             },
             Some(copied) = run.streams.join_next() => {
                 let copied = joined(copied);
                 if copied.is_err() {
-                    run.wish(Wish::Kill);
+                    run.control(TaskControl::Kill);
                 }
                 run.outcome.add(copied);
             }
             Some(Ok(Err(failure))) = run.input.join_next() => {
                 run.outcome.input_failure = Some(failure);
-                run.wish(Wish::Kill);
+                run.control(TaskControl::Kill);
             }
             failure = run.waiting.explain(), if run.place.is_none() => break Err(failure),
         }
     };
     let ended = match ended {
-        Ok(End::Told(status)) => tokio::select! {
-            drained = run.drain(&status) => drained.map(|()| End::Told(status)),
-            signal = asked.next() => Ok(End::Interrupted(signal)),
+        Ok(Exit::TaskEnded(status)) => tokio::select! {
+            drained = run.drain(&status) => drained.map(|()| Exit::TaskEnded(status)),
+            signal = signals.next() => Ok(Exit::Interrupted(signal)),
         },
         other => other,
     };
-    run.wish(Wish::Leave);
-    // The masters remove the framework by themselves if this does not reach them.
-    let _ = tokio::time::timeout(FAREWELL_TIMEOUT, driving).await;
+    run.control(TaskControl::Teardown);
+    // If the teardown is lost, the failover timeout removes the framework.
+    let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, driving).await;
     match ended? {
-        End::Told(status) => run.outcome.exit_code(&status).map(ExitCode::from),
+        Exit::TaskEnded(status) => run.outcome.exit_code(&status).map(ExitCode::from),
         // The runtime would wait for a write that a slow reader blocks.
-        End::Interrupted(signal) => std::process::exit(128 + signal),
+        Exit::Interrupted(signal) => std::process::exit(128 + signal),
     }
 }
 
-fn joined(result: Result<Result<Copied, WriteError>, tokio::task::JoinError>) -> Result<Copied, WriteError> {
+fn joined(result: Result<Result<CopyResult, WriteError>, tokio::task::JoinError>) -> Result<CopyResult, WriteError> {
     result.unwrap_or_else(|error| Err(WriteError::Failed(Failure::new(FailureKind::Failed, error))))
 }
 
-/// What this process knows of its task.
+/// State of one `proffer run`.
 struct Run<'a> {
     args: &'a RunArgs,
     masters: Masters,
-    wishes: Sender<Wish>,
+    wishes: Sender<TaskControl>,
     waiting: Waiting<'a>,
     /// Where the task was launched.
-    place: Option<Place>,
+    place: Option<TaskLocation>,
     is_following: bool,
-    /// The copies of its output streams.
-    streams: JoinSet<Result<Copied, WriteError>>,
-    /// The forwarding of standard input.
+    /// The tasks that copy stdout and stderr.
+    streams: JoinSet<Result<CopyResult, WriteError>>,
+    /// The task that forwards standard input.
     input: JoinSet<Result<(), Failure>>,
     has_ended: watch::Sender<bool>,
     outcome: Outcome,
 }
 
 impl<'a> Run<'a> {
-    fn new(cluster: &'a ClusterArgs, args: &'a RunArgs, constraints: Constraints, wishes: Sender<Wish>) -> Self {
+    fn new(cluster: &'a ClusterArgs, args: &'a RunArgs, constraints: Constraints, wishes: Sender<TaskControl>) -> Self {
         Run {
             args,
             masters: cluster.master.clone(),
@@ -368,12 +370,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn wish(&self, wish: Wish) {
-        // A framework that has ended wants nothing more.
-        let _ = self.wishes.send(wish);
+    fn control(&self, control: TaskControl) {
+        // The scheduler may have exited already.
+        let _ = self.wishes.send(control);
     }
 
-    /// Copies the output of the task, and feeds it, from now on.
+    /// Starts copying the task's output and forwarding its input.
     async fn follow(&mut self, container: ContainerId, has_input: bool) -> Result<(), Failure> {
         let Some(place) = self.place.as_ref().filter(|_| !self.is_following) else {
             return Ok(());
@@ -386,9 +388,9 @@ impl<'a> Run<'a> {
             (None, _) => None,
         };
         let address = place.address.clone();
-        let access = Access { address, passes, token };
+        let access = AgentEndpoint { address, passes, token };
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let source = Source::new(place, &container, stream, access.clone(), self.has_ended.subscribe());
+            let source = OutputStream::new(place, &container, stream, access.clone(), self.has_ended.subscribe());
             self.streams.spawn(source.copy());
         }
         if has_input {
@@ -398,7 +400,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Copies the rest of the output of the task, which has ended.
+    /// Copies the remaining output after the task has ended.
     async fn drain(&mut self, status: &TaskStatus) -> Result<(), Failure> {
         self.has_ended.send_replace(true);
         // Reconciliation can report the end of a task that was never seen running.
@@ -415,31 +417,31 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Passes an interruption on; true where there is nothing to pass it on to.
+    /// Handles a signal: the first stops the task, the second kills it. Returns true if no task was launched yet.
     fn interrupted(&mut self) -> bool {
         if self.place.is_none() {
             return true;
         }
         match std::mem::replace(&mut self.outcome.is_interrupted, true) {
             false => {
-                self.wish(Wish::End);
-                warn("asked the command to end; interrupt again to kill it");
+                self.control(TaskControl::Stop);
+                warn("stopping the command; interrupt again to kill it");
             }
-            true => self.wish(Wish::Kill),
+            true => self.control(TaskControl::Kill),
         }
         false
     }
 }
 
-/// The framework ended by itself.
-fn lost(ended: Result<Result<Launcher, RunError>, tokio::task::JoinError>) -> Failure {
+/// Converts an unexpected exit of the scheduler to a failure.
+fn scheduler_failure(ended: Result<Result<RunScheduler, RunError>, tokio::task::JoinError>) -> Failure {
     match ended {
         Ok(Err(error)) if error.is_removed() => Failure::new(
             FailureKind::Failed,
-            "the masters removed the framework of this command, and the command with it",
+            "the masters removed this command's framework and killed its task",
         ),
         Ok(Err(error)) => Failure::new(FailureKind::Rejected, error),
-        _ => Failure::new(FailureKind::Failed, "the framework of this command has ended"),
+        _ => Failure::new(FailureKind::Failed, "this command's scheduler stopped unexpectedly"),
     }
 }
 

@@ -8,28 +8,28 @@ use super::constraints::has_network;
 const DEFAULT: &str = "default";
 const HOST: &str = "host";
 
-/// A port of the command that the host has, too.
+/// A container port that is published on the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Published {
-    /// The host's; none for any that an offer has.
+pub(super) struct PublishedPort {
+    /// The host port; `None` takes any offered port.
     pub(super) host: Option<u16>,
     pub(super) container: u16,
     is_udp: bool,
 }
 
-impl Published {
+impl PublishedPort {
     fn protocol(self) -> &'static str {
         if self.is_udp { "udp" } else { "tcp" }
     }
 
-    /// How people are told where it is.
+    /// Describes the port mapping for the user.
     pub(super) fn describe(self, host: &str, port: u16) -> String {
         format!("port {}/{} is at {host}:{port}", self.container, self.protocol())
     }
 }
 
-/// Reads `[HOST:]CONTAINER[/udp]`.
-pub(super) fn published(text: &str) -> Result<Published, String> {
+/// Parses `[HOST:]CONTAINER[/udp]`.
+pub(super) fn published(text: &str) -> Result<PublishedPort, String> {
     let accepted = || "expected [HOST_PORT:]PORT[/udp], such as 80, 31000:80 or 53/udp".to_owned();
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let port = |text: &str| text.parse().ok().filter(|port: &u16| *port > 0).ok_or_else(accepted);
@@ -38,7 +38,7 @@ pub(super) fn published(text: &str) -> Result<Published, String> {
         None => (None, port(ports)?),
     };
     match protocol {
-        "tcp" | "udp" => Ok(Published {
+        "tcp" | "udp" => Ok(PublishedPort {
             host,
             container,
             is_udp: protocol == "udp",
@@ -52,8 +52,9 @@ pub(super) fn published(text: &str) -> Result<Published, String> {
 pub(super) struct Network {
     /// From `--network`.
     pub(super) name: Option<String>,
-    pub(super) published: Vec<Published>,
-    /// Whether it joins the default network where the agent has one and the image exposes a port, so that its server can listen.
+    pub(super) published: Vec<PublishedPort>,
+    /// If true, the task joins the default network when the agent has one and the image exposes a port, so that its
+    /// server can listen.
     pub(super) prefers_default: bool,
 }
 
@@ -64,7 +65,7 @@ impl Network {
         self.name.as_deref().or(implied).filter(|name| *name != HOST)
     }
 
-    /// The request for an agent with these attributes and host ports; empty for the host's network.
+    /// Returns the network requests for an agent with these attributes and host ports; empty for the host network.
     pub(super) fn infos(&self, attributes: &[Attribute], ports: &[u16]) -> Vec<NetworkInfo> {
         let is_chosen = self.name.is_some() || !self.published.is_empty();
         if is_chosen || !self.prefers_default || !has_network(attributes, DEFAULT) {
@@ -82,7 +83,7 @@ impl Network {
     }
 }
 
-fn infos(network: Option<&str>, published: &[Published], ports: &[u16]) -> Vec<NetworkInfo> {
+fn infos(network: Option<&str>, published: &[PublishedPort], ports: &[u16]) -> Vec<NetworkInfo> {
     let is_host = network.is_none_or(|network| network == HOST);
     if is_host && published.is_empty() {
         return Vec::new();
@@ -102,7 +103,7 @@ fn infos(network: Option<&str>, published: &[Published], ports: &[u16]) -> Vec<N
     }]
 }
 
-/// A container with these networks, and whatever it had before.
+/// Sets the networks of a container and keeps its other fields.
 pub(super) fn in_networks(container: Option<Box<ContainerInfo>>, networks: Vec<NetworkInfo>) -> Box<ContainerInfo> {
     Box::new(ContainerInfo {
         r#type: container_info::Type::Mesos.into(),

@@ -4,30 +4,30 @@ use proffer_agent::spec::output_labels;
 use proffer_proto::v1::task_status::Reason;
 use proffer_proto::v1::{TaskState, TaskStatus};
 
-use super::output::Copied;
+use super::output::CopyResult;
 use crate::commands::session::stdio::{BROKEN_PIPE_CODE, WriteError, warn};
 use crate::commands::{session, state_name};
 use crate::exit::{Failure, FailureKind};
 
-/// The exit code of `timeout` for a command that it cut short.
+/// The exit code that timeout(1) uses when the time limit is reached.
 const TIME_LIMIT_CODE: u8 = 124;
-/// The wait status of a process that SIGKILL ended.
+/// The wait status of a process killed by SIGKILL.
 const KILLED: i32 = 9;
 
-/// What happened on this side while the command ran.
+/// Local I/O results and interrupts during the run.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// The sum of both streams.
-    copied: Copied,
+    copied: CopyResult,
     write_error: Option<WriteError>,
     pub(super) input_failure: Option<Failure>,
-    /// Whether the user asked the command to stop.
+    /// True if the user interrupted the command.
     pub(super) is_interrupted: bool,
 }
 
 impl Outcome {
     /// Records the end of a stream.
-    pub(super) fn add(&mut self, result: Result<Copied, WriteError>) {
+    pub(super) fn add(&mut self, result: Result<CopyResult, WriteError>) {
         match result {
             Ok(copied) => {
                 self.copied.bytes += copied.bytes;
@@ -38,7 +38,7 @@ impl Outcome {
         }
     }
 
-    /// Combines this with the task's last status, and prints what the code does not show.
+    /// Computes the exit code from the task's last status, and warns about lost output.
     pub(super) fn exit_code(self, status: &TaskStatus) -> Result<u8, Failure> {
         match (self.write_error, self.input_failure) {
             (Some(WriteError::Failed(failure)), _) => return Err(failure),
@@ -64,15 +64,15 @@ impl Outcome {
     }
 }
 
-/// The command's own code, unless that hides that it was cut short.
+/// Returns the task's exit code, but never 0 for a task that was stopped early.
 fn command_code(status: &TaskStatus, is_interrupted: bool) -> Result<u8, Failure> {
     let (state, reason) = (status.state(), status.reason.map(|_| status.reason()));
-    let message = status.message.as_deref().unwrap_or("no reason is known");
+    let message = status.message.as_deref().unwrap_or("unknown reason");
     if state == TaskState::TaskFinished {
         return Ok(0);
     }
     let Some(code) = status.exit_status.map(session::exit_code) else {
-        let text = format!("the command did not run to its end ({}): {message}", state_name(state));
+        let text = format!("the command did not complete ({}): {message}", state_name(state));
         return Err(Failure::new(FailureKind::Failed, text));
     };
     if reason == Some(Reason::CommandExecutorFailed) || state == TaskState::TaskKilled && is_interrupted {

@@ -15,13 +15,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::launch::Place;
+use super::scheduler::TaskLocation;
 use crate::commands::session::stdio::{Stream, WriteError, warn};
 
-/// How long the agent may be unreachable before that is reported, and before the output of an ended task is given up.
+/// How long the agent may be unreachable before a warning, and before the output of an ended task is abandoned.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// After this silence the stream is opened again, since a dead connection is silent too.
+/// Idle time after which the stream is reopened, because a dead connection looks idle too.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest time between acknowledgements. Each renews a lease of a minute.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,30 +30,30 @@ const ACKNOWLEDGEMENT_BYTES: u64 = 64 << 10;
 const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(250);
 /// The shortest time between acknowledgements, each of which takes a connection.
 const ACKNOWLEDGEMENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// The longest error response that is read.
-const REFUSAL_BYTES_MAX: usize = 64 * 1024;
+/// Size limit of an error response.
+const ERROR_BYTES_MAX: usize = 64 * 1024;
 
 /// The address of the task's agent, and the credentials for it.
 #[derive(Debug, Clone)]
-pub(super) struct Access {
+pub(super) struct AgentEndpoint {
     pub(super) address: String,
     pub(super) passes: Passes,
-    /// The agent's own token, where there are no passes.
+    /// The agent's own token, used if the masters issue no scoped tokens.
     pub(super) token: Option<String>,
 }
 
-/// What was copied of the output.
+/// Result of copying output.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Copied {
+pub(super) struct CopyResult {
     pub(super) bytes: u64,
-    /// Whether a loss was reported.
+    /// True if a loss was reported.
     pub(super) has_loss: bool,
 }
 
 /// One output stream of a task.
 #[derive(Clone)]
-pub(super) struct Source {
-    access: Access,
+pub(super) struct OutputStream {
+    access: AgentEndpoint,
     path: String,
     stream: Stream,
     /// The offset of the next byte.
@@ -61,8 +61,8 @@ pub(super) struct Source {
     has_task_ended: watch::Receiver<bool>,
 }
 
-/// Why a stream ended early.
-enum Broken {
+/// The reason that a stream ended early.
+enum StreamError {
     Write(WriteError),
     /// The output before this offset was removed.
     Gap(u64),
@@ -72,20 +72,20 @@ enum Broken {
     Disconnected(String),
 }
 
-impl From<ClientError> for Broken {
+impl From<ClientError> for StreamError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Impossible(_) => Broken::Refused(error.to_string()),
-            error => Broken::Disconnected(error.to_string()),
+            ClientError::Impossible(_) => StreamError::Refused(error.to_string()),
+            error => StreamError::Disconnected(error.to_string()),
         }
     }
 }
 
-impl From<CallError> for Broken {
+impl From<CallError> for StreamError {
     fn from(error: CallError) -> Self {
         match error.is_rejection() {
-            true => Broken::Refused(error.to_string()),
-            false => Broken::Disconnected(error.to_string()),
+            true => StreamError::Refused(error.to_string()),
+            false => StreamError::Disconnected(error.to_string()),
         }
     }
 }
@@ -96,19 +96,19 @@ struct Gone {
     kept_from: u64,
 }
 
-impl Source {
+impl OutputStream {
     pub(super) fn new(
-        place: &Place,
+        place: &TaskLocation,
         container: &ContainerId,
         stream: Stream,
-        access: Access,
+        access: AgentEndpoint,
         has_task_ended: watch::Receiver<bool>,
     ) -> Self {
         let run = match container.value.as_str() {
             "" => "latest",
             id => id,
         };
-        Source {
+        OutputStream {
             access,
             path: format!(
                 "/frameworks/{}/executors/{}/runs/{run}/{stream}",
@@ -121,13 +121,13 @@ impl Source {
     }
 
     /// Copies until the container has ended, and prints a message for each loss.
-    pub(super) async fn copy(self) -> Result<Copied, WriteError> {
-        // A task of its own, as the lease must be renewed while a write blocks. Dropping the set aborts it.
+    pub(super) async fn copy(self) -> Result<CopyResult, WriteError> {
+        // A separate task, because the lease must be renewed while a write blocks. Dropping the set aborts it.
         let mut acknowledging = JoinSet::new();
         acknowledging.spawn(self.clone().acknowledge());
         let (stream, address) = (self.stream, &self.access.address);
         let mut has_loss = false;
-        // Since when the agent is unreachable, and whether that was reported.
+        // Start of the current outage, and whether it was reported.
         let mut outage = None;
         loop {
             let followed = match self.open().await {
@@ -139,8 +139,8 @@ impl Source {
             };
             let reason = match followed {
                 Ok(()) => break,
-                Err(Broken::Write(error)) => return Err(error),
-                Err(Broken::Gap(kept_from)) => {
+                Err(StreamError::Write(error)) => return Err(error),
+                Err(StreamError::Gap(kept_from)) => {
                     let bytes = kept_from.saturating_sub(self.offset.send_replace(kept_from));
                     warn(format_args!(
                         "{bytes} bytes of {stream} were lost: they were removed before they were read"
@@ -148,11 +148,11 @@ impl Source {
                     has_loss = true;
                     continue;
                 }
-                Err(Broken::Refused(reason)) => reason,
-                Err(Broken::Disconnected(reason)) => {
+                Err(StreamError::Refused(reason)) => reason,
+                Err(StreamError::Disconnected(reason)) => {
                     let (since, is_reported) = outage.get_or_insert((Instant::now(), false));
                     let is_overdue = since.elapsed() > AGENT_TIMEOUT;
-                    let reason = format!("the agent at {address} does not answer ({reason})");
+                    let reason = format!("the agent at {address} does not respond ({reason})");
                     if !is_overdue || !*self.has_task_ended.borrow() {
                         if is_overdue && !std::mem::replace(is_reported, true) {
                             warn(format_args!("waiting for {stream}: {reason}"));
@@ -173,14 +173,14 @@ impl Source {
             break;
         }
         let bytes = self.offset();
-        Ok(Copied { bytes, has_loss })
+        Ok(CopyResult { bytes, has_loss })
     }
 
     fn offset(&self) -> u64 {
         *self.offset.borrow()
     }
 
-    async fn follow(&self, mut response: client::Stream) -> Result<(), Broken> {
+    async fn follow(&self, mut response: client::Stream) -> Result<(), StreamError> {
         loop {
             let reopen = async {
                 sleep(IDLE_TIMEOUT).await;
@@ -190,19 +190,19 @@ impl Source {
                 biased;
                 bytes = response.next() => {
                     let Some(bytes) = bytes? else { return Ok(()) };
-                    self.stream.write(&bytes).map_err(Broken::Write)?;
+                    self.stream.write(&bytes).map_err(StreamError::Write)?;
                     self.offset.send_modify(|offset| *offset += bytes.len() as u64);
                 }
                 reopened = reopen => match reopened {
-                    // The connection may be alive while no master issues a pass for another one.
-                    Err(Broken::Disconnected(_)) if !*self.has_task_ended.borrow() => {}
+                    // The old connection may still be alive while no master can issue a token for a new one.
+                    Err(StreamError::Disconnected(_)) if !*self.has_task_ended.borrow() => {}
                     reopened => response = reopened?,
                 },
             }
         }
     }
 
-    async fn open(&self) -> Result<client::Stream, Broken> {
+    async fn open(&self) -> Result<client::Stream, StreamError> {
         let connector = self.access.passes.connector().await?;
         let route = format!("/files/follow?path={}&offset={}&exact=true", self.path, self.offset());
         let mut response = self.request("GET", route, connector).await?.open().await?;
@@ -210,13 +210,13 @@ impl Source {
         if status.is_success() {
             return Ok(response);
         }
-        let body = response.rest(REFUSAL_BYTES_MAX).await?;
+        let body = response.rest(ERROR_BYTES_MAX).await?;
         let reason = format!("{status}: {}", String::from_utf8_lossy(&body));
         Err(match (status.as_u16(), serde_json::from_slice(&body)) {
-            (410, Ok(Gone { kept_from })) => Broken::Gap(kept_from),
-            // The pass may have expired, or the agent may not know the masters' key yet.
-            (401 | 500.., _) => Broken::Disconnected(reason),
-            _ => Broken::Refused(reason),
+            (410, Ok(Gone { kept_from })) => StreamError::Gap(kept_from),
+            // The scoped token may have expired, or the agent may not know the masters' key yet.
+            (401 | 500.., _) => StreamError::Disconnected(reason),
+            _ => StreamError::Refused(reason),
         })
     }
 
@@ -255,7 +255,7 @@ impl Source {
         route: String,
         connector: Option<Connector>,
     ) -> Result<Request, CallError> {
-        let Access { address, passes, token } = &self.access;
+        let AgentEndpoint { address, passes, token } = &self.access;
         let token = match token {
             Some(token) => Some(token.clone()),
             None => passes.token(Right::Read).await?,

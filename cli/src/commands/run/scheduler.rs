@@ -1,4 +1,4 @@
-//! The framework of one task.
+//! The single-task scheduler behind `proffer run`.
 
 use std::time::Duration;
 
@@ -17,45 +17,45 @@ use super::network::{self, Network};
 /// The grace period after an interrupt. In effect it lasts until the second interrupt.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(24 * 3600);
 
-/// What becomes of the task.
+/// An event that the scheduler reports to the command.
 pub(super) enum Event {
-    /// The framework is known to the masters.
+    /// The framework has subscribed.
     Subscribed(FrameworkId),
-    /// There was a place for the task.
-    Launched(Place),
-    /// It runs in this container.
+    /// The task was launched.
+    Launched(TaskLocation),
+    /// The task runs in this container.
     Running(ContainerId),
-    /// Something that a person should know.
-    Told(String),
-    /// It has ended, or will never run.
+    /// A message for the user.
+    Notice(String),
+    /// The task reached a terminal state.
     Ended(Box<TaskStatus>),
 }
 
-/// What the framework is to do.
+/// A request from the command to its scheduler.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// Ask the task to end.
-    End,
-    /// End the task by force.
+pub(super) enum TaskControl {
+    /// Stop the task gracefully.
+    Stop,
+    /// Kill the task at once.
     Kill,
     /// Remove the framework with its task.
-    Leave,
+    Teardown,
 }
 
-/// Where the task is.
+/// Location of the launched task.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
-    /// Of the agent, `host:port`.
+pub(super) struct TaskLocation {
+    /// The agent's `host:port`.
     pub(super) address: String,
     pub(super) agent_id: AgentId,
     pub(super) framework_id: FrameworkId,
     pub(super) task_id: TaskId,
 }
 
-/// Launches one task and tells what becomes of it.
-pub(super) struct Launcher {
+/// Launches one task and reports its progress as events.
+pub(super) struct RunScheduler {
     task: Task,
-    /// Whether its standard input is a pipe.
+    /// True if the task's standard input is a pipe.
     has_input: bool,
     network: Network,
     /// Offers of agents without this network are declined.
@@ -64,7 +64,7 @@ pub(super) struct Launcher {
     events: mpsc::UnboundedSender<Event>,
 }
 
-impl Launcher {
+impl RunScheduler {
     pub(super) fn new(
         task: Task,
         has_input: bool,
@@ -72,7 +72,7 @@ impl Launcher {
         required_network: Option<String>,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
-        Launcher {
+        RunScheduler {
             task,
             has_input,
             network,
@@ -82,12 +82,12 @@ impl Launcher {
         }
     }
 
-    fn tell(&self, event: Event) {
-        // Nobody listens any more where the process is about to end.
+    fn emit(&self, event: Event) {
+        // The receiver is gone only when the process is exiting.
         let _ = self.events.send(event);
     }
 
-    fn kill(&self, context: &mut Context<Wish>, grace: Duration) {
+    fn kill(&self, context: &mut Context<TaskControl>, grace: Duration) {
         let Some(task_id) = &self.launched else { return };
         let policy = KillPolicy {
             grace_period: Some(DurationInfo {
@@ -98,14 +98,14 @@ impl Launcher {
     }
 }
 
-impl Scheduler for Launcher {
-    type Message = Wish;
+impl Scheduler for RunScheduler {
+    type Message = TaskControl;
 
-    async fn registered(&mut self, _context: &mut Context<Wish>, framework_id: &FrameworkId) {
-        self.tell(Event::Subscribed(framework_id.clone()));
+    async fn registered(&mut self, _context: &mut Context<TaskControl>, framework_id: &FrameworkId) {
+        self.emit(Event::Subscribed(framework_id.clone()));
     }
 
-    async fn offers(&mut self, context: &mut Context<Wish>, offers: Offers) {
+    async fn offers(&mut self, context: &mut Context<TaskControl>, offers: Offers) {
         if self.launched.is_some() {
             return;
         }
@@ -135,13 +135,13 @@ impl Scheduler for Launcher {
             task.container = Some(network::in_networks(task.container.take(), networks));
         }
         for (published, port) in self.network.published.iter().zip(&place.ports) {
-            self.tell(Event::Told(published.describe(&place.hostname, *port)));
+            self.emit(Event::Notice(published.describe(&place.hostname, *port)));
         }
         let agent_id = place.agent_id.clone();
         let task_id = context.launch(place, task);
         context.suppress();
         self.launched = Some(task_id.clone());
-        self.tell(Event::Launched(Place {
+        self.emit(Event::Launched(TaskLocation {
             address: address.unwrap_or_default(),
             agent_id,
             framework_id: context.framework_id().cloned().unwrap_or_default(),
@@ -149,7 +149,7 @@ impl Scheduler for Launcher {
         }));
     }
 
-    async fn update(&mut self, context: &mut Context<Wish>, status: TaskStatus) {
+    async fn update(&mut self, context: &mut Context<TaskControl>, status: TaskStatus) {
         if self.launched.as_ref() != Some(&status.task_id) {
             return;
         }
@@ -160,35 +160,36 @@ impl Scheduler for Launcher {
                 self.launched = None;
                 context.revive();
             }
-            // The framework stays until the output is copied: the masters issue passes only for its tasks.
-            state if is_over(state) => self.tell(Event::Ended(Box::new(status))),
+            // The framework stays until the output is copied, because the masters issue scoped tokens only for its
+            // tasks.
+            state if is_over(state) => self.emit(Event::Ended(Box::new(status))),
             TaskState::TaskRunning => {
                 let container = status.container_status.and_then(|status| status.container_id);
-                self.tell(Event::Running(container.unwrap_or_default()));
+                self.emit(Event::Running(container.unwrap_or_default()));
             }
-            TaskState::TaskStarting => self.tell(Event::Told(status.message.unwrap_or_default())),
+            TaskState::TaskStarting => self.emit(Event::Notice(status.message.unwrap_or_default())),
             TaskState::TaskUnreachable => {
-                self.tell(Event::Told(
-                    "the masters cannot reach the agent of the command; waiting for it".into(),
+                self.emit(Event::Notice(
+                    "the command's agent is unreachable; waiting for it to return".into(),
                 ));
             }
             _ => {}
         }
     }
 
-    async fn rejected(&mut self, _context: &mut Context<Wish>, call: &Call, reason: &str) {
+    async fn rejected(&mut self, _context: &mut Context<TaskControl>, call: &Call, reason: &str) {
         if call.accept.is_some() {
-            tracing::debug!(reason, "the launch was refused");
+            tracing::debug!(reason, "the launch was rejected");
         } else {
-            self.tell(Event::Told(format!("the master refused a call: {reason}")));
+            self.emit(Event::Notice(format!("the master rejected a call: {reason}")));
         }
     }
 
-    async fn message(&mut self, context: &mut Context<Wish>, wish: Wish) {
-        match wish {
-            Wish::End => self.kill(context, INTERRUPT_GRACE),
-            Wish::Kill => self.kill(context, Duration::ZERO),
-            Wish::Leave => context.teardown(),
+    async fn message(&mut self, context: &mut Context<TaskControl>, control: TaskControl) {
+        match control {
+            TaskControl::Stop => self.kill(context, INTERRUPT_GRACE),
+            TaskControl::Kill => self.kill(context, Duration::ZERO),
+            TaskControl::Teardown => context.teardown(),
         }
     }
 }
