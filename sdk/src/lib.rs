@@ -14,6 +14,9 @@
 //! |---|---|
 //! | [`offers`] | places tasks on offers |
 //! | [`state`] | keeps a framework's facts at the masters |
+//! | [`restore`] | repairs that state after the masters were restored from a backup |
+//! | [`unschedulable`] | explains why a task cannot be placed |
+//! | [`restart_backoff`] | delays restarts of failed tasks |
 //! | [`testing`] | tests a framework without a cluster |
 //! | `program` (feature `program`) | the whole program around a scheduler: flags, logs, signals, processes that stand by |
 //! | [`leadership`] | lets several schedulers of a framework take over from each other |
@@ -117,12 +120,15 @@ pub mod program;
 mod publisher;
 mod reconcile;
 mod requests;
+pub mod restart_backoff;
+pub mod restore;
 mod roles;
 mod scheduler;
 pub mod state;
 pub mod task;
 mod tasks;
 pub mod testing;
+pub mod unschedulable;
 pub mod wishes;
 #[cfg(feature = "yaml")]
 pub mod yaml;

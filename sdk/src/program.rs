@@ -59,6 +59,7 @@ mod handle;
 mod run;
 mod standby;
 mod turn;
+mod workload_help;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -69,6 +70,7 @@ pub use handle::{Ended, Handle};
 pub use run::{main, run, start_logging};
 pub use standby::{Seat, listen};
 pub use turn::{Turn, insist};
+pub use workload_help::workload_help;
 
 use crate::driver::{Driver, RunError};
 use crate::leadership::LeadershipError;

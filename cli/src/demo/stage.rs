@@ -102,7 +102,7 @@ impl Stage {
     /// Deploys the web service and waits until all its instances run.
     pub(crate) async fn deploy_web(&mut self) -> Result<Web, Failure> {
         let mut config = proffer_services::Config::new(self.masters(), self.directory.join("services"));
-        config.user = Some(USER.to_owned());
+        config.program.user = Some(USER.to_owned());
         let handle = proffer_services::run(config)
             .await
             .map_err(|error| failed("start the service framework", error))?;

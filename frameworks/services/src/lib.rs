@@ -53,12 +53,10 @@ pub mod template;
 pub mod versions;
 mod visibility;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use proffer_proto::Rejection;
-use proffer_sdk::{Masters, RunError, program as shell};
+use proffer_sdk::{Masters, program as shell};
 
 pub use catalogue::{Catalogue, Endpoint, ServiceStatus};
 pub use discovery::Directory;
@@ -74,67 +72,38 @@ pub use store::{Namespace, Place, StoreError};
 /// What a scheduler of services needs to know.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The masters of the cluster.
-    pub masters: Masters,
-    /// Where the scheduler keeps what is to survive it.
+    /// The settings that all schedulers share. The role and user are defaults for services.
+    pub program: shell::Config,
+    /// The location of the persistent state.
     pub state: Place,
-    /// The name of the framework.
-    pub name: String,
-    /// The role of services that name none.
-    pub role: String,
-    /// The user as whom instances run unless their service names one; the user of this process where absent.
-    pub user: Option<String>,
-    /// How long instances outlive their scheduler.
-    pub failover_timeout: Duration,
-    /// Where the control port listens.
-    pub control: SocketAddr,
-    /// The DNS server, where there is to be one.
+    /// The DNS server, if enabled.
     pub dns: Option<DnsConfig>,
-    /// Whether other hosts may find instances without a credential in a closed cluster, as this one may.
-    pub open_discovery: bool,
 }
 
 impl Config {
-    /// The defaults, with what survives in a directory: a control port that the kernel chooses, on this host alone.
+    /// The default configuration, with the state in a local directory.
     pub fn new(masters: Masters, state_dir: impl Into<PathBuf>) -> Self {
-        Self::kept(masters, Place::Directory(state_dir.into()))
+        Self::with_state(
+            shell::Config::new(masters, "services"),
+            Place::Directory(state_dir.into()),
+        )
     }
 
-    /// The same with what survives kept by the masters, under the framework's name.
+    /// The default configuration, with the state stored by the masters under the framework's name.
     pub fn replicated(masters: Masters, name: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-            ..Self::kept(masters, Place::Masters(shell::namespace("services/", name).into()))
-        }
+        Self::with_state(shell::Config::new(masters, name), Place::replicated(name))
     }
 
-    /// What the shell around the scheduler needs to know of it.
-    fn program(&self) -> shell::Config {
-        let mut config = shell::Config::new(self.masters.clone(), &self.name);
-        config.role.clone_from(&self.role);
-        config.user.clone_from(&self.user);
-        config.failover_timeout = self.failover_timeout;
-        config.control = self.control;
-        config.is_shared = true;
-        config.opens_to_hosts = self.open_discovery;
-        match &self.state {
-            Place::Directory(_) => config.takes_turns = false,
-            Place::Masters(namespace) => config.namespace = namespace.to_string(),
+    fn with_state(mut program: shell::Config, state: Place) -> Self {
+        program.is_shared = true;
+        match &state {
+            Place::Directory(_) => program.takes_turns = false,
+            Place::Masters(namespace) => program.namespace = namespace.to_string(),
         }
-        config
-    }
-
-    fn kept(masters: Masters, state: Place) -> Self {
         Self {
-            masters,
+            program,
             state,
-            name: "services".to_owned(),
-            role: "*".to_owned(),
-            user: None,
-            failover_timeout: Duration::from_secs(7 * 24 * 3600),
-            control: SocketAddr::from(([127, 0, 0, 1], 0)),
             dns: None,
-            open_discovery: false,
         }
     }
 }
@@ -151,38 +120,9 @@ pub enum Error {
     /// A service that the scheduler was to begin with was not made.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The control port cannot be had.
-    #[error("cannot listen at {address}")]
-    Listen {
-        /// Where.
-        address: SocketAddr,
-        /// Why not.
-        source: std::io::Error,
-    },
-    /// The master does not want it.
-    #[error("the scheduler cannot run")]
-    Run(#[source] RunError),
-    /// Another scheduler of the same name is the active one now.
-    #[error("another scheduler of this name has taken over")]
-    Replaced,
-    /// A part of the scheduler panicked.
-    #[error("the scheduler failed")]
-    Failed(#[source] tokio::task::JoinError),
-    /// The program cannot start, or has ended, for another reason.
+    /// The scheduler process failed to start, or stopped unexpectedly.
     #[error(transparent)]
-    Program(shell::Error),
-}
-
-impl From<shell::Error> for Error {
-    fn from(error: shell::Error) -> Self {
-        match error {
-            shell::Error::Listen { address, source } => Error::Listen { address, source },
-            shell::Error::Run(error) => Error::Run(error),
-            shell::Error::Replaced => Error::Replaced,
-            shell::Error::Failed(error) => Error::Failed(error),
-            other => Error::Program(other),
-        }
-    }
+    Program(#[from] shell::Error),
 }
 
 /// Starts a scheduler. It looks for the leading master from then on; requests may be made at once. Where the masters keep

@@ -44,8 +44,8 @@ pub use slot::{Phase, Slot};
 
 pub use crate::machine::PortAssignment;
 
-use failures::Jitter;
 use homes::{Home, Homes};
+use proffer_sdk::restart_backoff::Jitter;
 use silence::{Heard, Listener, Outage};
 use slot::GivenUp;
 

@@ -7,11 +7,15 @@ use anyhow::Context as _;
 use proffer_sdk::program;
 
 use crate::seat::{Seat, listen_with};
-use crate::{Config, DnsConfig, Error, ServiceSpec};
+use crate::{Config, DnsConfig, Error, Place, ServiceSpec};
 
 /// Runs the scheduler of services
 #[derive(Clone, Debug, clap::Parser)]
-#[command(name = "proffer-services", version, mut_args(explain))]
+#[command(
+    name = "proffer-services",
+    version,
+    mut_args(program::workload_help("services", "instances"))
+)]
 pub struct Args {
     /// What all schedulers take.
     #[command(flatten)]
@@ -53,17 +57,6 @@ pub struct Args {
     pub services: Vec<PathBuf>,
 }
 
-/// Says what the flags of all schedulers mean for services.
-fn explain(flag: clap::Arg) -> clap::Arg {
-    let help = match flag.get_id().as_str() {
-        "role" => "Role of services that name none",
-        "user" => "User that runs the instances of services that name none; the user of this process by default",
-        "failover_timeout" => "Time for which instances run on without a scheduler; `none` for no limit",
-        _ => return flag,
-    };
-    flag.help(help)
-}
-
 /// Runs the scheduler until SIGTERM or SIGINT, on a runtime of its own. Instances go on when it ends.
 ///
 /// Logs to stderr, unless the process has set up logging before.
@@ -74,7 +67,10 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
 }
 
 async fn seat(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
-    tracing::info!(masters = %config.masters, name = config.name, role = config.role, "the scheduler of services starts");
+    let program::Config {
+        masters, name, role, ..
+    } = &config.program;
+    tracing::info!(%masters, name, role, "the scheduler of services starts");
     listen_with(config, specs).await
 }
 
@@ -92,24 +88,18 @@ fn files(argument: &Path) -> Vec<PathBuf> {
 }
 
 fn config(args: &Args) -> Config {
-    let program = args.program.clone();
-    Config {
-        name: program.name.clone(),
-        role: program.role,
-        user: program.user,
-        failover_timeout: program.failover_timeout,
-        control: program.control,
-        dns: args.dns.map(|address| DnsConfig {
-            address,
-            domain: args.dns_domain.clone(),
-            ttl_seconds: args.dns_ttl,
-        }),
-        open_discovery: args.open_discovery,
-        ..match &args.state_dir {
-            Some(directory) => Config::new(program.master, directory),
-            None => Config::replicated(program.master, &program.name),
-        }
-    }
+    let state = match &args.state_dir {
+        Some(directory) => Place::Directory(directory.clone()),
+        None => Place::replicated(&args.program.name),
+    };
+    let mut config = Config::with_state(args.program.config(), state);
+    config.program.opens_to_hosts = args.open_discovery;
+    config.dns = args.dns.map(|address| DnsConfig {
+        address,
+        domain: args.dns_domain.clone(),
+        ttl_seconds: args.dns_ttl,
+    });
+    config
 }
 
 fn read(path: &Path) -> anyhow::Result<ServiceSpec> {

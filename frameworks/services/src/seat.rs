@@ -62,7 +62,7 @@ pub async fn listen(config: Config) -> Result<Seat, Error> {
 
 /// The same for a scheduler that makes services when it is its turn for the first time.
 pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Result<Seat, Error> {
-    let address = config.control;
+    let address = config.program.control;
     let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
     let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::STALL));
@@ -70,7 +70,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
     let names = config
         .dns
         .as_ref()
-        .map(|dns| dns::Server::start(dns, &config.role, told));
+        .map(|dns| dns::Server::start(dns, &config.program.role, told));
     let program = ServicesProgram {
         specs,
         waiting: Some(Instant::now()),
@@ -79,7 +79,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
         echo: None,
         config: config.clone(),
     };
-    Ok(Seat::at(listener, config.program(), program)?)
+    Ok(Seat::at(listener, config.program, program)?)
 }
 
 /// Lets the kernel close a connection whose peer takes nothing of an answer for so long.
@@ -115,8 +115,8 @@ impl ServicesProgram {
                 active: active.to_owned(),
                 repeating: tokio::spawn(discovery::echo(
                     active.to_owned(),
-                    self.config.masters.clone(),
-                    State::of(self.config.masters.clone(), &*self.config.program().namespace),
+                    self.config.program.masters.clone(),
+                    State::of(self.config.program.masters.clone(), &*self.config.program.namespace),
                     self.known.clone(),
                 )),
             });
@@ -149,7 +149,7 @@ impl Program for ServicesProgram {
                 store.forget(&launch.task_id)?;
             }
         }
-        let role = self.config.role.clone();
+        let role = self.config.program.role.clone();
         let framework_id = recovered.framework_id.clone();
         let (published, catalogue) = watch::channel(Catalogue::default());
         let seed = uuid::Uuid::new_v4().as_u64_pair().0;

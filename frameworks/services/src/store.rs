@@ -34,6 +34,13 @@ pub enum Place {
     Masters(Namespace),
 }
 
+impl Place {
+    /// The masters' namespace for the framework `name`.
+    pub(crate) fn replicated(name: &str) -> Self {
+        Self::Masters(proffer_sdk::program::namespace("services/", name).into())
+    }
+}
+
 /// Why it cannot be kept, or found.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -221,10 +228,10 @@ impl Store {
         }
     }
 
-    /// Writes again what the masters have lost since it was written, as after they were restored from a backup. Returns how much that was.
-    pub(crate) async fn mend(&mut self, known: Known<'_>) -> Result<usize, StoreError> {
+    /// Writes again what the masters have lost since it was written, as after they were restored from a backup.
+    pub(crate) async fn mend(&mut self, known: Known<'_>) -> Result<(), StoreError> {
         match self {
-            Self::Directory(_) => Ok(0),
+            Self::Directory(_) => Ok(()),
             Self::Masters(replicated) => replicated.mend(known).await,
         }
     }

@@ -742,7 +742,10 @@ async fn one_that_is_not_named_any_more_changes_and_launches_nothing() {
             assert!(refused.contains("Overtaken") || refused == "Ended", "{refused}");
         }
         let ended = tokio::time::timeout(Duration::from_secs(20), services.wait()).await;
-        assert!(matches!(ended, Ok(Err(Error::Replaced))), "{ended:?}");
+        assert!(
+            matches!(ended, Ok(Err(Error::Program(proffer_sdk::program::Error::Replaced)))),
+            "{ended:?}"
+        );
         assert!(master.calls_so_far(call::Type::Accept).is_empty());
         // A launch that was kept and not made is of no use, and found out to be so by whoever reads it.
         assert!(state.keys("task/").await.unwrap().len() <= tasks_kept);

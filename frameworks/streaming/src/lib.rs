@@ -3,8 +3,6 @@
 //! | module | what it holds |
 //! |---|---|
 //! | [`scheduler`] | the framework: launches the workers of each [`scheduler::JobSpec`], and restarts them from the latest snapshot when something fails |
-//! | `control` | its API over HTTP |
-//! | `redact` | a job's status without contents, for callers who may only list it |
 //! | [`worker`] | what runs in each task: one process, with one thread for the dataflow of `proffer-stream-engine` |
 //! | [`assignment`], [`report`] | what the scheduler tells a worker, and what a worker reports |
 //! | [`main`] | makes a program of a job in Rust |
@@ -15,7 +13,9 @@
 //! number there. So nothing that an earlier worker does can count, and a job goes on while its scheduler is away.
 
 pub mod assignment;
-mod control;
+#[cfg(test)]
+#[path = "../../../tests/imports.rs"]
+mod imports;
 mod metrics;
 mod program;
 mod redact;

@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use crate::report::{Phase, Status, Vertex};
-use crate::scheduler::{JobPhase, JobStatus, Outcome};
 
 /// What workers tell of their jobs.
 pub(crate) fn of_reports(reports: &[&Status]) -> String {
@@ -33,57 +32,8 @@ pub(crate) fn of_reports(reports: &[&Status]) -> String {
     text
 }
 
-/// What a scheduler tells of its jobs, whether they run or not; then what their workers tell.
-pub(crate) fn of_jobs<'a>(jobs: impl Iterator<Item = &'a JobStatus>) -> String {
-    let jobs: Vec<&JobStatus> = jobs.collect();
-    let mut text = String::new();
-    for (name, kind, help, value) in JOB {
-        head(&mut text, name, kind, help);
-        for job in &jobs {
-            if let Some(value) = value(job) {
-                let _ = writeln!(text, "proffer_stream_{name}{{job=\"{}\"}} {value}", escaped(job.name()));
-            }
-        }
-    }
-    let reports: Vec<&Status> = jobs.iter().filter_map(|job| job.report.as_ref()).collect();
-    text.push_str(&of_reports(&reports));
-    text
-}
-
 /// Its name, its type, what it says, and its value.
-type OfJob = (&'static str, &'static str, &'static str, fn(&JobStatus) -> Option<f64>);
 type OfReport = (&'static str, &'static str, &'static str, fn(&Status) -> f64);
-
-const JOB: [OfJob; 5] = [
-    ("job_up", "gauge", "Whether the job runs", |job| {
-        let up = matches!(job.phase, JobPhase::Running | JobPhase::Draining);
-        Some(f64::from(u8::from(up)))
-    }),
-    (
-        "job_failed",
-        "gauge",
-        "Whether the job has failed, and is not started again",
-        |job| Some(f64::from(u8::from(matches!(job.outcome, Some(Outcome::Failed(_)))))),
-    ),
-    (
-        "job_workers_wanted",
-        "gauge",
-        "Number of workers that the job should have",
-        |job| Some(job.workers_wanted as f64),
-    ),
-    (
-        "job_restarts_total",
-        "counter",
-        "Number of attempts that failed",
-        |job| Some(job.restarts as f64),
-    ),
-    (
-        "job_last_gap_seconds",
-        "gauge",
-        "Time for which the job did not run when it was last interrupted",
-        |job| Some(job.last_gap_ms? as f64 / 1e3),
-    ),
-];
 
 const REPORT: [OfReport; 10] = [
     ("attempt", "gauge", "Number of the present attempt", |report| {
@@ -189,43 +139,13 @@ const VERTEX: [Metric; 10] = [
     ),
 ];
 
-fn head(text: &mut String, name: &str, kind: &str, help: &str) {
+pub(crate) fn head(text: &mut String, name: &str, kind: &str, help: &str) {
     let _ = writeln!(
         text,
         "# HELP proffer_stream_{name} {help}\n# TYPE proffer_stream_{name} {kind}"
     );
 }
 
-fn escaped(label: &str) -> String {
+pub(crate) fn escaped(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-
-    fn file(path: &str) -> String {
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).unwrap()
-    }
-
-    #[test]
-    fn the_page_about_metrics_has_those_that_a_scheduler_serves() {
-        let page = of_jobs(std::iter::empty());
-        let rows = proffer_http::metrics::table(&page);
-        let expected =
-            format!("<!-- table: stream -->\n| metric | type | meaning |\n|---|---|---|\n{rows}<!-- end -->");
-        assert!(
-            file("docs/metrics.md").contains(&expected),
-            "docs/metrics.md has another table than:\n{expected}"
-        );
-        for path in ["packaging/monitoring/alerts.yml", "packaging/monitoring/dashboard.json"] {
-            let text = file(path);
-            let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-            for name in words.filter(|word| word.starts_with("proffer_stream_")) {
-                assert!(page.contains(&format!("# TYPE {name} ")), "{path} names {name}");
-            }
-        }
-    }
 }

@@ -40,10 +40,8 @@ impl Bench {
             ..Default::default()
         };
         master.answer_operator(master::call::Type::GetFrameworks, answer);
-        let config = Config {
-            role: "base".to_owned(),
-            ..Config::new(master.masters(), directory.path())
-        };
+        let mut config = Config::new(master.masters(), directory.path());
+        config.program.role = "base".to_owned();
         let services = crate::run(config).await.unwrap();
         assert_eq!(master.subscribe().await.framework_info.roles, ["base"]);
         let bench = Self {

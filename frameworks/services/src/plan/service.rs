@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::machine::Machines;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
-use super::failures::Jitter;
 use super::indices::{Reach, SIDE, Sides};
 use super::min_ready::MinReady;
 use super::rollout::{Bounds, Canary, Count, Rollout, RolloutState};
@@ -14,6 +13,7 @@ use super::silence::Silence;
 use super::slot::GivenUp;
 use super::tally::{Standing, Tally};
 use super::{Effect, Launch, Millis, News, Observed, Phase, Put, Slot, Verdicts, millis};
+use proffer_sdk::restart_backoff::Jitter;
 
 /// One service: what is wanted, and what there is.
 #[derive(Clone, Debug)]

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use crate::spec::{Backoff, ServiceSpec};
 
-use super::failures::{self, CRASH_LOOP, Jitter, RECENT_RESTARTS_MAX, RESTART_WINDOW};
+use proffer_sdk::restart_backoff::Jitter;
+
+use super::failures::{self, CRASH_LOOP, RECENT_RESTARTS_MAX, RESTART_WINDOW};
 use super::members::{Heard, Members};
 use super::{Effect, Launch, Millis, News, Observed, Verdicts, millis};
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proffer_proto::v1::Offer;
 use proffer_proto::v1::master::response::get_agents::Agent;
 use proffer_sdk::offers::{Matcher, TaskShape, WantedPort};
+use proffer_sdk::unschedulable::{Obstacle, Summary};
 
 use super::{Cluster, Scope, free, machine, touches};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
@@ -13,18 +14,6 @@ use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::constraints::regex;
 use crate::spec::{Constraint, Operator, ServiceSpec};
-
-/// What keeps an instance from an agent. The order is that in which it is said.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Obstacle {
-    Short { resource: String, wanted: String },
-    Port { port: u16, user: Option<String> },
-    PortNotOffered { port: u16, offered: String },
-    Network(String),
-    Rule { one: String, several: String },
-    Standing(&'static str),
-    None,
-}
 
 /// What each instance of a service waits for that is not ready, in words. Pure: `cluster` is asked of the masters before.
 pub fn waits<'a>(
@@ -145,50 +134,32 @@ pub(super) fn places<'a>(
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
     let volumes_mib = if has_volumes { 0.0 } else { volumes.sum() };
     let shape = residence::shape_with(&shape(spec), volumes_mib);
-    let mut counted: BTreeMap<Obstacle, (u32, f64)> = BTreeMap::new();
+    let mut summary = Summary::default();
     for (agent, machine) in cluster.agents.iter().zip(&machines) {
-        let (obstacle, left) = obstacle(spec, &shape, agent, machine, &here, catalogue, role);
-        let known = counted.entry(obstacle).or_default();
-        *known = (known.0 + 1, known.1.max(left));
+        if let Some((singular, plural)) = spec.constraints.iter().find_map(|rule| broken(rule, machine, &here)) {
+            summary.add(Obstacle::Rule { singular, plural });
+        } else if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
+            summary.add(Obstacle::MissingNetwork(network.to_owned()));
+        } else if let Some(offer) = free(agent, role) {
+            check_resources(&mut summary, &shape, agent, &offer, catalogue);
+        } else {
+            summary.add(Obstacle::Unavailable(match () {
+                () if agent.drain_info.is_some() => "being drained",
+                () if agent.deactivated() => "deactivated",
+                () => "disconnected",
+            }));
+        }
     }
-    said(cluster.agents.len(), &counted)
+    summary.to_string()
 }
 
-fn obstacle(
-    spec: &ServiceSpec,
-    shape: &TaskShape,
-    agent: &Agent,
-    machine: &Machine,
-    here: &[&Machine],
-    catalogue: &Catalogue,
-    role: &str,
-) -> (Obstacle, f64) {
-    let mut rules = spec.constraints.iter().filter_map(|rule| broken(rule, machine, here));
-    if let Some((one, several)) = rules.next() {
-        return (Obstacle::Rule { one, several }, 0.0);
-    }
-    if let Some(network) = missing_network(spec, &agent.agent_info.attributes) {
-        return (Obstacle::Network(network.to_owned()), 0.0);
-    }
-    let Some(offer) = free(agent, role) else {
-        let standing = match () {
-            () if agent.drain_info.is_some() => "being drained",
-            () if agent.deactivated() => "deactivated",
-            () => "away",
-        };
-        return (Obstacle::Standing(standing), 0.0);
-    };
+/// Counts an agent under the first resource that `offer`, its free capacity, lacks.
+fn check_resources(summary: &mut Summary, shape: &TaskShape, agent: &Agent, offer: &Offer, catalogue: &Catalogue) {
     let left = |name: &str| touches::sums(&offer.resources).get(name).copied().unwrap_or_default();
     for (name, wanted) in &shape.scalars {
         let left = left(name);
         if left + 1e-9 < *wanted {
-            let resource = match name.as_str() {
-                "mem" => "MiB of memory".to_owned(),
-                "disk" => "MiB of disk".to_owned(),
-                other => other.to_owned(),
-            };
-            let wanted = wanted.to_string();
-            return (Obstacle::Short { resource, wanted }, left);
+            return summary.add_shortage(name, *wanted, left);
         }
     }
     let fixed = shape.ports.iter().filter_map(|port| match port {
@@ -198,23 +169,22 @@ fn obstacle(
     for port in fixed {
         if !touches::ports(&agent.total_resources).any(|range| range.contains(&port)) {
             let offered = port_ranges(agent);
-            return (Obstacle::PortNotOffered { port, offered }, 0.0);
+            return summary.add(Obstacle::PortNotOffered { port, offered });
         }
         if !touches::ports(&offer.resources).any(|range| range.contains(&port)) {
-            let user = user(catalogue, &machine.agent_id, port);
-            return (Obstacle::Port { port, user }, 0.0);
+            let user = user(catalogue, id(agent), port);
+            return summary.add(Obstacle::PortInUse { port, user });
         }
     }
     let ports: usize = touches::ports(&offer.resources).map(|range| range.count()).sum();
     if ports < shape.ports.len() {
-        let (resource, wanted) = ("ports".to_owned(), shape.ports.len().to_string());
-        return (Obstacle::Short { resource, wanted }, ports as f64);
+        return summary.add_shortage("ports", shape.ports.len() as f64, ports as f64);
     }
-    match Matcher::new([&offer] as [&Offer; 1]).place(shape) {
-        Some(_) => (Obstacle::None, 0.0),
-        // Of what is free a part is reserved for the role, and both do not go together.
-        None => (Obstacle::Standing("too full"), 0.0),
-    }
+    summary.add(match Matcher::new([offer]).place(shape) {
+        Some(_) => Obstacle::AwaitingOffer,
+        // The free resources are partly reserved for the role, and the parts cannot be combined.
+        None => Obstacle::Unavailable("too full"),
+    });
 }
 
 /// All ports of an agent, as in `31000-31999`.
@@ -288,46 +258,6 @@ fn broken(rule: &Constraint, machine: &Machine, here: &[&Machine]) -> Option<(St
     }
 }
 
-fn said(agents: usize, counted: &BTreeMap<Obstacle, (u32, f64)>) -> String {
-    let parts = counted.iter().map(|(obstacle, (count, largest))| {
-        let verb = |one: &str, several: &str| {
-            if *count == 1 {
-                one.to_owned()
-            } else {
-                several.to_owned()
-            }
-        };
-        let what = match obstacle {
-            Obstacle::Short { resource, wanted } => {
-                let largest = (largest * 1_000.0).round() / 1_000.0;
-                format!(
-                    "{} less than {wanted} {resource} free (largest {largest})",
-                    verb("has", "have")
-                )
-            }
-            Obstacle::Port { port, user: Some(user) } => {
-                format!("{} port {port} in use by {user}", verb("has", "have"))
-            }
-            Obstacle::Port { port, user: None } => format!("{} port {port} in use or reserved", verb("has", "have")),
-            Obstacle::PortNotOffered { port, offered } => {
-                let (does, offers) = (verb("does", "do"), verb("it offers", "they offer"));
-                format!("{does} not offer port {port} ({offers} {offered})")
-            }
-            Obstacle::Network(network) => format!("{} no network `{network}`", verb("has", "have")),
-            Obstacle::Rule { one, several } => verb(one, several),
-            Obstacle::Standing(standing) => format!("{} {standing}", verb("is", "are")),
-            Obstacle::None => format!("{} room, and will be offered", verb("has", "have")),
-        };
-        if agents == 1 { what } else { format!("{count} {what}") }
-    });
-    let parts: Vec<String> = parts.collect();
-    match agents {
-        0 => "there is no agent".to_owned(),
-        1 => format!("the only agent {}", parts.join(", ")),
-        agents => format!("{agents} agents: {}", parts.join(", ")),
-    }
-}
-
 fn id(agent: &Agent) -> &str {
     agent.agent_info.id.as_ref().map_or("", |id| id.value.as_str())
 }
@@ -387,7 +317,7 @@ mod tests {
                     constraints: rule("rack", Operator::Unlike("r3".to_owned())),
                     ..spec()
                 },
-                "5 agents: 3 have less than 6 cpus free (largest 4), 1 does not match `rack` UNLIKE r3, 1 is away",
+                "5 agents: 3 have less than 6 cpus free (largest 4), 1 does not match `rack` UNLIKE r3, 1 is disconnected",
             ),
             (
                 ServiceSpec {
@@ -411,13 +341,16 @@ mod tests {
                     }],
                     ..spec()
                 },
-                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is away",
+                "5 agents: 4 do not offer port 80 (they offer 31000-31009), 1 is disconnected",
             ),
             (
                 ServiceSpec { mem: 2048.0, ..spec() },
-                "5 agents: 4 have less than 2048 MiB of memory free (largest 1024), 1 is away",
+                "5 agents: 4 have less than 2048 MiB of memory free (largest 1024), 1 is disconnected",
             ),
-            (spec(), "5 agents: 1 is away, 4 have room, and will be offered"),
+            (
+                spec(),
+                "5 agents: 1 is disconnected, 4 have enough capacity and will be offered",
+            ),
         ] {
             assert_eq!(places(&spec, &Catalogue::default(), &cluster(), "*", false), expected);
         }

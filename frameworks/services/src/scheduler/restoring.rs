@@ -21,20 +21,11 @@ impl Services {
     /// Looks whether the masters have all that was written. To be done whenever there may be other masters than before.
     pub(super) async fn restore(&mut self, context: &mut Context<Message>) {
         let known = known(&self.plan, &self.versions);
-        match self.store.mend(known).await {
-            Ok(0) => {}
-            Ok(entries) => tracing::warn!(
-                entries,
-                "the masters had lost what this scheduler has written, as after a restore: it is there again"
-            ),
-            Err(error) => {
-                if !self.is_overtaken(context, &error) {
-                    tracing::error!(
-                        error = &error as &dyn std::error::Error,
-                        "it is not known whether the masters still have what this scheduler has written"
-                    );
-                }
-            }
+        if let Err(error) = self.store.mend(known).await
+            && !self.is_overtaken(context, &error)
+        {
+            let error = &error as &dyn std::error::Error;
+            tracing::error!(error, "failed to check whether the masters have lost state");
         }
     }
 }

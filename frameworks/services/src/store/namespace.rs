@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::plan::Launch;
 use crate::plan::homes::Home;
@@ -57,22 +59,7 @@ impl PartialEq for Namespace {
 impl Eq for Namespace {}
 
 /// What the last scheduler of this process knew when it ended.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Memory(Arc<Mutex<Option<Remembered>>>);
-
-impl Memory {
-    fn lock(&self) -> MutexGuard<'_, Option<Remembered>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn get(&self) -> Option<Remembered> {
-        self.lock().clone()
-    }
-
-    pub(super) fn set(&self, remembered: Option<Remembered>) {
-        *self.lock() = remembered;
-    }
-}
+pub(super) type Memory = Arc<Mutex<Option<Remembered>>>;
 
 /// All that a scheduler knew of what is to survive it.
 #[derive(Clone, Debug)]

@@ -189,7 +189,7 @@ async fn a_framework_that_was_removed_is_told_from_one_that_is_refused() {
             .unwrap();
         match ended {
             Err(Error::Program(program::Error::Removed)) => assert!(removed),
-            Err(Error::Run(_)) => assert!(!removed),
+            Err(Error::Program(program::Error::Run(_))) => assert!(!removed),
             other => panic!("{other:?}"),
         }
     }

@@ -137,7 +137,7 @@ async fn an_instance_without_a_place_says_what_it_waits_for() {
     spec.cpus = 9.0;
     bench.put(spec).await;
     let (status, service) = ask(&bench.services, "GET /v1/services/web", "").await;
-    let expected = "3 agents: 2 have less than 9 cpus free (largest 8), 1 is away";
+    let expected = "3 agents: 2 have less than 9 cpus free (largest 8), 1 is disconnected";
     assert_eq!(
         (status, service["instances"][1]["waits_for"].as_str()),
         (200, Some(expected))

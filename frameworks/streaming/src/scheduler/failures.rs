@@ -1,5 +1,7 @@
 //! Whose fault it is that an attempt failed, and how long the next one waits.
 
+use proffer_sdk::restart_backoff::delay_ms;
+
 use super::record::Millis;
 use super::spec::RestartPolicy;
 use crate::report::{Exit, LastWords};
@@ -128,13 +130,8 @@ impl Failures {
 
     /// How long the next attempt waits. The first does not, and none whose predecessor did well until others ended it.
     pub fn wait_ms(&self, restart: &RestartPolicy) -> Millis {
-        match self.own.max(self.vain) {
-            0 | 1 => 0,
-            several => {
-                let doubled = restart.backoff_ms.saturating_mul(1 << (several - 2).min(32));
-                doubled.min(restart.backoff_max_ms)
-            }
-        }
+        let failures = self.own.max(self.vain).saturating_sub(1);
+        delay_ms(failures, restart.backoff_ms, 2.0, restart.backoff_max_ms)
     }
 }
 

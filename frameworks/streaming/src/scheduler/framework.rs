@@ -26,8 +26,8 @@ use super::store::{Recovered, Store, StoreError};
 use super::worker::{Contact, grace};
 use super::{Config, reports, task_updates, worker};
 use crate::assignment::Current;
-use crate::redact;
 use crate::report::{LastWords, Status};
+use crate::scheduler::redact;
 
 /// How often the jobs are looked at though nothing happened.
 pub(super) const TICK: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@
 //! | `framework`, `launching`, `attend`, `change` | shell: the loop on the SDK |
 //! | `cleanup` | shell: tasks that end the transactions of cancelled and failed jobs |
 //! | `permissions`, `roles` | shell: authorization of changes; the roles of the framework |
-//! | `store`, `memory`, `follow` | shell: what survives the process, also where masters lose it, and what workers write beside it |
+//! | `store`, `follow` | shell: what survives the process, also where masters lose it, and what workers write beside it |
 //! | [`catalogue`] | what runs where, as others see it |
 //! | `subjects` | what the masters are told, for the web pages |
 //! | `seat`, `program` | shell: what happens at a turn; arguments |
@@ -22,12 +22,14 @@ mod cleanup;
 pub mod failures;
 mod follow;
 mod framework;
+mod http_api;
 pub mod job;
 mod launching;
-mod memory;
+mod metrics;
 mod permissions;
 mod program;
 pub mod record;
+mod redact;
 mod reports;
 mod roles;
 pub mod scaling;

@@ -8,7 +8,11 @@ use super::{Config, Error, STORE, Seat, listen, worker};
 
 /// Runs the scheduler of streaming jobs
 #[derive(Clone, Debug, clap::Parser)]
-#[command(name = "proffer-streaming", version, mut_args(explain))]
+#[command(
+    name = "proffer-streaming",
+    version,
+    mut_args(program::workload_help("jobs", "workers"))
+)]
 pub struct Args {
     /// What all schedulers take.
     #[command(flatten)]
@@ -19,17 +23,6 @@ pub struct Args {
     /// Path on the agents of `proffer` or `proffer-stream-worker`, which run SQL jobs; the path of this program by default
     #[arg(long, env = "PROFFER_STREAMING_WORKER", value_name = "PATH")]
     pub worker: Option<PathBuf>,
-}
-
-/// Says what the flags of all schedulers mean for jobs.
-fn explain(flag: clap::Arg) -> clap::Arg {
-    let help = match flag.get_id().as_str() {
-        "role" => "Role of jobs that name none",
-        "user" => "User that runs the workers of jobs that name none; the user of this process by default",
-        "failover_timeout" => "Time for which jobs run on without a scheduler; `none` for no limit",
-        _ => return flag,
-    };
-    flag.help(help)
 }
 
 /// Runs the scheduler until SIGTERM or SIGINT, on a runtime of its own. Jobs go on when it ends.

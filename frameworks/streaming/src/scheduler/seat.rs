@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_sdk::program::{self, Program, Turn, insist};
+use proffer_sdk::restore::WriteCache;
 use proffer_sdk::{Asker, Driver, Options, Sender};
 use tokio::sync::{oneshot, watch};
 
 use super::catalogue::Catalogue;
 use super::change::{Accepted, Change, ChangeError};
 use super::framework::{Message, Streaming, TICK};
-use super::memory::Memory;
+use super::http_api;
 use super::permissions::Refusal;
 use super::store::Store;
 use super::worker::Contact;
 use super::{Config, Error, subjects};
-use crate::control;
 
 /// A scheduler that may become the active one. Its control port tells who is so meanwhile.
 pub type Seat = program::Seat<StreamingProgram>;
@@ -28,7 +28,7 @@ pub type Handle = program::Handle<StreamingProgram>;
 pub struct StreamingProgram {
     config: Config,
     /// What it wrote when it was the active one.
-    memory: Memory,
+    cache: WriteCache,
 }
 
 /// Begins to listen; [`Seat::lead`] makes a scheduler of it.
@@ -39,7 +39,7 @@ pub async fn listen(config: Config) -> Result<Seat, Error> {
     super::spec::validate_store(&config.store)?;
     let program = StreamingProgram {
         config: config.clone(),
-        memory: Memory::default(),
+        cache: WriteCache::default(),
     };
     Ok(program::listen(config.program(), program).await?)
 }
@@ -51,8 +51,8 @@ impl Program for StreamingProgram {
 
     async fn begin(&mut self, turn: &mut Turn) -> Result<(Driver<Streaming>, Remote), Error> {
         let open = || {
-            let (fence, memory) = (turn.fence().clone(), self.memory.clone());
-            Store::open(turn.state().clone(), fence, memory)
+            let (fence, cache) = (turn.fence().clone(), self.cache.clone());
+            Store::open(turn.state().clone(), fence, cache)
         };
         let (store, mut recovered) = insist(open).await?;
         tracing::info!(jobs = recovered.jobs.len(), "this scheduler is the active one");
@@ -81,7 +81,7 @@ impl Program for StreamingProgram {
             self.config.role.clone(),
         ));
         let remote = Remote { sender, catalogue };
-        turn.answer(control::router(remote.clone(), self.config.role.clone()));
+        turn.answer(http_api::router(remote.clone(), self.config.role.clone()));
         Ok((driver, remote))
     }
 

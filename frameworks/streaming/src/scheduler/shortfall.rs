@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_sdk::offers::Placement;
 use proffer_sdk::proto::v1::Offer;
+use proffer_sdk::unschedulable::{Obstacle, Summary};
 
 use super::record::Millis;
 use super::spec::JobSpec;
@@ -120,36 +121,21 @@ fn explain(search: &Search<'_>, rooms: &BTreeMap<&str, Room>, is_silent: impl Fn
     // What floats add by themselves is far below this.
     let lacks = |free: f64, wanted: f64| free + 1e-6 < wanted;
     let (cpus, mem) = (search.spec.cpus, search.spec.mem);
-    let (mut silent, mut portless) = (0, 0);
-    let (mut small, mut forgetful) = (Vec::new(), Vec::new());
+    let mut summary = Summary::default();
     for (agent_id, room) in rooms {
         match () {
-            () if is_silent(agent_id) => silent += 1,
-            () if lacks(room.cpus, cpus) => small.push(room.cpus),
-            () if lacks(room.mem, mem) => forgetful.push(room.mem),
-            () if room.ports == 0 => portless += 1,
+            () if is_silent(agent_id) => summary.add(Obstacle::Unavailable("excluded as recently unresponsive")),
+            () if lacks(room.cpus, cpus) => summary.add_shortage("cpus", cpus, room.cpus),
+            () if lacks(room.mem, mem) => summary.add_shortage("mem", mem, room.mem),
+            () if room.ports == 0 => summary.add(Obstacle::Rule {
+                singular: "has no port free".to_owned(),
+                plural: "have no port free".to_owned(),
+            }),
             () => {}
         }
     }
-    let largest = |free: &[f64]| rounded(free.iter().copied().fold(0.0, f64::max));
-    let mut reasons = Vec::new();
-    if !small.is_empty() {
-        let (have, largest) = (have(small.len()), largest(&small));
-        reasons.push(format!("{have} less than {cpus} cpus free (largest {largest})"));
-    }
-    if !forgetful.is_empty() {
-        let (have, largest) = (have(forgetful.len()), largest(&forgetful));
-        reasons.push(format!("{have} less than {mem} MiB free (largest {largest})"));
-    }
-    if portless > 0 {
-        reasons.push(format!("{} no port free", have(portless)));
-    }
-    if silent > 0 {
-        let were = if silent == 1 { "was" } else { "were" };
-        reasons.push(format!("{silent} {were} silent a moment ago"));
-    }
     let agents = counted(rooms.len(), "agent");
-    let reasons: String = reasons.iter().map(|reason| format!(", {reason}")).collect();
+    let reasons: String = summary.reasons().map(|reason| format!(", {reason}")).collect();
     format!("{}: {agents}{reasons}", missing(search))
 }
 
@@ -164,14 +150,6 @@ fn missing(search: &Search<'_>) -> String {
 fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
-}
-
-fn have(count: usize) -> String {
-    format!("{count} {}", if count == 1 { "has" } else { "have" })
-}
-
-fn rounded(amount: f64) -> f64 {
-    (amount * 1_000.0).round() / 1_000.0
 }
 
 #[cfg(test)]
@@ -202,11 +180,11 @@ mod tests {
         ];
         assert_eq!(
             told("workers: 3, cpus: 6", &[], &offers),
-            "3 workers: 4 agents, 3 have less than 6 cpus free (largest 4), 1 was silent a moment ago"
+            "3 workers: 4 agents, 3 have less than 6 cpus free (largest 4), 1 is excluded as recently unresponsive"
         );
         assert_eq!(
             told("cpus: 1, mem: 8192", &[], &offers[1..3]),
-            "1 worker: 2 agents, 1 has less than 1 cpus free (largest 0.5), 1 has less than 8192 MiB free (largest 4096)"
+            "1 worker: 2 agents, 1 has less than 1 cpus free (largest 0.5), 1 has less than 8192 MiB of memory free (largest 4096)"
         );
         let place = Placement {
             offer_ids: Vec::new(),

@@ -21,18 +21,18 @@ use std::collections::HashMap;
 
 use proffer_sdk::CallError;
 use proffer_sdk::leadership::{self, Fence, LeadershipError};
+use proffer_sdk::restore::WriteCache;
 use proffer_sdk::state::{Entry, Outcome, State, StateError};
 use proffer_stream_engine::job_id;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::memory::Memory;
 use super::record::Record;
 use crate::assignment::{Current, SNAPSHOT, snapshot_key};
 use crate::report::last_words_key;
 
-pub(super) const FRAMEWORK_ID: &str = "framework-id";
-pub(super) const JOB: &str = "job/";
+const FRAMEWORK_ID: &str = "framework-id";
+const JOB: &str = "job/";
 /// The start of a guard, which is a JSON string. An older scheduler logs it as the value that it cannot parse.
 const GUARD: &str = "this job needs a newer scheduler; its id is ";
 
@@ -104,7 +104,7 @@ struct StoredJob<R> {
 pub(super) struct Store {
     state: State,
     fence: Fence,
-    memory: Memory,
+    cache: WriteCache,
     /// The versions that the keys of jobs have there: who does not know the last one may not write.
     written: HashMap<String, u64>,
     /// The ids of jobs, by name. A job without an entry has its name as its id.
@@ -113,9 +113,8 @@ pub(super) struct Store {
 
 impl Store {
     /// Opens it, as the active scheduler.
-    pub(super) async fn open(state: State, fence: Fence, memory: Memory) -> Result<(Self, Recovered), StoreError> {
-        let restored = memory.restore(&state).await;
-        tell_restored(restored.map_err(failed("restore", JOB))?.as_deref());
+    pub(super) async fn open(state: State, fence: Fence, cache: WriteCache) -> Result<(Self, Recovered), StoreError> {
+        repair(&state, &cache).await?;
         let jobs = leadership::claim(&state, JOB).await.map_err(failed("claim", JOB))?;
         let id = state.get(FRAMEWORK_ID).await.map_err(failed("get", FRAMEWORK_ID))?;
         let (mut records, mut ids) = (Vec::new(), HashMap::new());
@@ -134,13 +133,13 @@ impl Store {
             jobs: records,
         };
         for job in &jobs {
-            memory.written(&job.key, job.value.clone(), job.version);
+            cache.record_write(&job.key, job.value.clone(), job.version);
         }
         let written = jobs.into_iter().map(|entry| (entry.key, entry.version)).collect();
         let store = Self {
             state,
             fence,
-            memory,
+            cache,
             written,
             ids,
         };
@@ -156,17 +155,15 @@ impl Store {
     /// lost by that.
     pub(super) async fn keep_framework_id(&mut self, id: &str) -> Result<bool, StoreError> {
         self.fence.check().await?;
-        let restored = self.memory.restore(&self.state).await;
-        let restored = restored.map_err(failed("restore", JOB))?;
-        tell_restored(restored.as_deref());
+        let restored = repair(&self.state, &self.cache).await?;
         let put = self.state.put(FRAMEWORK_ID, id.to_owned()).await;
         let version = put.map_err(failed("put", FRAMEWORK_ID))?;
         self.fence.check().await?;
-        self.memory.written(FRAMEWORK_ID, id.to_owned(), version);
-        if restored.is_some() {
-            self.written = self.memory.versions(JOB);
+        self.cache.record_write(FRAMEWORK_ID, id.to_owned(), version);
+        if restored {
+            self.written = self.cache.versions(JOB);
         }
-        Ok(restored.is_some())
+        Ok(restored)
     }
 
     /// The id of a job.
@@ -182,15 +179,15 @@ impl Store {
         let (key, guard) = (snapshot_key(record.name()), encode(&format!("{GUARD}{id}")));
         self.fence.check().await?;
         let version = self.state.put(&key, guard.clone()).await.map_err(failed("put", &key))?;
-        self.memory.written(&key, guard, version);
+        self.cache.record_write(&key, guard, version);
         self.ids.insert(record.name().to_owned(), id);
         self.keep(record).await
     }
 
     /// What counts of a job's snapshots was seen there.
     pub(super) fn seen(&self, name: &str, current: &Current, version: u64) {
-        self.memory
-            .written(&snapshot_key(self.id(name)), encode(current), version);
+        self.cache
+            .record_write(&snapshot_key(self.id(name)), encode(current), version);
     }
 
     /// Keeps a job; when it returns it survives.
@@ -202,7 +199,7 @@ impl Store {
         let Outcome::Done { version } = outcome.map_err(failed("set", &key))?.settle(&value) else {
             return Err(StoreError::Overtaken);
         };
-        self.memory.written(&key, value, version);
+        self.cache.record_write(&key, value, version);
         // Whoever takes over claims what is there. What is new it may not have seen.
         if expected == 0
             && let Err(error) = self.fence.check().await
@@ -225,11 +222,11 @@ impl Store {
             deleted => drop(deleted.map_err(failed("delete", &key))?),
         }
         self.written.remove(&key);
-        self.memory.deleted(&key, expected);
+        self.cache.record_delete(&key, expected);
         let id = self.ids.remove(name).unwrap_or_else(|| name.to_owned());
         for key in [snapshot_key(&id), last_words_key(&id), snapshot_key(name)] {
             self.state.delete(&key).await.map_err(failed("delete", &key))?;
-            self.memory.deleted(&key, expected);
+            self.cache.record_delete(&key, expected);
         }
         Ok(())
     }
@@ -238,7 +235,7 @@ impl Store {
     pub(super) async fn forget_framework(&self) -> Result<(), StoreError> {
         let deleted = self.state.delete(FRAMEWORK_ID).await;
         deleted.map_err(failed("delete", FRAMEWORK_ID))?;
-        self.memory.forget(FRAMEWORK_ID);
+        self.cache.forget(FRAMEWORK_ID);
         Ok(())
     }
 
@@ -262,7 +259,7 @@ impl Store {
             let outcome = self.state.compare_and_set(&key, version, value.clone()).await;
             match outcome.map_err(failed("set", &key))?.settle(&value) {
                 Outcome::Done { version } => {
-                    self.memory.written(&key, value, version);
+                    self.cache.record_write(&key, value, version);
                     return Ok(Ok((wanted, version)));
                 }
                 Outcome::Conflict { present } | Outcome::Unknown { present } => {
@@ -278,14 +275,19 @@ impl Store {
     }
 }
 
-/// Masters that have gone back are somebody's doing, and what was lost may concern others too.
-fn tell_restored(restored: Option<&[String]>) {
-    if let Some(keys) = restored.filter(|keys| !keys.is_empty()) {
-        tracing::warn!(
-            ?keys,
-            "the masters have gone back to an earlier state: what they had lost of the jobs was written again"
-        );
-    }
+/// Rewrites the entries that a restore of the masters has lost. Returns true if there was a restore.
+async fn repair(state: &State, cache: &WriteCache) -> Result<bool, StoreError> {
+    let progress = |value: &[u8]| {
+        let current: Option<Current> = serde_json::from_slice(value).ok();
+        current.map(|current| (current.attempt, current.epoch, current.ended.is_some()))
+    };
+    let is_stale = |key: &str, stored: &[u8], cached: &[u8]| match key.starts_with(SNAPSHOT) {
+        // Workers may have committed newer snapshots since the restore.
+        true => progress(stored) < progress(cached),
+        false => stored != cached,
+    };
+    let repaired = cache.repair(state, &[FRAMEWORK_ID, JOB], is_stale).await;
+    Ok(repaired.map_err(failed("restore", JOB))?.is_some())
 }
 
 /// The id in an entry, if the entry is a guard.
@@ -320,11 +322,11 @@ mod tests {
     use super::*;
     use crate::scheduler::spec::JobSpec;
 
-    async fn open(master: &FakeMaster, memory: &Memory) -> (Store, Vec<String>) {
+    async fn open(master: &FakeMaster, cache: &WriteCache) -> (Store, Vec<String>) {
         let candidate = Candidate::new(master.masters(), "streaming/x", Leader::new(([127, 0, 0, 1], 9).into()));
         let lease = candidate.lead(|_| {}).await.unwrap();
         let state = State::of(master.masters(), "streaming/x");
-        let opened = Store::open(state, lease.fence(), memory.clone());
+        let opened = Store::open(state, lease.fence(), cache.clone());
         let (store, recovered) = opened.await.unwrap();
         let names = recovered.jobs.iter().map(|record| record.name().to_owned());
         (store, names.collect())
@@ -337,31 +339,31 @@ mod tests {
     #[tokio::test]
     async fn an_id_is_never_reused_and_survives_an_older_scheduler() {
         let master = FakeMaster::start().await;
-        let (mut store, _) = open(&master, &Memory::default()).await;
+        let (mut store, _) = open(&master, &WriteCache::default()).await;
         store.create(&record("clicks")).await.unwrap();
         let removed = store.id("clicks").to_owned();
         store.forget("clicks").await.unwrap();
         store.create(&record("clicks")).await.unwrap();
         let id = store.id("clicks").to_owned();
         assert!(id != removed && id != "clicks" && job_id::name(&id) == "clicks", "{id}");
-        assert_eq!(open(&master, &Memory::default()).await.0.id("clicks"), id);
+        assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
 
         // An older scheduler reads the record, finds no snapshot entry that it can use, and writes the record without the id.
         let entry = async |key| store.state.get(key).await.unwrap().unwrap();
         let record: Record = parse(&entry("job/clicks").await).unwrap();
         assert!(parse::<Current>(&entry("snapshot/clicks").await).is_err());
         store.state.put("job/clicks", encode(&record)).await.unwrap();
-        assert_eq!(open(&master, &Memory::default()).await.0.id("clicks"), id);
+        assert_eq!(open(&master, &WriteCache::default()).await.0.id("clicks"), id);
     }
 
     #[tokio::test]
     async fn what_masters_lose_that_are_restored_from_a_backup_is_written_again() {
-        let memory = Memory::default();
+        let cache = WriteCache::default();
         let (master, backup) = (FakeMaster::start().await, FakeMaster::start().await);
         // The backup was made when there was one job, which is forgotten since.
-        let (mut store, _) = open(&backup, &Memory::default()).await;
+        let (mut store, _) = open(&backup, &WriteCache::default()).await;
         store.keep(&record("old")).await.unwrap();
-        let (mut store, _) = open(&master, &memory).await;
+        let (mut store, _) = open(&master, &cache).await;
         for name in ["old", "new", "newer"] {
             store.keep(&record(name)).await.unwrap();
         }
@@ -374,15 +376,15 @@ mod tests {
         store.seen("new", &next(70), 1_000);
         store.forget("old").await.unwrap();
 
-        let (mut store, jobs) = open(&backup, &memory).await;
+        let (mut store, jobs) = open(&backup, &cache).await;
         assert_eq!(jobs, ["new", "newer"]);
         let begun = store.begin("new", None, |current| Some(current.clone())).await;
         assert_eq!(begun.unwrap().unwrap().0, next(70));
         store.keep(&record("new")).await.unwrap();
 
         // Another scheduler was active meanwhile, and has forgotten a job: that is no loss.
-        let (mut other, _) = open(&backup, &Memory::default()).await;
+        let (mut other, _) = open(&backup, &WriteCache::default()).await;
         other.forget("newer").await.unwrap();
-        assert_eq!(open(&backup, &memory).await.1, ["new"]);
+        assert_eq!(open(&backup, &cache).await.1, ["new"]);
     }
 }

@@ -18,8 +18,8 @@ use self::past::{Past, Present};
 use super::catalogue::{Catalogue, JobStatus};
 use super::job::JobPhase;
 use super::record::Outcome;
-use crate::redact;
 use crate::report::{Status, Vertex};
+use crate::scheduler::redact;
 
 /// The kind of all of them.
 const KIND: &str = "job";

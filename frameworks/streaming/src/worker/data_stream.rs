@@ -2,8 +2,9 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use timely::communication::allocator::zero_copy::stream::Stream;
 
 /// How much is read from a socket at a time, in bytes.
@@ -51,7 +52,7 @@ impl Encrypted {
     fn shutdown(&self, how: Shutdown) -> io::Result<()> {
         if how != Shutdown::Read {
             let mut last = Vec::new();
-            let mut session = lock(&self.session);
+            let mut session = self.session.lock();
             session.send_close_notify();
             seal(&mut session, &mut last)?;
             drop(session);
@@ -59,11 +60,6 @@ impl Encrypted {
         }
         self.socket.shutdown(how)
     }
-}
-
-/// Nothing panics while it holds the session, so a poisoned lock is as good as any.
-fn lock(session: &Mutex<rustls::Connection>) -> MutexGuard<'_, rustls::Connection> {
-    session.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Takes out of the session what is to be sent.
@@ -77,7 +73,7 @@ fn seal(session: &mut rustls::Connection, sealed: &mut Vec<u8>) -> io::Result<()
 impl Read for Encrypted {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
-            let mut session = lock(&self.session);
+            let mut session = self.session.lock();
             loop {
                 match session.reader().read(into) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -97,7 +93,7 @@ impl Read for Encrypted {
             self.taken = 0;
             if count == 0 {
                 // The session tells an end from a connection that was cut.
-                let mut session = lock(&self.session);
+                let mut session = self.session.lock();
                 session.read_tls(&mut io::empty())?;
                 return session.reader().read(into);
             }
@@ -107,7 +103,7 @@ impl Read for Encrypted {
 
 impl Write for Encrypted {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut session = lock(&self.session);
+        let mut session = self.session.lock();
         let count = session.writer().write(bytes)?;
         self.sealed.clear();
         seal(&mut session, &mut self.sealed)?;

@@ -59,11 +59,12 @@ mod watchdog;
 
 use std::fmt::Display;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc as blocking;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_errors::with_causes;
 use proffer_identity::SharedKey;
 use proffer_sdk::state::State;
@@ -326,7 +327,7 @@ fn compute(
     let once = Mutex::new(Some((restored, orders)));
     let config = timely::WorkerConfig::default();
     let guards = timely::execute::execute_from(builders, guard, config, move |worker| {
-        let taken = once.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let taken = once.lock().take();
         let Some((restored, orders)) = taken else { return };
         let Ok((restore, build)) = restored.recv() else { park() };
         let _ = tell.send(Input::Began(thread::current()));

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proffer_identity::random;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -126,7 +127,7 @@ impl Door {
         let hello = Hello::decode(&rest).ok_or(io::ErrorKind::InvalidData)?;
         let place = (hello.member.index as usize, hello.line);
         let mut verdict = self.me.member.judge(&hello);
-        if verdict == Verdict::Accepted && self.arrived().contains(&place) {
+        if verdict == Verdict::Accepted && self.arrived.lock().contains(&place) {
             verdict = Verdict::OtherIndex;
         }
         let answer = Answer {
@@ -156,12 +157,12 @@ impl Door {
             }
             checked => checked?,
         }
-        if !self.arrived().insert(place) {
+        if !self.arrived.lock().insert(place) {
             return Ok(());
         }
         if let Err(error) = connection.prove(Side::Accepts, &said, key).await {
             // It will come again.
-            self.arrived().remove(&place);
+            self.arrived.lock().remove(&place);
             return Err(error);
         }
         let (index, line) = place;
@@ -171,10 +172,6 @@ impl Door {
             connection,
         });
         Ok(())
-    }
-
-    fn arrived(&self) -> MutexGuard<'_, BTreeSet<(usize, Line)>> {
-        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

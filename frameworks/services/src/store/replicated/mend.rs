@@ -3,10 +3,8 @@
 //! Such masters also name the scheduler that was active when the backup was made. A later one finds itself replaced then, and has to
 //! become the active one again. What it knew is remembered in its process meanwhile.
 
-use std::collections::HashMap;
-
 use futures_util::future::try_join_all;
-use proffer_sdk::state::Key;
+use proffer_sdk::restore::KeyVersions;
 
 use super::{FRAMEWORK_ID, HOME, RESTARTS, Replicated, SERVICE, StoreError, TASK, Written, encode, failed};
 use crate::store::Known;
@@ -26,22 +24,20 @@ impl Written {
 impl Replicated {
     /// Writes again what is not there as it was written, and deletes again what was deleted. Versions only grow but for a restore, so that
     /// a lower one is from before.
-    pub(in crate::store) async fn mend(&mut self, known: Known<'_>) -> Result<usize, StoreError> {
+    pub(in crate::store) async fn mend(&mut self, known: Known<'_>) -> Result<(), StoreError> {
         self.fence.check().await?;
-        let keys = self.state.keys("").await.map_err(failed("list", ""))?;
-        let there: HashMap<&str, u64> = keys.iter().map(|key| (key.name.as_str(), key.version)).collect();
-        let is_lost = |key: &str, written: u64| there.get(key).is_none_or(|version| *version < written);
+        let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
         let mut lost = 0;
         let id = self.written.id.clone();
-        if !id.is_empty() && is_lost(FRAMEWORK_ID, self.written.id_version) {
-            self.written.id_version = there.get(FRAMEWORK_ID).copied().unwrap_or_default();
+        if !id.is_empty() && stored.is_lost(FRAMEWORK_ID, self.written.id_version) {
+            self.written.id_version = stored.get(FRAMEWORK_ID).unwrap_or_default();
             self.keep_framework_id(&id).await?;
             lost += 1;
         }
         for (id, versions) in known.services {
             let key = format!("{SERVICE}{id}");
-            if is_lost(&key, self.written.services.get(&key).copied().unwrap_or_default()) {
-                let version = there.get(key.as_str()).copied().unwrap_or_default();
+            if stored.is_lost(&key, self.written.services.get(&key).copied().unwrap_or_default()) {
+                let version = stored.get(&key).unwrap_or_default();
                 self.written.services.insert(key, version);
                 self.written.apart.remove(id);
                 self.keep_service(versions).await?;
@@ -53,12 +49,12 @@ impl Replicated {
             (_, Some(service)) => !known.services.contains_key(service),
             _ => key.starts_with(SERVICE) && !self.written.services.contains_key(*key),
         };
-        for key in there.keys().filter(|key| is_over(key)) {
+        for key in stored.keys().filter(is_over) {
             if key.starts_with(SERVICE) {
-                self.state.delete(*key).await.map_err(failed("delete", key))?;
+                self.state.delete(key).await.map_err(failed("delete", key))?;
                 lost += 1;
             } else {
-                self.later.delete((*key).to_owned());
+                self.later.delete(key.to_owned());
             }
         }
         let launches = known.launches.into_iter();
@@ -66,52 +62,43 @@ impl Replicated {
         let homes = known.homes.into_iter();
         let homes = homes.map(|home| (format!("{HOME}{}", home.id), encode(home)));
         // What is known of a home may have changed since: where anything was lost all of them are written.
-        let homes = homes.filter(|(key, _)| lost > 0 || !there.contains_key(key.as_str()));
-        let puts = launches
-            .filter(|(key, _)| !there.contains_key(key.as_str()))
-            .chain(homes);
+        let homes = homes.filter(|(key, _)| lost > 0 || stored.get(key).is_none());
+        let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(homes);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
         lost += puts.len();
         try_join_all(puts).await?;
         if lost > 0 {
+            tracing::warn!(
+                entries = lost,
+                "rewrote state that the masters lost in a restore from a backup"
+            );
             for (id, restarts) in &self.written.restarts {
                 self.later.put(format!("{RESTARTS}{id}"), encode(restarts));
             }
         }
-        Ok(lost)
+        Ok(())
     }
 
     /// Writes again what the last scheduler of this process knew, if the masters have lost it and nobody else was active since.
     pub(super) async fn recall(&mut self) -> Result<(), StoreError> {
-        let Some(mut remembered) = self.memory.get() else {
+        let Some(mut remembered) = self.memory.lock().clone() else {
             return Ok(());
         };
-        let keys = self.state.keys("").await.map_err(failed("list", ""))?;
-        // Whoever is active writes the services again, and the framework's id.
-        let claimed = keys
-            .iter()
-            .filter(|key| key.name == FRAMEWORK_ID || key.name.starts_with(SERVICE));
-        let latest = claimed.map(|key| key.version).max().unwrap_or_default();
+        let stored = KeyVersions::list(&self.state).await.map_err(failed("list", ""))?;
+        let latest = stored.latest(&[FRAMEWORK_ID, SERVICE]);
         let newest = remembered.written.newest();
         if latest <= newest {
             self.written = remembered.written.clone();
-            match self.mend(remembered.known()).await {
-                Ok(0) => {}
-                Ok(entries) => tracing::warn!(
-                    entries,
-                    "the masters had lost what this scheduler has written, as after a restore: it is there again"
-                ),
-                Err(error) => {
-                    // It is tried again, with what was written until now.
-                    remembered.written = self.written.clone();
-                    self.memory.set(Some(remembered));
-                    return Err(error);
-                }
+            if let Err(error) = self.mend(remembered.known()).await {
+                // The next attempt continues after the writes that succeeded.
+                remembered.written = self.written.clone();
+                *self.memory.lock() = Some(remembered);
+                return Err(error);
             }
         } else if latest - newest > RESTORED {
-            tell_missing(&remembered, &keys);
+            tell_missing(&remembered, &stored);
         }
-        self.memory.set(None);
+        *self.memory.lock() = None;
         Ok(())
     }
 
@@ -119,14 +106,13 @@ impl Replicated {
     pub(in crate::store) fn remember(&self, known: Known<'_>) {
         // Without its id a framework has nothing, or was torn down.
         let remembered = Remembered::new(self.written.clone(), known);
-        self.memory
-            .set(Some(remembered).filter(|_| !self.written.id.is_empty()));
+        *self.memory.lock() = (!self.written.id.is_empty()).then_some(remembered);
     }
 }
 
 /// Another scheduler went on from a backup: what it did not know is not written over what it did since.
-fn tell_missing(remembered: &Remembered, keys: &[Key]) {
-    let is_there = |id: &&String| keys.iter().any(|key| key.name.strip_prefix(SERVICE) == Some(id));
+fn tell_missing(remembered: &Remembered, stored: &KeyVersions) {
+    let is_there = |id: &&String| stored.get(&format!("{SERVICE}{id}")).is_some();
     let missing: Vec<&String> = remembered.services.keys().filter(|id| !is_there(id)).collect();
     if !missing.is_empty() {
         tracing::warn!(

@@ -42,7 +42,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::scheduler::{Change, ChangeError, JobSpec, JobStatus, Refusal, Remote};
-use crate::{metrics, redact};
+use crate::scheduler::{metrics, redact};
 
 /// The longest specification that is read, in bytes.
 const BODY_BYTES_MAX: usize = 1024 * 1024;

@@ -1,0 +1,104 @@
+//! Job status without contents, for callers who may list a job and not read it.
+//!
+//! A worker's error can quote a URL with its password, a statement or a row, so its free text is replaced whole. Subjects, events
+//! and the scheduler's log get only what passes through here.
+
+use proffer_sdk::HIDDEN;
+
+use crate::redact::{hint, report, savepoints};
+use crate::scheduler::record::Record;
+use crate::scheduler::{JobSpec, JobStatus, Outcome};
+
+/// Returns a job without SQL, environment, arguments, URIs, snapshot paths and the error texts of its workers.
+pub(crate) fn job(job: &JobStatus) -> JobStatus {
+    let name = job.name();
+    let mut job = job.clone();
+    let history = job.versions.history.iter_mut().map(|version| &mut version.spec);
+    history.chain([&mut job.versions.spec]).for_each(spec);
+    let (last, summary) = (job.last_failure.clone(), job.failure_summary.clone());
+    let reason = match &mut job.outcome {
+        Some(Outcome::Failed(reason)) => Some(reason),
+        _ => None,
+    };
+    for text in job.last_failure.iter_mut().chain(reason) {
+        *text = failure(name, text, last.as_deref().zip(summary.as_deref()));
+    }
+    savepoints(&mut job.savepoints);
+    job.report.iter_mut().for_each(report);
+    job
+}
+
+/// Returns a text of a job's record without the error that it may quote.
+pub(crate) fn failure_of(record: &Record, text: &str) -> String {
+    failure(
+        record.name(),
+        text,
+        record.last_failure.as_deref().zip(record.failure_summary.as_deref()),
+    )
+}
+
+/// Replaces the last failure, at the end of a text, with its summary. Any other text is replaced whole.
+fn failure(name: &str, text: &str, last: Option<(&str, &str)>) -> String {
+    match last.and_then(|(last, summary)| Some((text.strip_suffix(last)?, last, summary))) {
+        _ if text.is_empty() => String::new(),
+        Some((_, last, summary)) if last == summary => text.to_owned(),
+        Some((start, _, summary)) => format!("{start}{summary}: {}", hint(name)),
+        None => hint(name),
+    }
+}
+
+fn spec(spec: &mut JobSpec) {
+    let arguments = spec.program.iter_mut().skip(1);
+    let uris = spec.artifacts.iter_mut().map(|artifact| &mut artifact.uri);
+    let contents = spec.sql.iter_mut().chain(spec.env.values_mut());
+    for text in contents.chain(arguments).chain(uris) {
+        HIDDEN.clone_into(text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_summary_of_a_failure_remains() {
+        let hint = hint("clicks");
+        let error = "worker 12: TASK_FAILED: cannot post to http://anna:MARKER@host";
+        let last = Some((error, "worker 12"));
+        assert_eq!(failure("clicks", error, last), format!("worker 12: {hint}"));
+        let repeated = failure("clicks", &format!("5 attempts failed; the last: {error}"), last);
+        assert_eq!(repeated, format!("5 attempts failed; the last: worker 12: {hint}"));
+        let public = "worker 0: TASK_FAILED: out of memory";
+        assert_eq!(failure("clicks", public, Some((public, public))), public);
+        // An earlier failure, and one that an earlier release stored.
+        assert_eq!(failure("clicks", error, Some((public, public))), hint);
+        assert_eq!(failure("clicks", error, None), hint);
+    }
+
+    #[test]
+    fn no_contents_remain_in_a_job() {
+        let spec = json!({
+            "name": "clicks", "sql": "MARKER", "program": ["./job", "--password=MARKER"], "env": {"KEY": "MARKER"},
+            "artifacts": [{"uri": "https://host/job?sig=MARKER"}],
+        });
+        let savepoints = json!([{"epoch": 1, "manifest": "clicks.MARKER/attempt-1/1.json", "at_ms": 0}]);
+        let report = json!({
+            "job": "clicks", "attempt": 1, "index": 0, "phase": "running", "workers": 1, "alive": 1, "epoch": 1,
+            "committed": 1, "committed_age_ms": 0, "savepoints": savepoints, "vertices": [], "memory_bytes": 0,
+            "troubles": [{"worker": 0, "place": "out", "text": "MARKER", "since_ms": 0}],
+        });
+        let status = json!({
+            "version": 2, "at_ms": 0, "program_version": 2, "spec": spec,
+            "history": [{"version": 1, "at_ms": 0, "spec": spec}],
+            "phase": "ended", "workers_wanted": 1, "ends": false, "restarts": 1, "committed": 1,
+            "last_failure": "worker 1: MARKER", "failure_summary": "worker 1", "outcome": {"failed": "worker 1: MARKER"},
+            "savepoints": savepoints, "report": report,
+        });
+        let redacted = job(&serde_json::from_value(status).unwrap());
+        assert!(!json!(redacted).to_string().contains("MARKER"), "{redacted:?}");
+        assert_eq!(redacted.versions.spec.program, ["./job", HIDDEN]);
+        assert_eq!(redacted.versions.spec.env["KEY"], HIDDEN);
+    }
+}
