@@ -11,6 +11,7 @@
 //! only [`KeyVersions`].
 
 use std::collections::{BTreeMap, HashMap};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -75,6 +76,10 @@ impl KeyVersions {
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct WriteCache(Arc<Mutex<BTreeMap<String, CachedWrite>>>);
+
+// No operation can panic halfway through an update of the map.
+impl UnwindSafe for WriteCache {}
+impl RefUnwindSafe for WriteCache {}
 
 #[derive(Debug, Clone)]
 struct CachedWrite {
