@@ -1,10 +1,9 @@
-//! No two modules of a crate import each other, not even by way of others: each can be read after those that it uses. Crates include
-//! this file as a module of their tests.
+//! Tests against import cycles between the modules of a crate. Each crate includes this file as a test module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// What each module directly below the root imports.
+/// The imports of each top-level module.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 fn read(directory: &Path, prefix: &str, module: Option<&str>, imports: &mut Imports) {
@@ -65,8 +64,8 @@ fn identifier(text: &str) -> String {
         .collect()
 }
 
-/// A way from the last module of `path` to one that is in it already.
-fn circle(imports: &Imports, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Option<String> {
+/// Finds a cycle by depth-first search from the last module of `path`.
+fn find_cycle(imports: &Imports, path: &mut Vec<String>, done: &mut BTreeSet<String>) -> Option<String> {
     let here = path.last()?.clone();
     for next in imports.get(&here).into_iter().flatten() {
         if let Some(begin) = path.iter().position(|module| module == next) {
@@ -74,7 +73,7 @@ fn circle(imports: &Imports, path: &mut Vec<String>, done: &mut BTreeSet<String>
         }
         if !done.contains(next) {
             path.push(next.clone());
-            let found = circle(imports, path, done);
+            let found = find_cycle(imports, path, done);
             path.pop();
             if found.is_some() {
                 return found;
@@ -88,7 +87,7 @@ fn circle(imports: &Imports, path: &mut Vec<String>, done: &mut BTreeSet<String>
 fn find(imports: &Imports) -> Option<String> {
     let mut done = BTreeSet::new();
     let mut modules = imports.keys();
-    modules.find_map(|module| circle(imports, &mut vec![module.clone()], &mut done))
+    modules.find_map(|module| find_cycle(imports, &mut vec![module.clone()], &mut done))
 }
 
 #[test]
@@ -123,7 +122,7 @@ fn no_modules_of_a_group_import_each_other() {
 }
 
 #[test]
-fn a_circle_is_found() {
+fn a_cycle_is_found() {
     let of = |text: &str| imported(text, "crate::");
     let imports = Imports::from([
         ("a".to_owned(), of("use crate::{x, b::{self, c}};")),

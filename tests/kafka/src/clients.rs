@@ -15,7 +15,6 @@ use crate::{Kafka, wait_for};
 pub struct Record {
     /// The partition. Without one, the Java producer chooses.
     pub partition: Option<i32>,
-    /// The key.
     pub key: Option<String>,
     /// The value, or `None` for a tombstone.
     pub value: Option<String>,
@@ -150,7 +149,8 @@ impl Kafka {
         self.call(&call);
     }
 
-    /// Returns all that the Java consumer sees of a topic with `read_committed`. Waits for the topic.
+    /// Returns all records that the Java consumer reads from a topic with `read_committed`. Waits for the topic to
+    /// exist.
     pub fn consume(&self, topic: &str) -> Vec<Record> {
         let records: Vec<(_, _, _)> = from_value(self.retry(&json!({"call": "consume", "topic": topic}))).unwrap();
         let record = |(partition, key, value)| Record { partition, key, value };

@@ -11,7 +11,7 @@ const SOURCES: [(&str, &str); 3] = [
     ("Launcher.java", include_str!("../java/Launcher.java")),
 ];
 
-/// Flags for a short life on a small machine.
+/// JVM flags for short runs on a small machine.
 const FLAGS: [&str; 6] = [
     "-XX:TieredStopAtLevel=1",
     "-XX:+UseSerialGC",

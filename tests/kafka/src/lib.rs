@@ -20,7 +20,7 @@ pub use self::clients::Record;
 use self::java::Java;
 pub use self::java::Process;
 
-/// How long a condition may take. A JVM starts slowly on a busy machine.
+/// The timeout for a condition. A JVM starts slowly on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Ports lie below the ephemeral range, so that no connection takes one while its broker is down.

@@ -1,16 +1,16 @@
-//! How tests say that this machine lacks what they need.
+//! Reporting of tests that are skipped because the machine lacks a prerequisite.
 //!
-//! A test that cannot run ends early and counts as passed, so somebody must hear of it. `skip!` prints the reason, and
-//! appends it to the file that `PROFFER_SKIPS` names. If `CI` is set it fails the test, unless `allowed.txt` has the
-//! reason. On that machine a missing program is a mistake.
+//! A skipped test returns early and counts as passed, so the skip must be visible. `skip!` prints the reason, and
+//! appends it to the file that `PROFFER_SKIPS` names. If `CI` is set, it fails the test unless `allowed.txt` lists the
+//! reason.
 
 use std::fmt::Display;
 use std::io::Write as _;
 
-/// Parts of the reasons that CI accepts, a line each.
+/// Substrings of the skip reasons that CI accepts, one per line.
 const ALLOWED: &str = include_str!("../allowed.txt");
 
-/// Says why the rest of a test is left out; takes what `format!` takes. The test has to return by itself.
+/// Reports why the rest of a test is skipped. It takes `format!` arguments. The test must then return.
 #[macro_export]
 macro_rules! skip {
     ($($reason:tt)+) => {
@@ -27,7 +27,7 @@ pub fn skip(reason: impl Display) {
     eprintln!("skipped: {reason}");
     if let Some(path) = std::env::var_os("PROFFER_SKIPS") {
         let file = std::fs::File::options().append(true).create(true).open(path);
-        // One write, as many tests end at the same time.
+        // A single write, because tests run concurrently.
         let told = file.and_then(|mut file| file.write_all(format!("{reason}\n").as_bytes()));
         told.expect("the file that PROFFER_SKIPS names can be written");
     }

@@ -1,4 +1,4 @@
-//! No task dies because an agent died.
+//! Agent recovery: tasks and status updates survive an agent crash.
 
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};

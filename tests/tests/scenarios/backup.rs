@@ -1,4 +1,4 @@
-//! The written procedures of `docs/backup.md`: a cluster goes on from a backup, and from one master that is left.
+//! The procedures of `docs/backup.md`: restore from a backup, and recover from a single surviving master.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -11,7 +11,7 @@ use proffer_tests::{Cluster, DEADLINE, cluster, require_isolation};
 use crate::masters::command;
 use crate::{proffer, shell, succeed, until};
 
-/// Moves a master's work directory away and makes another of a backup.
+/// Replaces a master's work directory with one restored from a backup.
 async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
     let old = work.with_extension("old");
     std::fs::rename(work, &old)?;
@@ -24,7 +24,7 @@ async fn restore(work: &Path, backup: &str) -> anyhow::Result<()> {
         let found = work.join(name).metadata()?.permissions().mode() & 0o777;
         ensure!(found == mode, "{name} has mode {found:o}");
     }
-    // No backup has it.
+    // Backups never contain the key.
     std::fs::copy(old.join("cluster.key"), work.join("cluster.key"))?;
     Ok(())
 }
@@ -52,7 +52,7 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     let told: serde_json::Value = serde_json::from_str(&said)?;
     ensure!(told[0]["agents"] == 1 && told[0]["state_keys"] == 1, "{told}");
 
-    // What comes after it is lost; nothing else is.
+    // Only later changes are lost.
     succeed(&masters, &["state", "put", "notes", "now", "after"]).await?;
     let volume = ["--role", "db", "--size", "8"];
     succeed(&masters, &["reserve", &agent, "disk:64", "--role", "db"]).await?;
@@ -94,7 +94,7 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     until("the agent with its task", is_back).await?;
     let (value, _) = succeed(&masters, &["state", "get", "notes", "now"]).await?;
     ensure!(value.trim_end() == "before", "{value}");
-    // The agent has seen later layouts of its disk, and must not pass over this one.
+    // The agent has seen newer volume layouts, but must still apply this one.
     succeed(&masters, &["reserve", &agent, "disk:64", "--role", "db"]).await?;
     succeed(&masters, &[&["volumes", "create", &agent, "new"], &volume[..]].concat()).await?;
     let made = cluster.local().agent_work_directory(0).join("volumes");
@@ -105,7 +105,8 @@ async fn a_backup_of_a_running_master_is_restored_and_all_goes_on() -> anyhow::R
     cluster.stop().await
 }
 
-/// A backup names the schedulers that were active then. Later ones are taken for others, and know all the same what was lost.
+/// A backup names the schedulers that were active at the time. Schedulers that started later must also rewrite the lost
+/// state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() -> anyhow::Result<()> {
     require_isolation!();
@@ -175,7 +176,7 @@ async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() ->
         })
         .await?;
     }
-    // Whoever takes over finds it there.
+    // The next scheduler finds it in the store.
     for scheduler in &mut schedulers {
         scheduler.kill();
         scheduler.restart()?;
@@ -196,7 +197,7 @@ async fn schedulers_that_started_after_the_backup_write_again_what_was_lost() ->
     cluster.stop().await
 }
 
-/// The names of what is below a directory.
+/// The names of all files under a directory.
 fn walk(directory: &Path) -> Vec<String> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -244,7 +245,7 @@ async fn a_cluster_goes_on_from_one_master_of_three() -> anyhow::Result<()> {
         ensure!(value.trim_end() == "kept", "{number}: {value}");
     }
 
-    // The others join it with empty disks.
+    // The other masters join with empty disks.
     for master in (0..3).filter(|master| *master != left) {
         let old = directory.join(name(master)).join("work");
         std::fs::remove_dir_all(&old)?;

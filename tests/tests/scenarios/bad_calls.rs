@@ -1,4 +1,4 @@
-//! A thousand malformed or illegal calls: each is answered with a rejection that names the field, and nothing is lost.
+//! A thousand invalid scheduler calls: each rejection names the field, and no resources leak.
 
 use proffer_proto::v1::scheduler::{Call, call};
 use proffer_proto::v1::{
@@ -12,10 +12,10 @@ use crate::shell;
 
 const CALLS: usize = 1_000;
 
-/// What is wrong with a task, and a part of the path that its rejection must name.
+/// A name, a way to corrupt a task, and the field path that the rejection must contain.
 type BadTask = (&'static str, fn(&mut TaskInfo, usize), &'static str);
 
-/// What is wrong with a call, and a part of the path or text that its rejection must name.
+/// A name, an invalid call, and the text that its rejection must contain.
 type BadCall = (&'static str, fn(usize) -> Call, &'static str);
 
 const BAD_TASKS: &[BadTask] = &[
@@ -179,7 +179,7 @@ async fn a_thousand_bad_calls_are_rejected_by_the_field_and_nothing_is_lost() ->
     unknown_offer(&mut framework).await?;
     oversized(&framework).await?;
 
-    // Nothing leaked: everything that the agent has is offered, and a good task still runs.
+    // Nothing leaked: all resources of the agent are offered, and a valid task still runs.
     let after = framework.next_offer_of(0.1, 32.0).await?;
     assert_eq!(after.resources, total);
     let good = framework.launch(after, shell("true")).await?;
@@ -213,11 +213,11 @@ async fn bad_task(framework: &mut TestFramework, bad: &BadTask, index: usize) ->
         text.contains(field),
         "{what}: the rejection does not name `{field}`: {text}"
     );
-    // What an ACCEPT that launches nothing gives back stays away for a while.
+    // An ACCEPT that launches nothing leaves an offer filter.
     Ok(framework.calls().revive(Vec::new()).await?)
 }
 
-/// Two tasks of one id: the first runs, the second is refused.
+/// Launches two tasks with one id. The first runs, and the second is rejected.
 async fn duplicate(framework: &mut TestFramework, index: usize) -> anyhow::Result<()> {
     let offer = framework.next_offer_of(0.1, 32.0).await?;
     let info = good_task(&offer, index)?;
@@ -279,7 +279,7 @@ async fn unknown_offer(framework: &mut TestFramework) -> anyhow::Result<()> {
     framework.decline(offer, 0.0).await
 }
 
-/// A call larger than any that the master reads.
+/// A call above the master's size limit.
 async fn oversized(framework: &TestFramework) -> anyhow::Result<()> {
     let data = vec![0; 128 << 20];
     let result = framework.calls().message("agent".into(), "executor".into(), data).await;

@@ -1,5 +1,4 @@
-//! The agent's own tests again, on a kernel with nothing but cgroup v2, in an emulated machine. Its kernel has the file systems with
-//! quotas, too.
+//! Reruns the agent's tests in a virtual machine with pure cgroup v2, whose kernel also supports file system quotas.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -7,7 +6,7 @@ use std::time::SystemTime;
 use anyhow::{Context, ensure};
 use proffer_tests::vm::{self, Machine};
 
-/// What is run there, by test binary: what is done in another way with cgroup v2 alone. Emulation makes the rest only slow.
+/// The tests to run, by binary. Emulation is slow, so only those that differ on cgroup v2 are included.
 const TESTS: [(&str, &str); 3] = [
     (
         "containerizer",
@@ -15,7 +14,7 @@ const TESTS: [(&str, &str); 3] = [
          launch::a_kill launch::what_the_main_process ports::a_port_outside recovery::a_recovered recovery::what_nobody usage:: \
          --skip tmp_dev_and --skip nobody_has",
     ),
-    // What other machines lack: xfs and ext4 with quotas.
+    // xfs and ext4 with quotas, which other test machines lack.
     (
         "disk",
         "--test-threads=1 back_ends::xfs back_ends::ext4 tasks::a_task_cannot",
@@ -27,9 +26,9 @@ const TESTS: [(&str, &str); 3] = [
     ),
 ];
 
-/// How the agent and its tests are made.
+/// The hint for building the agent's tests.
 const HOW: &str = "`cargo test -p proffer-agent --no-run` builds it";
-/// What they are made of.
+/// The sources that the agent's test binaries depend on.
 const SOURCES: [&str; 6] = [
     "agent/src",
     "agent/images/src",
@@ -60,7 +59,7 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
     let mut script = String::from("export PROFFER_AGENT=/tests/proffer-agent\n");
     for (name, arguments) in TESTS {
         files.push((agents(&this, name)?, format!("deps/{name}")));
-        // With what they print: a test that was skipped says so.
+        // Show their output, which reveals skipped tests.
         script += &format!("./deps/{name} --show-output {arguments} || exit 1\n");
     }
     let machine = Machine {
@@ -84,7 +83,7 @@ fn containers_are_isolated_on_pure_cgroup_v2() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The agent's test binary of that name, which lies beside this one: the newest, if it was built from what is there now.
+/// Finds the newest agent test binary with this name next to this one, and checks that it is up to date.
 fn agents(this: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let directory = this.parent().context("the test binary has no directory")?;
     let mut found = Vec::new();
@@ -103,7 +102,7 @@ fn agents(this: &Path, name: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Whether a binary was built from the agent's sources, and its own, as they are now.
+/// Fails if a binary is older than the agent's sources or its own.
 fn ensure_fresh(binary: &Path, own: &str) -> anyhow::Result<()> {
     let built = binary
         .metadata()
@@ -117,7 +116,7 @@ fn ensure_fresh(binary: &Path, own: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// When the newest file at or below a path was changed, but for unit tests, which are in other binaries; nothing there was never changed.
+/// The latest modification time under a path. Unit tests are ignored, because they are in other binaries.
 fn changed(path: &Path) -> anyhow::Result<SystemTime> {
     let Ok(metadata) = path.metadata() else {
         return Ok(SystemTime::UNIX_EPOCH);

@@ -1,16 +1,16 @@
-//! `.ci/test` retries a few failed tests, and hides no other failure. A script stands in for cargo.
+//! `.ci/test` retries a few failed tests, and hides no other failure. A script mocks cargo.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-/// Runs `.ci/test` where the first run prints `first` and fails, and `retry` is the shell line of each retry.
+/// Runs `.ci/test` with a first run that prints `first` and fails. `retry` is the shell command of each retry.
 fn check(first: &str, retry: &str) -> anyhow::Result<(bool, String)> {
     let directory = tempfile::tempdir()?;
     std::fs::write(directory.path().join("first"), first)?;
     let script = format!(
         "#!/bin/sh\ncase \"$*\" in *--exact*) {retry} ;; *) cat \"$(dirname \"$0\")/first\"; exit 101 ;; esac\n"
     );
-    // Written by another process: a file that this one has open for writing may be inherited by a fork, and cannot be executed then.
+    // Another process writes it. A fork could inherit a write descriptor of this process, which causes `ETXTBSY`.
     let cargo = directory.path().join("cargo");
     let mut writer = Command::new("sh");
     writer

@@ -1,4 +1,4 @@
-//! Masters of two clusters in one list mislead nobody.
+//! Agents and clients ignore masters of another cluster in their address list.
 
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,7 @@ async fn a_client_that_knows_its_cluster_takes_no_answers_of_another() -> anyhow
         0
     );
 
-    // The first to answer tells which cluster it is.
+    // The first response determines the cluster.
     let mut mixed = OperatorClient::new(format!("{own},{address}").parse()?).timeout(Duration::from_secs(3));
     assert_eq!(mixed.get_agents().await?.agents.len(), 1);
     cluster.master().kill();

@@ -1,4 +1,4 @@
-//! The `proffer` command as a person and a program use it.
+//! The `proffer` command, used interactively and from scripts.
 
 mod formats;
 mod jobs;

@@ -20,15 +20,15 @@ use crate::{proffer, shell, succeed};
 struct Dev {
     child: Child,
     master: String,
-    /// Where it shows the cluster.
+    /// The URL of its web pages.
     pages: String,
-    /// Of all addresses that it has named.
+    /// The ports of all addresses that it printed.
     ports: BTreeSet<u16>,
     directory: PathBuf,
 }
 
 impl Dev {
-    /// Waits until it says that it is ready.
+    /// Starts it, and waits for its ready message.
     async fn start(name: &str, args: &[&str]) -> anyhow::Result<Self> {
         let directory = PathBuf::from(format!("/var/tmp/proffer-test-{}-{name}", std::process::id()));
         let mut child = Command::new(built("proffer-under-test")?)
@@ -57,7 +57,7 @@ impl Dev {
                 break;
             }
         }
-        // What it says later is of no interest, but it must be able to say it.
+        // Drain later output, so that it does not block.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
         Ok(Dev {
             child,
@@ -68,7 +68,7 @@ impl Dev {
         })
     }
 
-    /// Ends it as Ctrl-C does, which reaches its whole process group.
+    /// Stops it like Ctrl-C, which signals the whole process group.
     async fn stop(mut self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(self.child.id().expect("it runs").cast_signed()).expect("a pid");
         kill_process_group(pid, Signal::INT)?;
@@ -83,7 +83,7 @@ impl Dev {
     }
 }
 
-/// The ports at which processes listen whose command lines have this text.
+/// The listening ports of the processes whose command line contains this text.
 fn listening(text: &str) -> anyhow::Result<BTreeSet<u16>> {
     let mut sockets = BTreeSet::new();
     for process in std::fs::read_dir("/proc")?.flatten() {
@@ -122,7 +122,7 @@ async fn dev_starts_a_cluster_and_ends_it_with_its_tasks() -> anyhow::Result<()>
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("exec sleep 4321.5")).await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
-    // The address that it prints logs in every browser that opens it.
+    // The printed URL logs in every browser that opens it.
     let page = dev.pages.strip_prefix(&format!("http://{}", dev.master));
     let page = page.with_context(|| format!("another address: {}", dev.pages))?;
     for _ in 0..2 {
@@ -186,7 +186,7 @@ async fn services_and_jobs_run_on_dev_without_further_ado() -> anyhow::Result<()
     }
     ensure!(written == "{\"page\":\"/\",\"clicks\":2}\n", "{written}");
 
-    // What a worker writes into its own /tmp would never be seen.
+    // Output in a worker's private /tmp would be invisible.
     let lost = run("lost", "out=/tmp/pages");
     let output = proffer(&dev.master, &lost.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

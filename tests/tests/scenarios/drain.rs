@@ -1,4 +1,4 @@
-//! Agents that operators drain, and machines that they take down.
+//! Draining agents, and maintenance windows.
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::task_status::Reason;
@@ -13,7 +13,7 @@ async fn agent_row(master: &str) -> anyhow::Result<Value> {
     rows.into_iter().next().context("an agent is listed")
 }
 
-/// Launches a task that does not end by itself when it is asked to.
+/// Launches a task that ignores SIGTERM.
 async fn stubborn(framework: &mut TestFramework, id: &str) -> anyhow::Result<proffer_proto::v1::TaskInfo> {
     let offer = framework.next_offer().await?;
     let task = shell("trap : TERM; while :; do sleep 0.05; done").with_id(id);
@@ -31,7 +31,7 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
     let task = stubborn(&mut framework, "stubborn").await?;
 
     let id = agent_row(&master).await?["id"].as_str().context("an id")?.to_owned();
-    // Its own grace period is the agent's, 5 s; the drain allows less.
+    // The task's grace period is the agent's default of 5 s, but the drain allows less.
     let draining = tokio::spawn({
         let (master, id) = (master.clone(), id.clone());
         async move { administer(&master, &["agents", "drain", &id, "--grace", "1"]).await }
@@ -41,7 +41,7 @@ async fn a_drained_agent_has_no_tasks_and_gets_none_until_it_is_reactivated() ->
     draining.await??;
     ensure!(agent_row(&master).await?["state"] == "drained");
 
-    // The order outlives the master and the agent.
+    // The drain survives restarts of the master and the agent.
     cluster.restart_master().await?;
     cluster.restart_agent(0).await?;
     until("the agent to be back", async || {

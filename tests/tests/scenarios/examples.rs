@@ -1,16 +1,16 @@
-//! The specifications that the pages and examples show are run, and become ready.
+//! Runs the service specifications of the docs and of `examples/`, and waits until they are ready.
 
 use anyhow::Context as _;
 use proffer::local::copy_for_all;
 use proffer_services::ServiceSpec;
 use proffer_tests::cluster::built;
-use proffer_tests::front::ProxiedCluster;
+use proffer_tests::service_proxies::ProxiedCluster;
 use proffer_tests::{Cluster, require_isolation};
 
 /// Where the examples expect the program.
 const PROGRAM: &str = "/usr/local/bin/proffer";
 
-/// The whole specifications of the pages, the shortest of all, and the files among the examples.
+/// The complete specifications in the docs, a minimal one, and the example files.
 fn examples() -> anyhow::Result<Vec<String>> {
     let pages = [
         include_str!("../../../docs/services-specification.md"),
@@ -33,7 +33,7 @@ fn examples() -> anyhow::Result<Vec<String>> {
 async fn every_example_becomes_ready() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("examples").start().await?;
-    // Some of them run as nobody, who may not see where it was built.
+    // Some run as `nobody`, who may not be able to read the build directory.
     let program = cluster.local().directory().join("bin/proffer");
     copy_for_all(&built("proffer-under-test")?, &program)?;
     let front = ProxiedCluster::start(cluster, &[]).await?;

@@ -1,4 +1,4 @@
-//! `proffer exec` as a person and a program use it, in a real terminal too.
+//! `proffer exec` and `proffer attach`, with and without a terminal.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
         anyhow::Ok(command)
     };
 
-    // Without a terminal: three streams, the end of the input, the exit code.
+    // Without a terminal: three streams, end of input, and the exit code.
     let script = "cat mark; cat; echo $COLOUR; echo problem >&2; exit 42";
     let mut command = proffer()?;
     command.args(["exec", "-i", "-e", "COLOUR=green", "entered", "--", "sh", "-c", script]);
@@ -55,7 +55,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
     ensure!(errors == "problem\n", "{errors}");
     ensure!(output.status.code() == Some(42), "{:?}", output.status);
 
-    // Signals are passed on, and what ends by one is told as shells tell it.
+    // Signals are forwarded, and death by a signal is reported as shells report it.
     let script = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done";
     let mut child = proffer()?
         .args(["exec", "entered", "--", "sh", "-c", script])
@@ -74,7 +74,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
         .await?;
     ensure!(killed.status.code() == Some(137), "{killed:?}");
 
-    // Who only watches sees each line, and leaves the task alone.
+    // A read-only attachment sees each line, and does not affect the task.
     let mut child = proffer()?
         .args(["attach", "--no-stdin", "entered"])
         .stdout(Stdio::piped())
@@ -89,7 +89,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
     let status = tokio::time::timeout(DEADLINE, child.wait()).await??;
     ensure!(status.success(), "{status:?}");
 
-    // What cannot be run says why.
+    // Failures name their cause.
     let cases: [(&[&str], i32, &str); 4] = [
         (&["exec", "nothing", "--", "true"], 4, "no task is named"),
         (
@@ -120,7 +120,7 @@ async fn a_program_runs_in_the_container_of_a_task() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// `script` (util-linux) gives the command a terminal of its own, in which other programs run before and after it.
+/// `script` (util-linux) provides a terminal, in which other programs run before and after the command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_terminal_is_as_if_it_were_here() -> anyhow::Result<()> {
     require_isolation!();
@@ -136,7 +136,7 @@ async fn a_terminal_is_as_if_it_were_here() -> anyhow::Result<()> {
         .launch(offer, shell("exec sleep 1000").with_id("entered"))
         .await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
-    // The size is taken along and follows; an interrupt typed here is one there; afterwards the terminal is as it was.
+    // The window size is copied and followed, Ctrl-C is forwarded, and the terminal settings are restored afterwards.
     let inside = "trap 'echo size $(stty size)' WINCH; trap 'echo interrupted; exit 9' INT; tty; echo size $(stty size); \
                   while :; do sleep 0.05; done";
     let around = format!(
@@ -158,7 +158,7 @@ async fn a_terminal_is_as_if_it_were_here() -> anyhow::Result<()> {
     let seen = || std::fs::read_to_string(directory.path().join("typescript")).unwrap_or_default();
     until("the terminal is there", async || Ok(seen().contains("size 33 77"))).await?;
     ensure!(seen().contains("/dev/pts/"), "{}", seen());
-    // The pid of the command's shell is not ours to know, but its terminal is the only one that `script` holds.
+    // The shell's pid is unknown, but its terminal is the only one that `script` has open.
     let script = child.id().expect("it runs");
     let terminal = terminal_below(script)?;
     let size = rustix::termios::Winsize {
@@ -185,7 +185,7 @@ async fn a_terminal_is_as_if_it_were_here() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// What is typed reaches a task's own terminal; the keys end the attachment and not the task; its end is told.
+/// Input reaches the task's terminal. The detach keys leave the task running, and its exit is reported.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_is_attached_to_and_left() -> anyhow::Result<()> {
     require_isolation!();
@@ -223,7 +223,7 @@ async fn a_task_is_attached_to_and_left() -> anyhow::Result<()> {
     let seen = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap_or_default();
     let mut first = start("first")?;
     let mut input = first.stdin.take().expect("piped");
-    // Until it is attached the keys are echoed here.
+    // Until it is attached, the keys are echoed locally.
     until_typed(&mut input, "hello\n", || seen("first").contains("<hello>")).await?;
     input.write_all(&[16]).await?;
     input.write_all(&[17]).await?;
@@ -237,7 +237,7 @@ async fn a_task_is_attached_to_and_left() -> anyhow::Result<()> {
     let mut second = start("second")?;
     let mut input = second.stdin.take().expect("piped");
     until_typed(&mut input, "again\n", || seen("second").contains("<again>")).await?;
-    // The end of the input, at the beginning of a line.
+    // End of input, at the start of a line.
     input.write_all(&[4]).await?;
     framework.wait_for(&task, TaskState::TaskFinished).await?;
     until("the end is told", async || Ok(seen("second").contains("code 0"))).await?;
@@ -246,7 +246,7 @@ async fn a_task_is_attached_to_and_left() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Types again and again until it is seen.
+/// Repeats the input until its effect is visible.
 async fn until_typed(
     input: &mut tokio::process::ChildStdin,
     text: &str,

@@ -1,4 +1,4 @@
-//! A master is lost, and nobody notices.
+//! Master failover loses no task, status update or id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,36 +15,36 @@ use tokio::task::JoinHandle;
 
 use crate::{shell, until};
 
-/// What the scheduler tells its test.
+/// An event that the scheduler passes to the test.
 #[derive(Debug)]
-enum Heard {
+enum SchedulerEvent {
     Registered(FrameworkId),
     Again,
     Update(Box<TaskStatus>),
 }
 
-/// A scheduler that launches what its test wants, and does nothing about a lost master.
-struct Plain {
+/// A scheduler that launches the test's tasks, and has no failover logic of its own.
+struct PlainScheduler {
     wanted: Vec<Task>,
-    tell: mpsc::UnboundedSender<(Heard, Sender<Task>)>,
+    tell: mpsc::UnboundedSender<(SchedulerEvent, Sender<Task>)>,
 }
 
-impl Plain {
-    fn tell(&self, context: &Context<Task>, heard: Heard) {
+impl PlainScheduler {
+    fn tell(&self, context: &Context<Task>, heard: SchedulerEvent) {
         // The test may have ended.
         let _ = self.tell.send((heard, context.sender()));
     }
 }
 
-impl Scheduler for Plain {
+impl Scheduler for PlainScheduler {
     type Message = Task;
 
     async fn registered(&mut self, context: &mut Context<Task>, id: &FrameworkId) {
-        self.tell(context, Heard::Registered(id.clone()));
+        self.tell(context, SchedulerEvent::Registered(id.clone()));
     }
 
     async fn reregistered(&mut self, context: &mut Context<Task>) {
-        self.tell(context, Heard::Again);
+        self.tell(context, SchedulerEvent::Again);
     }
 
     async fn offers(&mut self, context: &mut Context<Task>, offers: Offers) {
@@ -64,37 +64,37 @@ impl Scheduler for Plain {
     }
 
     async fn update(&mut self, context: &mut Context<Task>, status: TaskStatus) {
-        self.tell(context, Heard::Update(Box::new(status)));
+        self.tell(context, SchedulerEvent::Update(Box::new(status)));
     }
 }
 
-/// The test's end of a [`Plain`].
-pub(crate) struct Playing {
+/// The test's handle to a [`PlainScheduler`] scheduler.
+pub(crate) struct SchedulerHandle {
     id: FrameworkId,
     sender: Sender<Task>,
-    heard: mpsc::UnboundedReceiver<(Heard, Sender<Task>)>,
+    heard: mpsc::UnboundedReceiver<(SchedulerEvent, Sender<Task>)>,
     /// Every state of every task, in order.
     pub(crate) states: BTreeMap<TaskId, Vec<TaskState>>,
-    /// What an agent said of the end of every task.
+    /// The terminal update of every task, as sent by its agent.
     pub(crate) ends: BTreeMap<TaskId, TaskStatus>,
     again: usize,
     running: JoinHandle<()>,
 }
 
-impl Playing {
+impl SchedulerHandle {
     pub(crate) async fn start(masters: Masters, name: &str) -> anyhow::Result<Self> {
         let (tell, mut heard) = mpsc::unbounded_channel();
-        let plain = Plain {
+        let plain = PlainScheduler {
             wanted: Vec::new(),
             tell,
         };
         let running = proffer_sdk::run(plain, Options::new(masters, Framework::new(name)));
         let running = tokio::spawn(async move { drop(running.await) });
         let first = tokio::time::timeout(DEADLINE, heard.recv()).await?;
-        let Some((Heard::Registered(id), sender)) = first else {
+        let Some((SchedulerEvent::Registered(id), sender)) = first else {
             anyhow::bail!("the first news is {first:?}");
         };
-        Ok(Playing {
+        Ok(SchedulerHandle {
             id,
             sender,
             heard,
@@ -105,7 +105,7 @@ impl Playing {
         })
     }
 
-    /// Has a task launched as soon as there is an offer.
+    /// Queues a task for the next offer.
     pub(crate) fn want(&self, task: Task) -> anyhow::Result<TaskId> {
         let id = task.id().clone();
         let sent = self.sender.send(task);
@@ -129,15 +129,15 @@ impl Playing {
             let heard = tokio::time::timeout(DEADLINE, self.heard.recv()).await;
             let heard = heard.with_context(|| format!("nothing more is heard after {:?}", self.states))?;
             match heard.context("the scheduler has ended")?.0 {
-                Heard::Registered(id) => anyhow::bail!("registered a second time, as {id}"),
-                Heard::Again => self.again += 1,
-                // Only a master that was asked says so: the questions of a new
-                // subscription may be answered when the next task is launched.
-                Heard::Update(status) if status.state() == TaskState::TaskStaging => {}
-                Heard::Update(status) => {
+                SchedulerEvent::Registered(id) => anyhow::bail!("registered a second time, as {id}"),
+                SchedulerEvent::Again => self.again += 1,
+                // Only reconciliation reports this state, and the reconciliation of a new subscription may overlap the
+                // next launch.
+                SchedulerEvent::Update(status) if status.state() == TaskState::TaskStaging => {}
+                SchedulerEvent::Update(status) => {
                     let states = self.states.entry(status.task_id.clone()).or_default();
                     states.push(status.state());
-                    // What reconciliation answers has no uuid.
+                    // Reconciliation updates have no uuid.
                     if status.uuid.is_some() && proffer_sdk::is_terminal(status.state()) {
                         self.ends.insert(status.task_id.clone(), *status);
                     }
@@ -148,13 +148,13 @@ impl Playing {
     }
 }
 
-impl Drop for Playing {
+impl Drop for SchedulerHandle {
     fn drop(&mut self) {
         self.running.abort();
     }
 }
 
-/// The containers of the first agent, which have other names if anything was started again.
+/// The container ids of the first agent, which change if a task is restarted.
 async fn containers(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
     let containers = cluster.agent_client(0).await?.get_containers().await?.containers;
     let mut ids: Vec<_> = containers
@@ -169,7 +169,7 @@ async fn containers(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
 async fn a_killed_leader_costs_no_task_no_update_and_no_id() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("leader").masters(3).start().await?;
-    let mut framework = Playing::start(cluster.masters(), "leader").await?;
+    let mut framework = SchedulerHandle::start(cluster.masters(), "leader").await?;
     let long = framework.launch(shell("sleep 1000").with_id("long")).await?;
     let gate = cluster.local().directory().join("gate");
     let line = format!("while ! [ -e {} ]; do sleep 0.05; done", gate.display());
@@ -177,7 +177,7 @@ async fn a_killed_leader_costs_no_task_no_update_and_no_id() -> anyhow::Result<(
     let before = containers(&mut cluster).await?;
 
     let killed = cluster.kill_leader().await?;
-    // It ends while nobody leads: the agent has to keep the update.
+    // The task finishes while there is no leader, so the agent must keep the update.
     std::fs::write(&gate, "")?;
     framework
         .until(|playing| playing.last(&short) == Some(TaskState::TaskFinished))
@@ -221,7 +221,7 @@ async fn nobody_notices_that_a_follower_is_killed() -> anyhow::Result<()> {
     let leader = cluster.leader().await?;
     let follower = (leader + 1) % 3;
     cluster.local().kill_master(follower);
-    // In the same subscription, which this framework does not renew.
+    // Still in the first subscription, because this framework never resubscribes.
     let offer = framework.next_offer().await?;
     let second = framework.launch(offer, shell("true")).await?;
     framework.wait_for(&second, TaskState::TaskFinished).await?;
@@ -242,7 +242,7 @@ async fn nobody_notices_that_a_follower_is_killed() -> anyhow::Result<()> {
 async fn tasks_outlive_all_masters() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("all-masters").masters(3).start().await?;
-    let mut framework = Playing::start(cluster.masters(), "all-masters").await?;
+    let mut framework = SchedulerHandle::start(cluster.masters(), "all-masters").await?;
     let task = framework.launch(shell("sleep 1000").with_id("lasting")).await?;
     let before = containers(&mut cluster).await?;
     for index in 0..3 {

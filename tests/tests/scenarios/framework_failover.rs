@@ -1,4 +1,4 @@
-//! A framework's scheduler may come and go; its tasks stay as long as it asked for.
+//! Scheduler failover: tasks survive their scheduler until the framework's failover timeout expires.
 
 use std::time::Duration;
 

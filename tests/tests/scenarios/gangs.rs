@@ -1,4 +1,4 @@
-//! Gangs: launched whole over several agents, or not at all.
+//! Gang scheduling: all members launch across several agents, or none does.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use proffer_tests::{Cluster, TestFramework, require_isolation};
 
 use crate::{grace, shell};
 
-/// The latest word of the master about a task, which is to come.
+/// Waits for the master's update about a task with this reason.
 async fn told(framework: &mut TestFramework, id: &str, reason: Reason) -> anyhow::Result<TaskStatus> {
     let about = |status: &&TaskStatus| status.task_id.value == id && status.reason() == reason;
     framework
@@ -21,7 +21,7 @@ async fn told(framework: &mut TestFramework, id: &str, reason: Reason) -> anyhow
         .await
 }
 
-/// A task of a gang as it runs, by its id.
+/// Waits until a gang member runs.
 async fn running(framework: &mut TestFramework, id: &str) -> anyhow::Result<(TaskInfo, AgentId)> {
     let mut info = TaskInfo {
         task_id: id.into(),
@@ -44,7 +44,7 @@ async fn subscribed(cluster: &mut Cluster, framework: Framework) -> anyhow::Resu
     TestFramework::subscribe(cluster.masters(), framework.build()).await
 }
 
-/// A framework that uses up one of the agents, and wants no more.
+/// A framework that fills one agent and then wants no more offers.
 async fn other(cluster: &mut Cluster) -> anyhow::Result<(TestFramework, TaskInfo)> {
     let mut other = subscribed(cluster, Framework::new("other")).await?;
     let whole = |other: &mut TestFramework| other.take_offer(|offer| cpus(offer) == 2.0);
@@ -62,7 +62,7 @@ fn member(id: &str) -> Task {
     shell("sleep 1000").cpus(1.5).mem(64.0).port("data").with_id(id)
 }
 
-/// A framework with a gang that waits: one agent is free, and it needs both.
+/// A framework with a waiting gang, which needs both agents while only one is free.
 async fn waiting(cluster: &mut Cluster) -> anyhow::Result<TestFramework> {
     let mut framework = subscribed(cluster, Framework::new("gang")).await?;
     let gang = Gang::new("pair").member(member("left")).member(member("right"));
@@ -78,13 +78,13 @@ async fn waiting(cluster: &mut Cluster) -> anyhow::Result<TestFramework> {
     Ok(framework)
 }
 
-/// A framework with a task on what the gang holds.
+/// A framework with a backfill task on the resources that the gang holds.
 async fn borrower(cluster: &mut Cluster) -> anyhow::Result<(TestFramework, TaskInfo)> {
     let mut backfill = subscribed(cluster, Framework::new("backfill").backfill()).await?;
     let lent = backfill
         .until("what is lent", |backfill| backfill.take_offer(is_lent))
         .await?;
-    // So much that the rest of the agent is too little for a member: else the gang might do without calling it back.
+    // Large enough that no member fits in the rest of the agent, so the gang must preempt it.
     let short = shell("sleep 1000")
         .cpus(1.0)
         .max_completion_time(Duration::from_secs(300));
@@ -94,7 +94,7 @@ async fn borrower(cluster: &mut Cluster) -> anyhow::Result<(TestFramework, TaskI
     Ok((backfill, short))
 }
 
-/// A gang for which there is no room in time is told so, and nothing of it runs.
+/// A gang that does not fit before its timeout fails, and none of its tasks runs.
 async fn late(cluster: &mut Cluster, framework: &mut TestFramework) -> anyhow::Result<()> {
     let trio = (0..3).map(|index| member(&format!("late-{index}")));
     let trio = Gang::new("trio").members(trio).max_wait(Duration::from_millis(200));
@@ -110,7 +110,7 @@ async fn late(cluster: &mut Cluster, framework: &mut TestFramework) -> anyhow::R
     Ok(())
 }
 
-// Each part on the heap: together they are more than the stack of a test.
+// The futures are boxed, because together they overflow a test's stack.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gang_waits_lends_what_it_holds_and_is_launched_whole() -> anyhow::Result<()> {
     require_isolation!();

@@ -1,4 +1,4 @@
-//! Devices as resources: offered to whom may have them, given whole to one task at a time.
+//! GPUs are offered only to frameworks with the capability, and each is assigned to one task at a time.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 use crate::shell;
 
-/// Two nodes that stand for GPUs: names of the kernel's log, which may be opened for writing, but not by a container.
+/// Two fake GPUs: device nodes of the kernel log, which the host can open for writing but a container cannot.
 struct Nodes(PathBuf);
 
 impl Nodes {
@@ -54,7 +54,7 @@ fn offered(offer: &Offer) -> f64 {
         .sum()
 }
 
-/// Says of each node whether it is there and can be opened, and stays.
+/// A task that reports whether it can open each device, and keeps running.
 fn looker(nodes: &Nodes, offer: &Offer) -> anyhow::Result<TaskInfo> {
     let script = format!(
         "for node in {} {}; do if [ -e $node ]; then (: >> $node) && echo open; else echo absent; fi; done; exec sleep 1000",

@@ -1,4 +1,4 @@
-//! Containers from images, as people use them.
+//! Running tasks from container images, compared with podman.
 
 use std::process::Output;
 
@@ -27,7 +27,7 @@ fn text(output: &Output) -> String {
     format!("{said}{errors}{}", output.status)
 }
 
-/// What a program sees of its image and of itself.
+/// A script that prints the process's identity and properties of its image.
 const LOOK: &str = "id; pwd; echo $A $HOME; stat -c '%u:%g %a %n' /tmp /etc/passwd; touch /new /tmp/new && ls /tmp";
 
 /// Starts a syslog daemon and logs to it.
@@ -35,7 +35,7 @@ const SYSLOG: &str = "stat -c '%u:%g %a' /dev; busybox syslogd -O /tmp/log; \
                       for _ in $(busybox seq 300); do busybox logger hello; grep -qs hello /tmp/log && break; sleep 0.1; done; \
                       test -S /dev/log && grep -om1 hello /tmp/log";
 
-/// The name of an image, its configuration, flags, and what is run.
+/// The image's name and configuration, the flags, and the command.
 type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [&'a str]);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +80,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
             "number",
             &["--config.user", "1000"],
             &[],
-            // podman writes a name for it into /etc/passwd.
+            // podman adds a name for this user to /etc/passwd.
             &["--", "sh", "-c", "id -u; id -G; echo $HOME"],
         ),
         (
@@ -102,7 +102,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
             ],
         ),
         ("syslog", &[], &[], &["--", "sh", "-c", SYSLOG]),
-        // As databases do that begin as root.
+        // Like databases that start as root and drop privileges.
         (
             "becomes",
             &[],
@@ -123,7 +123,7 @@ async fn images_run_as_podman_runs_them() -> anyhow::Result<()> {
         let ours = String::from_utf8(ours.stdout)?;
         ensure!(ours == theirs, "{name}: {ours:?}, and podman says {theirs:?}");
     }
-    // Their root is nobody on this host, and changes nothing of it.
+    // The container's root is unprivileged on the host.
     let image = format!("{}/test/root:1", workshop.registry_address);
     let script = "cat /proc/self/uid_map; echo 1 >/proc/sys/kernel/panic; mkdir /sys/x; ls /home";
     let output = run(&master, &image, &["--", "sh", "-c", script]).await?;
@@ -217,7 +217,7 @@ async fn a_service_of_an_image_outlives_its_agent() -> anyhow::Result<()> {
             Ok(proffer(&master, &look).await?.stdout == expected.as_bytes())
         })
         .await?;
-        // By the next agent, too.
+        // Also after an agent restart.
         cluster.restart_agent(0).await?;
     }
     cluster.stop().await

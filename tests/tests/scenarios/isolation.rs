@@ -1,4 +1,4 @@
-//! What the kernel does not let a task do, seen from a framework.
+//! Kernel-enforced isolation of tasks, as a framework sees it.
 
 use proffer_proto::v1::{TaskState, task_status};
 use proffer_tests::{Cluster, require_isolation};

@@ -1,4 +1,4 @@
-//! Ending tasks politely and by force.
+//! Killing tasks: grace periods and forced termination.
 
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};

@@ -1,4 +1,4 @@
-//! Offers, launches, outcomes, output.
+//! The basic task life cycle: offers, launches, exit states and output.
 
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};
@@ -73,7 +73,7 @@ async fn two_frameworks_share_a_cluster() -> anyhow::Result<()> {
         .start()
         .await?;
     let (mut one, mut two) = (cluster.framework("one").await?, cluster.framework("two").await?);
-    // The first may be offered both agents; what it leaves unanswered goes to the second.
+    // The first framework may be offered both agents. The offer that it does not answer goes to the second.
     let offer = one.next_offer().await?;
     let first = one.launch(offer, shell("sleep 60")).await?;
     one.wait_for(&first, TaskState::TaskRunning).await?;

@@ -1,4 +1,4 @@
-//! Input past a limit is refused quickly, and with little memory. Every port closes half-open connections.
+//! Input above a limit is rejected quickly and with little memory. Every port closes half-open connections.
 
 use std::fs;
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Server {
         Ok(Self { name, pid, address })
     }
 
-    /// Its CPU time, and its peak resident memory in KiB. A process that has ended has no peak.
+    /// Its CPU time, and its peak resident memory in KiB. Fails if the process has exited.
     fn usage(&self) -> anyhow::Result<(Duration, u64)> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split(' ').collect();
@@ -58,7 +58,7 @@ impl Server {
         Ok((cpu_time, peak.trim_end_matches("kB").trim().parse()?))
     }
 
-    /// Checks that `refusal` returns a short text with all of `expected`, at no more than the promised cost.
+    /// Checks that `refusal` returns a short text with all of `expected`, within the CPU and memory limits.
     async fn refuses(
         &self,
         what: &str,
@@ -140,14 +140,14 @@ async fn input_past_a_limit_is_refused_within_the_promised_cost() -> anyhow::Res
     while let Some(closed) = half_open.join_next().await {
         closed??;
     }
-    // The streams of the framework and the agent are older than the connections that were closed.
+    // The streams of the framework and the agent are older than the closed connections, and must have survived.
     a_full_agent_registers_again(&mut teams, &mut framework).await?;
     teams.a.retry(&["service", "ls"]).await?;
     teams.a.retry(&["stream", "ls"]).await?;
     teams.stop().await
 }
 
-/// Opens connections that never finish a request. Each task of the set ends when its connection is closed.
+/// Opens connections that never finish a request. Each task of the set completes when its connection is closed.
 async fn open_halfway(servers: &[&Server], dns: &str) -> anyhow::Result<JoinSet<anyhow::Result<()>>> {
     let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let unfinished_headers = [&http2[..], b"\0\0\x01\x01\0\0\0\0\x01\x82"].concat();

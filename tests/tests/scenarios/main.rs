@@ -1,6 +1,6 @@
 //! Scenarios on local clusters of real processes.
 
-// Tests tell why they are skipped, benchmarks their figures.
+// Tests print why they are skipped.
 #![allow(clippy::print_stdout)]
 
 mod access;
@@ -18,31 +18,31 @@ mod exec;
 mod failover;
 mod faults;
 mod framework_failover;
-mod front;
 mod gangs;
 mod gpus;
-mod hoarding;
 mod images;
 mod isolation;
 mod kill;
 mod launch;
-mod lending;
 mod limits;
 mod master_restart;
 mod masters;
 mod mesos_go;
 mod monitoring;
 mod networks;
+mod offer_timeouts;
 mod offers;
 mod outages;
 mod package;
 mod pages;
 mod places;
+mod preemption;
 mod primes;
 mod python;
 mod quota;
 mod reconciliation;
 mod run;
+mod service_proxies;
 mod services;
 mod settings;
 mod sleeper;
@@ -67,7 +67,7 @@ use proffer_tests::credential::{administrator_token, environment};
 use proffer_tests::{DEADLINE, cluster, until};
 use tokio::process::Command;
 
-/// A small task of a shell line.
+/// A small task that runs a shell command.
 fn shell(line: &str) -> Task {
     Task::command("test", line).cpus(0.1).mem(32.0)
 }

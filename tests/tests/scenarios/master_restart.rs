@@ -1,4 +1,4 @@
-//! What a master must remember, and what it learns again.
+//! A restarted master recovers its registry, and relearns tasks from the agents.
 
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};
@@ -18,7 +18,8 @@ async fn tasks_and_framework_ids_survive_a_killed_master() -> anyhow::Result<()>
     cluster.restart_master().await?;
     let mut framework = framework.fail_over().await?;
     assert_eq!(*framework.id(), id);
-    // The agent comes back by itself; until then there is no answer, or one that the task's agent is away.
+    // The agent re-registers automatically. Until then, reconciliation returns nothing or reports the agent as
+    // disconnected.
     let deadline = std::time::Instant::now() + proffer_tests::DEADLINE;
     let mut operator = cluster.operator();
     while !operator

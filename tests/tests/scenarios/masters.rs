@@ -1,4 +1,4 @@
-//! The group of masters: changed while it works, and guarded against masters that may not take part.
+//! Raft membership: changes under load, and rejection of masters that must not take part.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -22,7 +22,7 @@ pub(crate) async fn output(masters: &str, args: &[&str]) -> anyhow::Result<Outpu
     proffer(masters, &[&["masters"], args].concat()).await
 }
 
-/// As [`output`], which must succeed; a newcomer that has not joined yet, or still lacks entries, is waited for.
+/// Like [`output`], but must succeed. It retries while a new master has not joined or caught up.
 pub(crate) async fn command(masters: &str, args: &[&str]) -> anyhow::Result<String> {
     let mut said = String::new();
     until(
@@ -91,7 +91,7 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
     };
     busy(&flood).await?;
 
-    // Learners until somebody says more.
+    // New masters are learners until they are promoted.
     let [newcomer, another] = [0, 1].map(|index| newcomers[index].1.as_str());
     cluster
         .wait_for_group("two learners", |group| group.masters.len() == 5)
@@ -114,7 +114,7 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
             == 4
     );
 
-    // One leaves, another comes in its place, in one step.
+    // Replace one master with another in one step.
     let leader = cluster.leader().await?;
     let [gone, replaced] = [(leader + 1) % 3, (leader + 2) % 3].map(|index| first[index].as_str());
     command(&list, &["rm", gone]).await?;
@@ -125,7 +125,7 @@ async fn masters_come_and_go_while_tasks_are_launched() -> anyhow::Result<()> {
     ensure!(voters(&group) == expected && group.masters.len() == 3, "{group:?}");
     busy(&flood).await?;
 
-    // Leadership moves when asked, and by itself where the leader is removed.
+    // Leadership moves on request, and automatically when the leader is removed.
     command(&list, &["transfer", newcomer]).await?;
     ensure!(
         group_at(newcomer)
@@ -175,14 +175,14 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
     let work = work_directory(&mut cluster, wiped);
     cluster.local().kill_master(wiped);
     std::fs::remove_dir_all(&work)?;
-    // No other file comes back.
+    // Only the key is restored.
     std::fs::create_dir_all(&work)?;
     std::fs::copy(
         work_directory(&mut cluster, leader).join("cluster.key"),
         work.join("cluster.key"),
     )?;
 
-    // As it was started before: it finds that the others have a cluster, and waits to be told to join.
+    // With its old flags, it finds that the cluster exists, and waits for an explicit join.
     cluster.local().master_at(wiped).restart()?;
     until("it to say how to join", async || {
         Ok(cluster.local().master_at(wiped).log_tail().contains("--join"))
@@ -205,7 +205,7 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
     args.push(join);
     cluster.local().restart_master(wiped).await?;
     let is_newcomer = |master: &&proffer_proto::masters::Master| master.id != old && master.address == address;
-    // It is in the list before the group has it.
+    // It is listed before the configuration includes it.
     let is_learner = |master: &proffer_proto::masters::Master| master.role() == Role::Learner;
     let joined = |group: &MastersList| {
         let mut newcomers = group.masters.iter().filter(is_newcomer);
@@ -220,14 +220,14 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
     let group = cluster.group().await?;
     ensure!(group.masters.len() == 3 && voters(&group).len() == 3, "{group:?}");
 
-    // It counts: without another one, the two of them go on.
+    // It votes now, so the group survives the loss of another master.
     cluster.caught_up().await?;
     let killed = cluster.kill_leader().await?;
     ensure!(state.get("key").await?.is_some_and(|entry| entry.value == "value"));
     state.put("key", "again").await?;
     cluster.local().restart_master(killed).await?;
     cluster.expect_error("--join");
-    // Until it is replaced, the others look for the old one there.
+    // Until it is replaced, the others expect the old member at its address.
     cluster.expect_error("which was here before");
     cluster.stop().await
 }
@@ -247,7 +247,7 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
     cluster.local().kill_master(follower);
     std::fs::rename(&own, &aside)?;
 
-    // Made by a master of its own, and then started as if it were a member.
+    // Bootstrap a separate cluster, and then start its master as if it were a member.
     let (mut alone, _) = cluster.start_extra_master("alone", &[]).await?;
     let foreign = alone.spec().directory.join("work");
     alone.signal(Signal::TERM);
@@ -256,14 +256,14 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
     let before = cluster.group().await?;
     cluster.local().master_at(follower).restart()?;
     until("the mistake to be told", async || {
-        // With the same key the stranger hears of it, and with another one nobody speaks to it.
+        // With the same key, the foreign master learns of the mismatch. With another key, the handshake fails.
         let mut tails = [leader, follower]
             .map(|master| cluster.local().master_at(master).log_tail())
             .into_iter();
         Ok(tails.any(|tail| tail.contains("another cluster")))
     })
     .await?;
-    // Whoever asks all addresses may hear of the other cluster: its master leads a group of one at one of them.
+    // A client that tries all addresses could reach the other cluster, whose single master leads.
     let address = cluster.local().master_addresses()[leader].clone();
     let after = group_at(&address).await?;
     ensure!(
@@ -366,7 +366,7 @@ async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> 
         said.contains("damaged") && said.contains("backup") && said.contains("join again"),
         "{said}"
     );
-    // The others go on, and it is taken back when its log is whole.
+    // The others continue, and it rejoins once its log is repaired.
     state.put("after", "the damage").await?;
     for (path, bytes) in whole {
         std::fs::write(path, bytes)?;
@@ -381,7 +381,7 @@ fn work_directory(cluster: &mut Cluster, master: usize) -> PathBuf {
     cluster.local().master_at(master).spec().directory.join("work")
 }
 
-/// Leaves in the log what a power cut leaves of a write: some of its sectors.
+/// Simulates a torn write in the log: only some of its sectors reach the disk.
 fn tear(log: &Path) -> anyhow::Result<()> {
     const SECTOR: usize = 512;
     const FILL: u8 = 0x5c;
@@ -401,7 +401,7 @@ fn tear(log: &Path) -> anyhow::Result<()> {
     drop(wal);
     for path in segments(log)? {
         let mut bytes = std::fs::read(&path)?;
-        // What is written is masked, so that no sector of it is all zeros.
+        // Log data is masked, so that no written sector is all zeros.
         let filled = |sector: &[u8]| sector.iter().all(|byte| *byte == sector[0]) && sector[0] == FILL ^ 0xa5;
         let Some(sector) = bytes.chunks_exact(SECTOR).position(filled) else {
             continue;
@@ -413,7 +413,7 @@ fn tear(log: &Path) -> anyhow::Result<()> {
     anyhow::bail!("the entry is not in the log")
 }
 
-/// Changes a byte that was acknowledged, in every segment; returns what was there.
+/// Corrupts an acknowledged byte in every segment. Returns the original contents.
 fn damage(log: &Path) -> anyhow::Result<Vec<(PathBuf, Vec<u8>)>> {
     let mut whole = Vec::new();
     for path in segments(log)? {
@@ -438,7 +438,7 @@ fn segments(log: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Everything that a server answers to a POST.
+/// Sends a POST, and returns the raw response.
 async fn post(address: &str, path: &str) -> anyhow::Result<String> {
     let mut stream = tokio::net::TcpStream::connect(address).await?;
     let request = format!(

@@ -1,4 +1,4 @@
-//! A framework made with the client library of Mesos for Go (`tests/mesos-go`) runs here as it is.
+//! A framework built with the mesos-go client library (`tests/mesos-go`) runs unmodified.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -52,7 +52,7 @@ async fn frameworks_of_mesos_go_outlive_a_leader() -> anyhow::Result<()> {
         timeout(DEADLINE, all_run(framework)).await??;
     }
 
-    // The library stays with the leader that it was led to, so that it needs this one again to be led on.
+    // The library keeps the address of the last leader, so that master must return to redirect it.
     let killed = cluster.kill_leader().await?;
     std::fs::write(&gate, "")?;
     cluster.local().restart_master(killed).await?;

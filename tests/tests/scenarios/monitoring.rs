@@ -1,4 +1,4 @@
-//! Debian's Prometheus scrapes a closed cluster from another host, configured as `docs/metrics.md` says.
+//! Debian's Prometheus scrapes an authenticated cluster from another host, with the configuration of `docs/metrics.md`.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,9 +1,9 @@
-//! Tasks with networks of their own, on a host of the test: a whole cluster runs there, and another host asks from outside.
+//! Container networks. The cluster runs on one simulated host, and another host connects from outside.
 
+mod dns;
 mod firewall;
 mod killed;
 mod leftovers;
-mod names;
 mod plugins;
 mod pods;
 mod reach;
@@ -21,19 +21,19 @@ use proffer_tests::{Cluster, TestFramework, place};
 
 use crate::{shell, until};
 
-/// A web server of the host's Python, in an empty directory, which says in each answer who it is.
+/// A Python web server that responds with its own name.
 const SERVER: &str = "mkdir -p www && cd www && echo $NAME >index.html && exec python3 -m http.server";
 
-/// The hosts of a test: the cluster is on one, and the other is outside.
-struct Scene {
+/// Two simulated hosts: one runs the cluster, and the other is the outside client.
+struct TwoHosts {
     hosts: Hosts,
     directory: PathBuf,
 }
 
-/// Runs a scenario on a thread that is on the host of the cluster, and all threads and processes that it starts with it.
+/// Runs a scenario on the cluster's host, including all threads and processes that it starts.
 fn on_hosts<F: Future<Output = anyhow::Result<()>>>(
     name: &'static str,
-    scenario: impl FnOnce(Scene) -> F + Send + 'static,
+    scenario: impl FnOnce(TwoHosts) -> F + Send + 'static,
 ) -> anyhow::Result<()> {
     if !can_have_hosts() {
         return Ok(());
@@ -41,7 +41,7 @@ fn on_hosts<F: Future<Output = anyhow::Result<()>>>(
     let directory = PathBuf::from(format!("/var/tmp/proffer-test-{}-{name}", std::process::id()));
     std::fs::create_dir_all(&directory)?;
     let hosts = Hosts::new(&directory, &["cluster", "outside"])?;
-    let scene = Scene {
+    let scene = TwoHosts {
         hosts,
         directory: directory.clone(),
     };
@@ -52,21 +52,21 @@ fn on_hosts<F: Future<Output = anyhow::Result<()>>>(
     };
     let ended = std::thread::spawn(run).join();
     ended.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))?;
-    // What is left after a failure helps to find it.
+    // After a failure the files are kept for debugging.
     Ok(std::fs::remove_dir_all(directory)?)
 }
 
-impl Scene {
+impl TwoHosts {
     fn cluster(&self, name: &str) -> Builder {
         Cluster::builder(name).agent_arg(format!("--cni-config-dir={}", self.directory.join("net.d").display()))
     }
 
-    /// The host of the cluster, as others see it.
+    /// The external address of the cluster's host.
     fn host(&self) -> String {
         self.hosts.address("cluster")
     }
 
-    /// Does something on the other host.
+    /// Runs a closure on the outside host.
     fn outside<T: Send>(&self, act: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
         std::thread::scope(|scope| {
             let done = scope.spawn(|| {
@@ -78,13 +78,13 @@ impl Scene {
         })
     }
 
-    /// What the other host gets from an address of this one, if it gets anything soon.
+    /// Fetches an address from the outside host, with a short timeout.
     fn asked_from_outside(&self, address: &str) -> Option<String> {
         self.outside(|| get(address, "/")).ok()
     }
 }
 
-/// The body of an answer.
+/// Returns the body of an HTTP GET.
 fn get(address: &str, path: &str) -> anyhow::Result<String> {
     use std::io::{Read as _, Write as _};
     let patience = Duration::from_secs(2);
@@ -97,7 +97,7 @@ fn get(address: &str, path: &str) -> anyhow::Result<String> {
     Ok(body.trim().to_owned())
 }
 
-/// A task with a port that leads to this one in a network.
+/// A task with a host port that is mapped to this container port.
 fn mapped(offer: &Offer, task: Task, network: &str, container_port: u32) -> anyhow::Result<(TaskInfo, u16)> {
     let task = task.port("http");
     let placement = place(offer, &task)?;
@@ -123,15 +123,15 @@ fn container(network_infos: Vec<NetworkInfo>) -> Box<ContainerInfo> {
     })
 }
 
-/// The addresses that a status tells, network after network.
+/// The IP addresses in a task status, in network order.
 fn addresses(status: &TaskStatus) -> Vec<String> {
     let networks = status.container_status.iter().flat_map(|status| &status.network_infos);
     let addresses = networks.flat_map(|network| &network.ip_addresses);
     addresses.filter_map(|address| address.ip_address.clone()).collect()
 }
 
-/// How many links, routes, rules, mounts, processes and files containers have on the host of the cluster; also files in further
-/// directories.
+/// Counts the links, routes, rules, mounts, processes and files of containers on the cluster's host, including files in
+/// `directories`.
 fn traces(cluster: &mut Cluster, directories: &[PathBuf]) -> anyhow::Result<String> {
     let lines = |program: &str, arguments: &[&str]| -> anyhow::Result<usize> {
         let output = Command::new(program).args(arguments).output()?;
@@ -159,7 +159,7 @@ fn traces(cluster: &mut Cluster, directories: &[PathBuf]) -> anyhow::Result<Stri
     ))
 }
 
-/// Where the static busybox of this host is; a test says that it is left out without it.
+/// The path of the host's static busybox. Without it, the test is skipped.
 fn busybox() -> Option<PathBuf> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&paths)
@@ -171,7 +171,7 @@ fn busybox() -> Option<PathBuf> {
     found
 }
 
-/// What a task has written, once it has written a line that begins so.
+/// Waits for a line with this prefix in a task's output, and returns the output.
 async fn written(
     cluster: &mut Cluster,
     framework: &TestFramework,
@@ -194,7 +194,7 @@ async fn written(
     Ok(text)
 }
 
-/// A server of that name at a port.
+/// A named web server on a port.
 fn server(name: &str, port: u16) -> Task {
     shell(&format!("{SERVER} {port}")).env("NAME", name).cpus(0.1).mem(64.0)
 }

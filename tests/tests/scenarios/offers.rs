@@ -1,4 +1,4 @@
-//! Who is offered what: frameworks that are shown the same, fault domains, constraints and declared demand.
+//! Offer selection: optimistic offers, fault domains, constraints and declared demand.
 
 use anyhow::ensure;
 use proffer_proto::v1::TaskState;
@@ -10,7 +10,7 @@ use proffer_tests::{Cluster, TestFramework, require_isolation};
 
 use crate::{proffer, shell, until};
 
-/// Waits until `proffer why` says so of a framework.
+/// Waits until `proffer why` reports this reason for a framework.
 async fn told(masters: &str, framework: &str, why: &str) -> anyhow::Result<()> {
     until(why, async || {
         let output = proffer(masters, &["why", framework]).await?;
@@ -42,7 +42,7 @@ async fn of_two_optimistic_frameworks_who_accepts_first_has_what_both_are_shown(
     let dropped = second.wait_for(&lost, TaskState::TaskDropped).await?;
     ensure!(is_conflict(&dropped), "{dropped:?}");
 
-    // What the first leaves is there for the second at once.
+    // Resources that the first framework releases are offered to the second at once.
     first.kill(&won, None).await?;
     first.wait_for(&won, TaskState::TaskKilled).await?;
     let fits = |offer: &proffer_proto::v1::Offer| {

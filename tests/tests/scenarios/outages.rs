@@ -1,11 +1,11 @@
-//! Hosts with a service behind a proxy and a streaming job, whose network and power fail while requests come.
+//! Availability of a proxied service and a streaming job during network partitions and power failures.
 //!
-//! Whatever fails, a new request reaches an instance within two seconds while one can be reached. Only requests that were already
-//! with a host that is lost may fail. Everything is ready again ten seconds after the network is whole, and the job never stands
-//! still for more than ten seconds. `proffer status` agrees with the truth within 15 s.
+//! A new request must reach an instance within 2 s as long as one is reachable. Only requests in flight on a lost host
+//! may fail. Everything must be ready 10 s after the network heals, and the job must never stall for more than 10 s.
+//! `proffer status` must be accurate within 15 s.
 //!
-//! The test command lets masters give up silent agents after some seconds. `PROFFER_OUTAGES=full` leaves them the time that they
-//! have by default, and takes ten minutes.
+//! By default the masters use a short agent timeout. `PROFFER_OUTAGES=full` uses the real default, and takes ten
+//! minutes.
 
 mod client;
 mod full_disk;
@@ -26,7 +26,7 @@ use workloads::{deploy, deploy_job, given_up, healed, ready, replaced};
 /// Masters mark a silent agent unreachable after 20 s.
 const PING_INTERVAL: &str = "--agent-ping-interval=1s";
 const PING_MISSES: &str = "--agent-ping-misses=20";
-/// The same for an election after which no agent comes back.
+/// The same timeout for agents that do not re-register after an election.
 const REREGISTER_TIMEOUT: &str = "--agent-reregister-timeout=20s";
 
 /// A host for each process.
@@ -50,7 +50,7 @@ const SEPARATE: Layout = Layout {
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const AGENTS: [&str; 4] = ["a1", "a2", "a3", "a4"];
 
-/// That of docs/first-cluster.md: a master, an agent and a scheduler share each machine.
+/// The layout of docs/first-cluster.md: each machine runs a master, an agent and a scheduler.
 const SHARED: Layout = Layout {
     name: "machines",
     hosts: &[
@@ -62,7 +62,7 @@ const SHARED: Layout = Layout {
     master_flags: &[],
 };
 
-/// For how long the job may stand still.
+/// The maximum stall of the job.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
 #[test]
@@ -112,7 +112,7 @@ async fn separate_hosts(site: &mut Site) -> anyhow::Result<()> {
     healed(site, &[leader]).await?;
     job.finish(site).await?;
 
-    // Workers write down with the masters which snapshot counts, so the job has to wait for them.
+    // Workers commit snapshots in the masters' store, so the job must wait for a leader.
     status.expect(&AGENTS);
     client.fault("masters and agents do not see each other", || {
         AGENTS.iter().try_for_each(|agent| site.hosts.cut(agent, &MASTERS))
@@ -145,7 +145,7 @@ async fn shared_machines(site: &mut Site) -> anyhow::Result<()> {
     until("the first answers", async || Ok(client.answered() >= 20)).await?;
     let mut status = Status::start(site);
 
-    // The new leader has never heard its agent, and gives it up after the ordinary timeout all the same.
+    // The new leader has never seen that agent, but marks it unreachable after the normal timeout.
     let (machine, processes) = SHARED.machine(site.leader().await?);
     status.expect(processes);
     client.fault("the leader's machine has no power", || site.hosts.power_off(machine))?;
@@ -185,7 +185,7 @@ async fn shared_machines(site: &mut Site) -> anyhow::Result<()> {
     status.finish().await
 }
 
-/// Starts these machines, which are all that are down, and waits until the cluster is healthy.
+/// Restarts these machines, the only ones that are down, and waits until the cluster is healthy.
 async fn power_on(site: &mut Site, status: &mut Status, machines: &[(&str, &[&str])]) -> anyhow::Result<()> {
     for (machine, processes) in machines {
         site.hosts.heal(machine)?;
@@ -198,7 +198,7 @@ async fn power_on(site: &mut Site, status: &mut Status, machines: &[(&str, &[&st
     ready(site).await
 }
 
-/// Looks how the job gets on.
+/// Monitors the job's progress.
 struct Watch {
     end: tokio::sync::oneshot::Sender<()>,
     looking: tokio::task::JoinHandle<Duration>,
@@ -227,7 +227,7 @@ impl Watch {
         Self { end, looking }
     }
 
-    /// Waits until it has gone on since, and looks for how long it did nothing at most.
+    /// Waits for further progress, and checks the longest stall.
     async fn finish(self, site: &Site) -> anyhow::Result<()> {
         let _ = self.end.send(());
         let standstill = self.looking.await?;

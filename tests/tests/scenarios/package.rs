@@ -1,4 +1,4 @@
-//! The Debian package is installed on a host under systemd, makes a cluster there, is upgraded and removed.
+//! Installs the Debian package on a systemd host, runs a cluster, and upgrades and purges the package.
 
 use anyhow::ensure;
 use proffer_tests::cluster::released;
@@ -24,7 +24,7 @@ const CLEAN_UP: &str = "mkdir -p /var/tmp/{proffer-streams,other}; touch /var/tm
 echo 'q /var/tmp 1777 root root 0' > /etc/tmpfiles.d/tmp.conf
 systemd-tmpfiles --clean --prefix /var/tmp
 test -e /var/tmp/proffer-streams/file -a ! -e /var/tmp/other/file";
-/// Everything of ours that lies where packages and services write.
+/// Lists Proffer's files in the system directories.
 const FILES: &str = "find /etc /lib /run /usr /var/lib -xdev -name '*proffer*' -not -path '/usr/src/*' \
                      -not -path '/run/systemd/*' | sort";
 
@@ -88,7 +88,7 @@ fn start_as_released(systems: &Systems) -> anyhow::Result<()> {
         .map(drop)
 }
 
-/// The same version again is an upgrade, too.
+/// Reinstalling the same version also counts as an upgrade.
 fn upgrade(systems: &Systems, install: &str) -> anyhow::Result<()> {
     let run = |script: &str| systems.run(HOST, script);
     let agent = "systemctl show --property MainPID proffer-agent";

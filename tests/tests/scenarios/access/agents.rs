@@ -1,4 +1,4 @@
-//! The ports of agents in a closed cluster: a caller gets as far as the masters let him.
+//! Authorization on agent ports: callers need a scoped token that the masters issue.
 
 use std::time::Duration;
 
@@ -12,19 +12,19 @@ use proffer_sdk::{Framework, Masters};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
 use serde_json::Value;
 
-use super::rights::{add, administrator_file, as_administrator, raw, with_token};
+use super::permissions::{add, administrator_file, as_administrator, raw, with_token};
 use super::{authority, wait_for_agents};
 use crate::{proffer_as, shell, until};
 
-/// What each task writes.
+/// The output of each task.
 const WRITTEN: &str = "written by the task";
 
-/// A task that has written something, and where it runs.
+/// A running task with output, and its agent.
 struct Running {
     framework: FrameworkId,
     task: TaskId,
     agent: AgentId,
-    /// Of the agent.
+    /// The agent's address.
     address: String,
 }
 
@@ -42,7 +42,7 @@ impl Running {
     }
 }
 
-/// Launches tasks, each on an agent of its own, and waits until they have written something.
+/// Launches each task on its own agent, and waits for its output.
 async fn run(masters: &Masters, framework: &mut TestFramework, count: usize) -> anyhow::Result<Vec<Running>> {
     let mut tasks = Vec::new();
     while tasks.len() < count {
@@ -80,7 +80,7 @@ async fn refusal<T>(answer: impl Future<Output = anyhow::Result<T>>) -> anyhow::
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Result<()> {
     require_isolation!();
-    // As users have it: `proffer run` waits a second for what the framework was offered and does not answer.
+    // With the default timeout, `proffer run` waits a second for the offer that the framework holds.
     let builder = Cluster::builder("passes")
         .as_administrator()
         .agents(2)
@@ -108,7 +108,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
     let tasks = run(&masters, &mut framework, 2).await?;
     let (one, other) = (&tasks[0], &tasks[1]);
 
-    // Whoever shows nothing learns whether the agent is well.
+    // The health endpoint needs no credential.
     let get = |path: &str, header: &str| {
         format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n{header}connection: close\r\n\r\n")
     };
@@ -123,7 +123,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
             .await?
             .starts_with("HTTP/1.1 200 ")
     );
-    // A lasting credential is of no use there, and is not written down.
+    // A long-lived token is rejected, and is not logged.
     let bearer = format!("authorization: Bearer {anna}\r\n");
     let refused = raw(&one.address, &get("/state", &bearer)).await?;
     ensure!(refused.contains("this credential is for masters"), "{refused}");
@@ -131,14 +131,14 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
         let log = std::fs::read_to_string(cluster.agent(index).log_file())?;
         ensure!(!log.contains(&anna) && !log.contains("pfr_pass_"), "{log}");
     }
-    // But for programs that read figures, and nothing else.
+    // The exception is a metrics token, which can read nothing else.
     let bearer = format!("authorization: Bearer {reader}\r\n");
     let figures = raw(&one.address, &get("/metrics", &bearer)).await?;
     ensure!(figures.starts_with("HTTP/1.1 200 "), "{figures}");
     let refused = raw(&one.address, &get("/state", &bearer)).await?;
     ensure!(refused.contains("for `/metrics` only"), "{refused}");
 
-    // A framework's principal reads and enters what is its own. A pass opens neither another task nor another agent.
+    // A framework's principal can read and exec into its own tasks. A scoped token is valid for no other task or agent.
     let mut agent = AgentClient::connect_with(&one.address, one.passes(&services)).await?;
     ensure!(read(&mut agent, one).await?.contains(WRITTEN));
     let refused = refusal(read(&mut agent, other)).await?;
@@ -164,7 +164,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
     let wrong = Request::get(&other.address, "/health").over(Some(Connector::to_agent(pin, &key)));
     ensure!(wrong.send().await.is_err(), "another agent is taken for this one");
 
-    // The commands and the pages do the same by themselves.
+    // Commands and web pages fetch scoped tokens automatically.
     let master = masters.to_string();
     let task = one.task.value.as_str();
     let logs = proffer_as(&master, &anna, &["logs", task]).await?;
@@ -185,7 +185,7 @@ async fn agents_of_a_closed_cluster_let_in_whoever_has_a_pass() -> anyhow::Resul
         .await?;
     ensure!(page.text().contains(WRITTEN), "{}", page.text());
 
-    // What somebody reads ends when he is removed, however long ago he was let in.
+    // Removing a principal ends its open streams.
     let reading = Passes::new(&with_token(&masters, &anna)?, one.agent.clone());
     let token = reading.token(Right::Read).await?.context("a pass")?;
     let path = format!("/files/follow?path={}", one.file());
@@ -226,7 +226,7 @@ async fn whoever_may_read_everything_needs_no_leader() -> anyhow::Result<()> {
     let leader = addresses
         .iter()
         .position(|address| Some(&**address) == operator.leader());
-    // One of three cannot lead.
+    // One master of three has no quorum.
     let left = (leader.context("nobody leads")? + 1) % 3;
     let killed = [(left + 1) % 3, (left + 2) % 3];
     killed.iter().for_each(|index| cluster.local().kill_master(*index));
@@ -284,12 +284,12 @@ async fn tasks_run_as_root_only_where_it_is_granted() -> anyhow::Result<()> {
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("test $(id -u) = 0").user("root")).await?;
     framework.wait_for(&task, TaskState::TaskFinished).await?;
-    // Without a word about it, a task is nobody's.
+    // By default, a task runs as `nobody`.
     let offer = framework.next_offer().await?;
     let task = framework.launch(offer, shell("test $(id -un) = nobody")).await?;
     framework.wait_for(&task, TaskState::TaskFinished).await?;
 
-    // Who launched what as whom is written down, without what was refused.
+    // The audit log records each launch with its principal and Unix user, but not rejected launches.
     let text = std::fs::read_to_string(audit)?;
     let lines: Result<Vec<Value>, _> = text.lines().map(serde_json::from_str).collect();
     let launches = lines?.into_iter().filter(|line| line["call"] == "LAUNCH");

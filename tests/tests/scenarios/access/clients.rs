@@ -1,4 +1,4 @@
-//! Programs that are not of Proffer: frameworks over HTTP, and curl.
+//! Authentication of third-party clients: HTTP frameworks and curl.
 
 use anyhow::{Context as _, ensure};
 use proffer::local::{LocalProcess, ProcessSpec};
@@ -7,7 +7,7 @@ use proffer_tests::cluster::built;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use tokio::process::Command;
 
-use super::rights::{add, administrator_file, as_administrator, raw};
+use super::permissions::{add, administrator_file, as_administrator, raw};
 use super::wait_for_agents;
 use crate::proffer_as;
 

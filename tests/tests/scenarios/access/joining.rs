@@ -9,7 +9,7 @@ use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
-use super::{Extra, agent_token, authority, runs_a_task, wait_for_agents};
+use super::{ExtraAgent, agent_token, authority, runs_a_task, wait_for_agents};
 use crate::succeed;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,13 +30,13 @@ async fn an_agent_joins_with_the_printed_line_and_runs_tasks() -> anyhow::Result
     let (token, command) = token.ok_or_else(|| anyhow::anyhow!("{line}"))?;
     ensure!(command.trim() == format!("proffer agent --master {masters}"), "{line}");
 
-    // As it comes out of an editor or a terminal.
+    // With the whitespace that an editor or a terminal adds.
     let pasted = format!(" {}\n{}\r\n", &token[..30], &token[30..]);
-    let mut agent = Extra::start(&mut cluster, "joins", &masters, &pasted).await?;
+    let mut agent = ExtraAgent::start(&mut cluster, "joins", &masters, &pasted).await?;
     wait_for_agents(&mut cluster, 1).await?;
     runs_a_task(&mut cluster, "join-line").await?;
 
-    // It keeps its certificate, and needs the token no more.
+    // The agent stores its certificate, and no longer needs the token.
     ensure!(agent.certificate().exists());
     agent.process.kill();
     agent.process.spec_mut().environment[0].1 = "@/gone".to_owned();
@@ -48,7 +48,7 @@ async fn an_agent_joins_with_the_printed_line_and_runs_tasks() -> anyhow::Result
     cluster.stop().await
 }
 
-/// The ids of those that are reached.
+/// The ids of the active agents.
 async fn ids(cluster: &mut Cluster) -> anyhow::Result<Vec<Option<AgentId>>> {
     let agents = cluster.operator().get_agents().await?.agents;
     let active = agents.into_iter().filter(|agent| agent.active);
@@ -65,7 +65,7 @@ async fn an_agent_that_lost_its_work_directory_joins_again_as_a_new_one() -> any
         .await?;
     let masters = cluster.masters().to_string();
     let token = agent_token(&authority(&mut cluster)?);
-    let mut agent = Extra::start(&mut cluster, "lost", &masters, &token).await?;
+    let mut agent = ExtraAgent::start(&mut cluster, "lost", &masters, &token).await?;
     wait_for_agents(&mut cluster, 1).await?;
     let before = ids(&mut cluster).await?;
     agent.process.kill();
@@ -95,27 +95,29 @@ async fn tokens_that_are_no_good_are_refused_by_name() -> anyhow::Result<()> {
     let ended = JoinToken::new(Kind::Agent, Some(ended), None)
         .sign(&authority)
         .to_string();
-    let agent = Extra::start(&mut cluster, "ended", &masters, &ended).await?;
-    agent.says("this join token expired at 1970-01-02T00:00:00Z").await?;
+    let agent = ExtraAgent::start(&mut cluster, "ended", &masters, &ended).await?;
+    agent
+        .wait_for_log("this join token expired at 1970-01-02T00:00:00Z")
+        .await?;
     ensure!(!agent.certificate().exists());
 
     let once = JoinToken::new(Kind::Agent, None, Some(1)).sign(&authority).to_string();
-    let first = Extra::start(&mut cluster, "once", &masters, &once).await?;
+    let first = ExtraAgent::start(&mut cluster, "once", &masters, &once).await?;
     wait_for_agents(&mut cluster, 1).await?;
-    let second = Extra::start(&mut cluster, "twice", &masters, &once).await?;
-    second.says("this join token is used up or revoked").await?;
+    let second = ExtraAgent::start(&mut cluster, "twice", &masters, &once).await?;
+    second.wait_for_log("this join token is used up or revoked").await?;
 
-    // Whoever mistyped it hears so at once.
+    // A mistyped token fails immediately.
     let good = agent_token(&authority);
     let of_master = JoinToken::new(Kind::Master, None, Some(1)).sign(&authority).to_string();
     for (name, token, expected) in [
         ("truncated", &good[..60], "the token is truncated"),
         ("of-master", &*of_master, "this token is for masters, not for agents"),
     ] {
-        let mut refused = Extra::spawn(&mut cluster, name, &masters, token)?;
+        let mut refused = ExtraAgent::spawn(&mut cluster, name, &masters, token)?;
         let status = refused.process.wait(DEADLINE).await;
         ensure!(status.is_some_and(|status| !status.success()), "{status:?}");
-        refused.says(expected).await?;
+        refused.wait_for_log(expected).await?;
         ensure!(!refused.log().contains(token), "the log has the token");
         cluster.expect_error("--join-token");
     }
@@ -135,15 +137,15 @@ async fn a_token_goes_to_no_other_cluster() -> anyhow::Result<()> {
         .await?;
     let masters = cluster.masters().to_string();
     let token = agent_token(&Authority::generate());
-    let agent = Extra::start(&mut cluster, "elsewhere", &masters, &token).await?;
+    let agent = ExtraAgent::start(&mut cluster, "elsewhere", &masters, &token).await?;
     agent
-        .says("is not of this credential's cluster, or another server answers there. Nothing was sent")
+        .wait_for_log("is not of this credential's cluster, or another server answers there. Nothing was sent")
         .await?;
 
-    // What a listener hears that pretends to be a master.
+    // Record what a fake master receives.
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
-    let fooled = Extra::start(&mut cluster, "fooled", &address, &token).await?;
+    let fooled = ExtraAgent::start(&mut cluster, "fooled", &address, &token).await?;
     let (mut stream, _) = tokio::time::timeout(DEADLINE, listener.accept()).await??;
     let mut heard = vec![0; 4096];
     let count = tokio::time::timeout(DEADLINE, stream.read(&mut heard)).await??;

@@ -1,4 +1,4 @@
-//! What people can do at agents of a closed cluster while no master leads.
+//! Authenticated access to agents while the cluster has no leader.
 
 use std::process::Stdio;
 use std::time::SystemTime;
@@ -12,7 +12,7 @@ use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-use super::rights::{add, administrator_file};
+use super::permissions::{add, administrator_file};
 use super::wait_for_agents;
 use crate::{proffer_as, shell};
 
@@ -62,7 +62,7 @@ async fn a_log_is_followed_while_no_master_leads() -> anyhow::Result<()> {
         "{refused:?}"
     );
 
-    // It ends with the task, and not because a new leader does not know that yet.
+    // The log ends with the task, not because a new leader does not know the task yet.
     cluster.restart_master().await?;
     written_after(SystemTime::UNIX_EPOCH.elapsed()?.as_nanos()).await?;
     wait_for_agents(&mut cluster, 1).await?;

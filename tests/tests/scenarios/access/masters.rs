@@ -1,4 +1,4 @@
-//! Masters share one key.
+//! Masters share the cluster key, and receive it when they join.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,7 @@ use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use super::{authority, runs_a_task, wait_for_agents};
 use crate::until;
 
-/// A master that is to join, with this credential in its environment.
+/// Starts a joining master with this credential in its environment.
 fn newcomer(cluster: &mut Cluster, name: &str, token: &str) -> anyhow::Result<LocalProcess> {
     let directory = cluster.local().directory().join(name);
     let masters = cluster.masters();
@@ -43,7 +43,7 @@ async fn a_master_joins_once_with_a_token_and_agents_follow_it() -> anyhow::Resu
     let key = cluster.local().directory().join("second/work/cluster.key");
     ensure!(std::fs::read_to_string(key)? == authority.to_pem());
 
-    // The token gave away the key of the cluster, so it is good for one.
+    // The token hands out the cluster key, so it is single-use.
     let mut third = newcomer(&mut cluster, "third", &token)?;
     let status = third.wait(DEADLINE).await;
     ensure!(status.is_some_and(|status| !status.success()), "{status:?}");
@@ -53,7 +53,7 @@ async fn a_master_joins_once_with_a_token_and_agents_follow_it() -> anyhow::Resu
         third.log_tail()
     );
 
-    // The agent knows both by the same certificate.
+    // The agent trusts both masters through the same certificate authority.
     let masters = cluster.masters().to_string();
     crate::masters::command(&masters, &["add", &address]).await?;
     crate::masters::command(&masters, &["transfer", &address]).await?;
@@ -141,7 +141,7 @@ async fn tokens_can_be_made_before_there_is_a_master() -> anyhow::Result<()> {
     let token: proffer_identity::Token = rows[0]["token"].as_str().unwrap_or_default().parse()?;
     ensure!(rows[0]["ends"].is_null() && rows[0]["uses"].is_null(), "{rows}");
 
-    // The master that starts with this key takes the token.
+    // A master that starts with this key accepts the token.
     let server = proffer_master::Server::start(proffer_master::Config::in_directory(directory.path())).await?;
     let authority = Authority::from_pem(&std::fs::read_to_string(&path)?)?;
     ensure!(authority.to_pem() == key);

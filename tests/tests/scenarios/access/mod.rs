@@ -1,20 +1,20 @@
-//! Who may belong to a cluster, and who is told apart from whom.
+//! Scenarios for authentication, authorization and cluster membership.
 
+mod agent_identity;
 mod agents;
+mod certificate_scope;
 mod clients;
-mod copies;
 mod joining;
 mod leaderless;
 mod masters;
 mod new_key;
+mod permissions;
 mod revocation;
-mod rights;
 mod rotate_key;
 mod schedulers;
 mod secrets;
-mod services;
 mod sessions;
-mod strangers;
+mod unauthenticated;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
@@ -31,13 +31,13 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::{shell, until};
 
-/// The key of a cluster that runs.
+/// The certificate authority of a running cluster.
 fn authority(cluster: &mut Cluster) -> anyhow::Result<Authority> {
     let path = cluster.local().master_work_directory(0).join("cluster.key");
     Ok(Authority::from_pem(&std::fs::read_to_string(path)?)?)
 }
 
-/// A token with which any number of agents may join for an hour.
+/// A reusable agent join token that is valid for an hour.
 fn agent_token(authority: &Authority) -> String {
     let ends = SystemTime::now() + Duration::from_secs(3600);
     JoinToken::new(Kind::Agent, Some(ends), None)
@@ -45,14 +45,14 @@ fn agent_token(authority: &Authority) -> String {
         .to_string()
 }
 
-/// An agent beside those of the cluster, in a directory below the cluster's.
-struct Extra {
+/// An additional agent that the cluster harness does not manage.
+struct ExtraAgent {
     process: LocalProcess,
     work: PathBuf,
 }
 
-impl Extra {
-    /// Starts one with this credential in its environment. It listens, whether or not a master takes it.
+impl ExtraAgent {
+    /// Starts an agent with this credential in its environment. It listens even if no master admits it.
     async fn start(cluster: &mut Cluster, name: &str, masters: &str, credential: &str) -> anyhow::Result<Self> {
         let mut extra = Self::spawn(cluster, name, masters, credential)?;
         extra.process.address(DEADLINE).await?;
@@ -83,7 +83,7 @@ impl Extra {
         Ok(Self { process, work })
     }
 
-    /// Ends it in order, so that it leaves nothing behind.
+    /// Stops it gracefully, so that it cleans up.
     async fn stop(mut self) {
         self.process.signal(Signal::USR1);
         self.process.wait(DEADLINE).await;
@@ -94,7 +94,7 @@ impl Extra {
     }
 
     /// Waits until its log has this text.
-    async fn says(&self, text: &str) -> anyhow::Result<()> {
+    async fn wait_for_log(&self, text: &str) -> anyhow::Result<()> {
         let said = until(&format!("{text:?} in the agent's log"), async || {
             Ok(self.log().contains(text))
         })
@@ -107,7 +107,7 @@ impl Extra {
     }
 }
 
-/// How many agents are registered and reached.
+/// The number of active agents.
 async fn active_agents(cluster: &mut Cluster) -> anyhow::Result<usize> {
     let agents = cluster.operator().get_agents().await?;
     Ok(agents.agents.iter().filter(|agent| agent.active).count())
@@ -120,7 +120,7 @@ async fn wait_for_agents(cluster: &mut Cluster, count: usize) -> anyhow::Result<
     .await
 }
 
-/// Runs a task to its end on an offer of the cluster.
+/// Runs one task to completion.
 async fn runs_a_task(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     let mut framework = cluster.framework(name).await?;
     let offer = framework.next_offer().await?;
@@ -129,7 +129,7 @@ async fn runs_a_task(cluster: &mut Cluster, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A connection over TLS, with the certificate of a machine.
+/// Opens a TLS connection with a machine certificate.
 async fn channel(address: &str, authority: &Authority, credential: &Credential) -> anyhow::Result<Channel> {
     let dial = Dial::default().over_tls(client::settings(authority.pin(), Some(credential)));
     let to = address.to_owned();

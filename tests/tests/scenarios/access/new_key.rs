@@ -1,4 +1,4 @@
-//! The key of a cluster is replaced: its agents come back under their ids, and their tasks run on.
+//! Replacing a lost cluster key: agents re-register with their ids, and their tasks keep running.
 
 use anyhow::{Context as _, ensure};
 use proffer_identity::Authority;
@@ -20,7 +20,7 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     let task = framework.launch(offer, shell("sleep 1000")).await?;
     framework.wait_for(&task, TaskState::TaskRunning).await?;
 
-    // Without its key, or with another one, the master does not start by itself.
+    // The master refuses to start with a missing or different key.
     let work = cluster.local().master_work_directory(0);
     let (key, old) = (work.join("cluster.key"), work.join("cluster.key.old"));
     cluster.master().kill();
@@ -62,7 +62,7 @@ async fn tasks_outlive_the_key_of_their_cluster() -> anyhow::Result<()> {
     let status = framework.wait_for_reconciliation(&task.task_id).await?;
     ensure!(status.state() == TaskState::TaskRunning, "{status:?}");
 
-    // The master has encrypted the secret anew.
+    // The master has re-encrypted the secret.
     let log = cluster.master().log_file();
     until("no secret to need the earlier key", async || {
         Ok(std::fs::read_to_string(&log)?.contains("no secret uses the previous cluster key"))

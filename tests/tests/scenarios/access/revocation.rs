@@ -1,4 +1,4 @@
-//! What was revoked stays so, whoever leads.
+//! A revocation survives a leader failover.
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::v1::{AgentId, TaskState};
@@ -6,7 +6,7 @@ use proffer_sdk::Framework;
 use proffer_sdk::operator::{AccessClient, OperatorClient};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, require_isolation};
 
-use super::rights::{add, administrator_file, with_token};
+use super::permissions::{add, administrator_file, with_token};
 use super::wait_for_agents;
 use crate::{shell, until};
 
@@ -35,7 +35,7 @@ async fn a_revocation_holds_when_the_leader_is_killed_right_after_its_answer() -
     let leader = cluster.leader().await?;
     access.remove("services").await?;
     cluster.local().kill_master(leader);
-    // Its stream ends, and it gets no other one. Its task runs on.
+    // Its stream ends, and it cannot resubscribe. Its task keeps running.
     let ended = framework.wait_for_error().await;
     ensure!(ended.is_err(), "the stream goes on: {ended:?}");
     let refused = OperatorClient::new(services).timeout(DEADLINE).get_agents().await;
@@ -65,7 +65,7 @@ async fn a_revocation_holds_when_the_leader_is_killed_right_after_its_answer() -
     cluster.stop().await
 }
 
-/// The agent that is not this one: its place among those of the cluster, and its id.
+/// The index and id of the other agent.
 async fn index_of_other(cluster: &mut Cluster, one: &AgentId) -> anyhow::Result<(usize, AgentId)> {
     let agents = cluster.operator().get_agents().await?.agents;
     let mut others = agents.into_iter().map(|agent| agent.agent_info);

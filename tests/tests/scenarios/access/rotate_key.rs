@@ -1,4 +1,5 @@
-//! `proffer access rotate-key`: whoever is connected goes on, and nothing of the earlier key is of any use.
+//! Key rotation with `proffer access rotate-key`: connected clients continue, and all credentials of the old key become
+//! invalid.
 
 use anyhow::{Context as _, ensure};
 use proffer_identity::{Authority, Machine, MachineKey, Token};
@@ -13,14 +14,14 @@ use proffer_tests::{Cluster, DEADLINE, TestFramework, credential, require_isolat
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::rights::{add, administrator_file, with_token};
+use super::permissions::{add, administrator_file, with_token};
 use super::secrets::put;
-use super::{Extra, agent_token, authority, channel, wait_for_agents};
+use super::{ExtraAgent, agent_token, authority, channel, wait_for_agents};
 use crate::{proffer, proffer_as, shell, succeed, until};
 
 const AGENTS: usize = 20;
 
-/// The ids of the agents that `access status` names.
+/// The agents that `access status` lists as outdated.
 async fn outdated(masters: &str) -> anyhow::Result<Vec<Value>> {
     let (status, _) = succeed(masters, &["access", "status", "--output=json"]).await?;
     let status: Value = serde_json::from_str(&status)?;
@@ -65,7 +66,7 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     wait_for_agents(&mut cluster, AGENTS - 1).await?;
     ensure!(outdated(&address).await? == [off.value.as_str()]);
 
-    // The framework knows the new key, keeps that in its file, and has its task and its secrets.
+    // The framework stores the new key in its token file, and keeps its task and its secrets.
     let mut framework = framework.fail_over().await?;
     ensure!(Token::of_setting(&in_file)?.pin == present.pin());
     let known = vec![(task.task_id.clone(), Some(task.agent_id.clone()))];
@@ -77,11 +78,11 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
     let told = shell(line).secret("PASSWORD", "all/password").with_id("told");
     let told = framework.launch(offer, told).await?;
     framework.wait_for(&told, TaskState::TaskFinished).await?;
-    // Agents check passes by the new key.
+    // Agents verify scoped tokens with the new key.
     let (output, _) = succeed(&address, &["logs", "told"]).await?;
     ensure!(output == "known\n", "{output}");
 
-    // Whoever has the earlier key has nothing, though he trusts the new one.
+    // A token of the old key is rejected, even if its holder trusts the new key.
     let mut stale: Token = earlier_administrator.parse()?;
     stale.pin = present.pin();
     let refused = proffer_as(&address, &stale.to_string(), &["access", "ls"]).await?;
@@ -92,11 +93,11 @@ async fn all_go_on_but_an_agent_that_was_off() -> anyhow::Result<()> {
         anyhow::Ok(client.stage(StageKey::default()).await?)
     };
     ensure!(staged.await.is_err());
-    let late = Extra::start(&mut cluster, "late", &address, &agent_token(&earlier)).await?;
-    late.says("not of this credential's cluster").await?;
+    let late = ExtraAgent::start(&mut cluster, "late", &address, &agent_token(&earlier)).await?;
+    late.wait_for_log("not of this credential's cluster").await?;
     late.stop().await;
 
-    // An agent still has the earlier join token in its environment. The one that was off needs a new one.
+    // Agents still have the old join token in their environment. The one that was offline needs a new one.
     cluster.restart_agent(0).await?;
     let variable = ("PROFFER_CREDENTIAL".to_owned(), agent_token(&present));
     cluster.agent(AGENTS - 1).spec_mut().environment.push(variable);
@@ -136,7 +137,7 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
     }
     cluster.local().restart_master(away).await?;
 
-    // In an open cluster everybody may do everything else.
+    // Without required authentication, everything else is allowed.
     AccessClient::new(cluster.masters()).timeout(DEADLINE).open().await?;
     let address = cluster.local().master_addresses()[leader].clone();
     let stage = StageKey {
@@ -157,7 +158,7 @@ async fn every_master_has_to_be_there_and_only_machines_hand_out_keys() -> anyho
             .exists()
     );
 
-    // A next key certifies no agent that the leader does not wait for.
+    // The next key certifies only agents that the leader is waiting for.
     let master = present.equip(&Machine::Master { member: 1 });
     let mut master = KeysClient::new(channel(&address, &present, &master).await?);
     master.stage(stage).await?;

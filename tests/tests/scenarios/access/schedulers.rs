@@ -1,4 +1,4 @@
-//! Requests to schedulers go through the masters, which check who may make them.
+//! The masters proxy and authorize requests to schedulers.
 
 use anyhow::ensure;
 use proffer::local::{LocalProcess, ProcessSpec};
@@ -6,7 +6,7 @@ use proffer_http::client::Request;
 use proffer_sdk::operator::AccessClient;
 use proffer_tests::{Cluster, DEADLINE, cluster};
 
-use super::rights::{add, administrator_file, as_administrator};
+use super::permissions::{add, administrator_file, as_administrator};
 use crate::{proffer_as, until};
 
 const SERVICE: &str = "{id: web, command: sleep 1000, instances: 2, env: {KEY: hush}}";
@@ -75,7 +75,7 @@ async fn services_of_a_closed_cluster_are_changed_through_the_masters() -> anyho
         );
     }
 
-    // The scheduler's own port wants a credential, too, but for what finders of instances need.
+    // The scheduler's own port also requires a credential, except for service discovery.
     let ask = async |path: &str, token: Option<&str>| {
         let request = Request::get(&control, path).within(DEADLINE);
         let request = match token {
@@ -87,7 +87,7 @@ async fn services_of_a_closed_cluster_are_changed_through_the_masters() -> anyho
     };
     ensure!(ask("/v1/services", None).await?.0 == 401);
     ensure!(ask("/v1/services", Some("@/etc/hostname")).await?.0 == 401);
-    // Who may only list sees no environment.
+    // The `list` permission does not reveal environment variables.
     let (seen, read) = (
         ask("/v1/services", Some(&anna)).await?,
         ask("/v1/services", Some(&bob)).await?,

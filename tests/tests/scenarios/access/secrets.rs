@@ -1,4 +1,4 @@
-//! Secrets of the masters reach the tasks that may have them, and are readable nowhere else.
+//! Secrets reach only authorized tasks, and appear nowhere else.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -17,7 +17,7 @@ use crate::{proffer, shell, succeed, until};
 
 const VALUE: &str = "swordfish-7351";
 
-/// Stores a secret as a person does who has it in a file.
+/// Stores a secret from a file.
 pub(super) async fn put(masters: &str, name: &str, value: &str) -> anyhow::Result<()> {
     let mut command = tokio::process::Command::new(built("proffer-under-test")?)
         .args(["secret", "put", name])
@@ -31,7 +31,7 @@ pub(super) async fn put(masters: &str, name: &str, value: &str) -> anyhow::Resul
     Ok(())
 }
 
-/// Files of masters, and all logs, that have one of these texts. What an agent keeps of its tasks is its own business.
+/// Finds these texts in the masters' files and in all logs. The agent's own task data is excluded.
 fn leaks(directory: &Path, texts: &[String], found: &mut Vec<String>) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let (entry, name) = entry.map(|entry| (entry.path(), entry.file_name().to_string_lossy().into_owned()))?;
@@ -50,7 +50,7 @@ fn leaks(directory: &Path, texts: &[String], found: &mut Vec<String>) -> anyhow:
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_gets_the_secret_that_it_names() -> anyhow::Result<()> {
     require_isolation!();
-    // The registry is written to snapshots all the time.
+    // Snapshot the registry constantly.
     let builder = Cluster::builder("secrets")
         .as_administrator()
         .master_arg("--snapshot-entries=3");
@@ -69,14 +69,14 @@ async fn a_task_gets_the_secret_that_it_names() -> anyhow::Result<()> {
     let refused = other.launch(offer, task()).await?;
     let refused = other.wait_for(&refused, TaskState::TaskError).await?;
     ensure!(refused.message().contains("no secret of the role db"), "{refused:?}");
-    // It would keep what it is offered, and the next one would wait for that.
+    // It would hold its offer, and delay the next framework.
     drop(other);
     let mut web = TestFramework::subscribe(cluster.masters(), info("web/shop")).await?;
     let offer = web.next_offer().await?;
     let told = web.launch(offer, task()).await?;
     web.wait_for(&told, TaskState::TaskFinished).await?;
 
-    // It outlives the master, which has it from its disk.
+    // The secret survives a master restart.
     cluster.restart_master().await?;
     let mut web = web.fail_over().await?;
     let offer = web.next_offer().await?;
@@ -107,7 +107,7 @@ async fn a_task_gets_the_secret_that_it_names() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Every page that links lead to, beginning with those in the menu.
+/// Crawls all pages that are reachable from the menu.
 async fn pages(master: &str) -> anyhow::Result<Vec<(String, String)>> {
     let token = credential::token(master).context("the administrator has a token")?;
     let mut waiting = vec!["/ui/".to_owned()];
@@ -145,7 +145,7 @@ async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Res
     put(&masters, "web/password", VALUE).await?;
     put(&masters, "db/password", VALUE).await?;
     let spec = |id: &str, secret: &str| {
-        // Only together the two parts are the value, which is in no specification.
+        // The value is split in two, so that it appears in no specification.
         let check = format!("test \"$PASSWORD\" = {}$((7350 + 1))", &VALUE[..10]);
         serde_json::from_value(serde_json::json!({
             "id": id,
@@ -162,7 +162,7 @@ async fn a_service_gets_the_secret_that_its_specification_names() -> anyhow::Res
         service["spec"]["env"]["PASSWORD"] == "{{secret.web/password}}",
         "{service}"
     );
-    // That of another role it does not get, and people learn why.
+    // A secret of another role is denied, with a visible reason.
     front.put(&spec("thief", "{{secret.db/password}}")?).await?;
     until("the reason why it does not start", async || {
         let (shown, _) = succeed(&masters, &["service", "show", "thief"]).await?;

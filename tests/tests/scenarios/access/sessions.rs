@@ -1,13 +1,13 @@
-//! People who have logged in at the pages.
+//! Login sessions of the web pages.
 
 use anyhow::{Context as _, ensure};
 use proffer_sdk::operator::AccessClient;
 use proffer_tests::{Cluster, DEADLINE};
 
-use super::rights::{add, administrator_file, raw};
+use super::permissions::{add, administrator_file, raw};
 use crate::until;
 
-/// The head of the answer to a browser that has this cookie.
+/// The response head for a request with this cookie.
 async fn page(master: &str, path: &str, cookie: &str) -> anyhow::Result<String> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: localhost\r\naccept: text/html\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"
@@ -16,7 +16,7 @@ async fn page(master: &str, path: &str, cookie: &str) -> anyhow::Result<String> 
     Ok(answer.split("\r\n\r\n").next().unwrap_or_default().to_owned())
 }
 
-/// Logs in as the page does, and returns the cookie.
+/// Logs in as the login page does, and returns the cookie.
 async fn log_in(master: &str, token: &str) -> anyhow::Result<String> {
     let form = format!("token={token}");
     let request = format!(
@@ -57,7 +57,7 @@ async fn a_cookie_is_good_at_a_new_leader_and_ends_with_its_credential() -> anyh
     for address in &addresses {
         let shown = page(address, "/ui/agents", &cookie).await?;
         ensure!(is_page(&shown), "{shown}");
-        // It is for pages alone, which browsers need it for.
+        // The cookie is valid only for web pages.
         let refused = page(address, "/state", &cookie).await?;
         ensure!(refused.starts_with("HTTP/1.1 401 "), "{refused}");
     }
@@ -70,7 +70,7 @@ async fn a_cookie_is_good_at_a_new_leader_and_ends_with_its_credential() -> anyh
 
     access.remove("anna").await?;
     for address in addresses.iter().filter(|address| **address != addresses[leader]) {
-        // A follower hears of it a moment later.
+        // A follower applies the revocation a moment later.
         until("the cookie to end", async || {
             let sent = page(address, "/ui/agents", &cookie).await?;
             Ok(sent.to_lowercase().contains("location: /ui/login"))

@@ -1,4 +1,4 @@
-//! A cluster of an older version becomes closed, one process after the other, while its service answers every request.
+//! A rolling upgrade of an older cluster to required authentication, while its service serves every request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use super::agent_token;
 use crate::until;
 
-/// Asks instances in turn, until it is told to stop.
+/// Sends requests to the instances in turn until it is stopped.
 struct Requests {
     stopped: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,
@@ -48,7 +48,7 @@ impl Requests {
         }
     }
 
-    /// Waits until some more are answered.
+    /// Waits for some more successful requests.
     async fn go_on(&self) -> anyhow::Result<()> {
         let before = self.answered.load(Ordering::Relaxed);
         until("more answers", async || {
@@ -81,7 +81,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
     let address = |instance: &serde_json::Value| format!("127.0.0.1:{}", instance["ports"][0]["port"]);
     let requests = Requests::start(instances.iter().map(address).collect());
 
-    // The masters, one after the other, with copies of one key.
+    // Upgrade the masters one by one, with copies of one key.
     let authority = Authority::generate();
     for index in 0..3 {
         ensure!(front.cluster().group().await?.level == 3, "a master has no key yet");
@@ -118,7 +118,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
     let token = access.add("services", grants, None).await?;
     front.upgrade_scheduler(&token).await?;
     requests.go_on().await?;
-    // In a closed cluster the framework would need a handover.
+    // With required authentication, the framework would need a handover.
     let mut operator = OperatorClient::new(masters.clone()).timeout(DEADLINE);
     until("the token to own the framework", async || {
         let frameworks = operator.get_frameworks().await?.frameworks;
@@ -132,7 +132,7 @@ async fn a_cluster_becomes_closed_while_its_service_answers() -> anyhow::Result<
         Ok(!unknown.iter().any(|caller| caller.connected))
     })
     .await?;
-    // The agent came without a certificate before.
+    // The agent connected without a certificate earlier.
     access.close(true).await?;
     let stranger = masters.with_credential(None);
     let refused = OperatorClient::new(stranger).timeout(DEADLINE).get_agents().await;

@@ -179,7 +179,7 @@ async fn a_full_disk_is_a_failure(masters: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What bash offers for the last word of a line.
+/// The bash completions for the last word of a line.
 async fn complete(masters: &str, line: &str) -> anyhow::Result<String> {
     let script = r#"proffer() { "$0" "$@"; }; source <(proffer completions bash)
         COMP_WORDS=(proffer "$@"); COMP_CWORD=$#; _proffer proffer "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo -n "${COMPREPLY[*]}""#;
@@ -200,13 +200,13 @@ async fn names_complete(masters: &str) -> anyhow::Result<()> {
         ("service sca", "scale"),
         ("logs --fol", "--follow"),
     ] {
-        // Completion gives up on a slow answer.
+        // Completion times out on a slow response, so retry.
         proffer_tests::until(line, async || Ok(complete(masters, line).await? == expected)).await?;
     }
     Ok(())
 }
 
-/// Starts the scheduler of services, and does not wait for it.
+/// Starts the services scheduler without waiting for it.
 fn start_services(cluster: &mut Cluster) -> anyhow::Result<LocalProcess> {
     Ok(LocalProcess::start(ProcessSpec {
         name: "services".to_owned(),
@@ -246,7 +246,7 @@ async fn commands_print_typed_data_report_failed_writes_and_complete_names() -> 
     let run_service = ["service", "run", &service, "--wait", "50"];
     let run_job = ["stream", "run", &job, "--detach"];
     let schedulers = async {
-        // A round trip that takes as long as the first look of the commands.
+        // This round trip takes as long as the commands' first attempt.
         succeed(&masters, &["frameworks"]).await?;
         let services = start_services(&mut cluster)?;
         let streams = Streams::start(cluster, 1, 1, &directory.path().join("store")).await?;

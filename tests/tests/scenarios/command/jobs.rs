@@ -1,4 +1,4 @@
-//! What commands report of streaming jobs that make no progress.
+//! Command output for streaming jobs that make no progress.
 
 use anyhow::ensure;
 use proffer_streaming::worker::SNAPSHOT_WRITE;

@@ -1,4 +1,4 @@
-//! Three masters end, each at every step of forming their group.
+//! Crashes each of three masters at every step of bootstrapping their Raft group.
 
 use std::path::Path;
 

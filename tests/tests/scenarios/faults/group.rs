@@ -1,4 +1,4 @@
-//! A leader ends between the steps of a change of the group.
+//! Crashes the leader at each step of a Raft membership change.
 
 use anyhow::{Context, ensure};
 use proffer_faults::Place;
@@ -38,7 +38,7 @@ async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Re
         first: first.clone(),
     };
 
-    // Each newcomer comes to a leader that ends, and then to another.
+    // Each new master first joins a leader that crashes, and then the next one.
     let mut newcomers = Vec::new();
     for (place, name) in [(JOIN_RECORDED, "newcomer"), (JOIN_BEFORE_ANSWER, "another")] {
         let leader = group.armed_leader(&mut cluster, place, &[]).await?;
@@ -54,14 +54,14 @@ async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Re
     let all = [first.clone(), vec![newcomer.clone(), another.clone()]].concat();
     group.masters = all.join(",").parse()?;
 
-    // One takes the place of another, in spite of leaders that end before, amid and after that.
+    // Replace a master, while leaders crash before, during and after the change.
     for place in [ADD_BEFORE_CHANGE, GROUP_JOINT] {
         let leader = group.armed_leader(&mut cluster, place, &[&first[2]]).await?;
         let lost = group.client().add(&newcomer, Some(&first[2])).await;
         ensure!(lost.is_err(), "its leader has ended: {lost:?}");
         ended(&mut cluster, leader, place).await?;
     }
-    // Whoever leads then ends the joint configuration by itself. Asked for again, the rest is done.
+    // The next leader leaves the joint configuration automatically. Repeating the request completes the change.
     group
         .until("the newcomer votes", |group| has(group, &newcomer, Role::Voter))
         .await?;
@@ -95,10 +95,10 @@ async fn a_change_of_the_group_outlives_the_leader_that_began_it() -> anyhow::Re
     cluster.stop().await
 }
 
-/// The group, whoever is in it.
+/// The Raft group, with changing members.
 struct Group {
     masters: Masters,
-    /// Those that can be made to fail.
+    /// The initial masters, which have failpoints.
     first: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ impl Group {
         Ok(addresses)
     }
 
-    /// Sees to it that one of the first masters leads which is none of these; returns its index.
+    /// Makes one of the initial masters the leader, except those in `but`. Returns its index.
     async fn lead_by(&self, but: &[&str]) -> anyhow::Result<usize> {
         let fit = |address: &str| !but.contains(&address) && self.first.iter().any(|first| first == address);
         let mut leader = None;
@@ -138,7 +138,7 @@ impl Group {
             }
             let mut voters = group.masters.iter().filter(|master| master.role() == Role::Voter);
             if let Some(next) = voters.find(|master| master.reachable() && fit(&master.address)) {
-                // Looked at again in any case.
+                // The loop checks the result.
                 let _ = self.client().transfer(Some(&next.address)).await;
             }
             Ok(false)
@@ -148,7 +148,7 @@ impl Group {
         index.context("one of the first leads")
     }
 
-    /// The same, once all have caught up; it is to end at that place.
+    /// Waits until all masters have caught up, chooses a leader, and arms this failpoint in it.
     async fn armed_leader(&self, cluster: &mut Cluster, place: Place, but: &[&str]) -> anyhow::Result<usize> {
         let caught_up = |group: &MastersList| {
             let up = |master: &Master| master.leads || (master.reachable() && master.behind_entries() <= 100);
@@ -161,7 +161,7 @@ impl Group {
     }
 }
 
-/// Waits until it has ended, and starts it again.
+/// Waits for the leader to crash, and restarts it.
 async fn ended(cluster: &mut Cluster, leader: usize, place: Place) -> anyhow::Result<()> {
     faults::ended_at(cluster.local().master_at(leader), place, 0).await?;
     cluster.local().restart_master(leader).await?;

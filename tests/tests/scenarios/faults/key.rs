@@ -1,4 +1,4 @@
-//! A master ends between the steps that give the cluster another key.
+//! Crashes a master at each step of key rotation.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::{proffer, until};
 
 pub(super) const PLACES: &[Place] = &[KEY_STAGED, KEY_DECIDED, KEY_REPLACED];
 
-/// The keys that the masters have.
+/// The distinct keys of the masters.
 fn keys(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {
     let read = |index| std::fs::read_to_string(cluster.local().master_work_directory(index).join("cluster.key"));
     Ok((0..3).map(read).collect::<Result<_, _>>()?)
@@ -39,7 +39,7 @@ async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyho
                 faults::ended_at(cluster.local().master_at(victim), place, ends).await?;
                 anyhow::Ok(cluster.local().restart_master(victim).await?)
             };
-            // What it says depends on who has ended.
+            // Its output depends on which master crashed.
             let rotate = proffer(&addresses, &["access", "rotate-key", "--timeout=60"]);
             let (_, rotated) = tokio::try_join!(revive, rotate)?;
             let is_new = place.0 != KEY_STAGED.0;
@@ -59,7 +59,7 @@ async fn all_masters_have_one_key_in_the_end_whichever_ends_meanwhile() -> anyho
     cluster.stop().await
 }
 
-/// Waits until the masters agree, and the agent is there with a certificate of their key.
+/// Waits until the masters agree on a key, and the agent is connected with a certificate of that key.
 async fn settle(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.caught_up().await?;
     until("the agent to be back", async || {

@@ -1,4 +1,4 @@
-//! A master of three ends at any place of its daily work.
+//! Crashes one of three masters at each failpoint of normal operation.
 
 use anyhow::Context;
 use proffer_faults::Place;
@@ -8,9 +8,9 @@ use proffer_tests::{Cluster, faults, require_isolation};
 
 use super::Tasks;
 use super::writes::Writes;
-use crate::failover::Playing;
+use crate::failover::SchedulerHandle;
 
-/// Where any master comes.
+/// Failpoints that every master reaches.
 pub(super) const ANYWHERE: &[Place] = &[
     LOG_BEFORE_WRITE,
     LOG_WRITTEN,
@@ -23,9 +23,9 @@ pub(super) const ANYWHERE: &[Place] = &[
     KEEPER_BEFORE_FLUSH,
     KEEPER_FLUSHED,
 ];
-/// Where only a leader comes.
+/// Failpoints that only the leader reaches.
 pub(super) const LEADING: &[Place] = &[BEFORE_ANSWER];
-/// Where a master comes when another one is to lead.
+/// Failpoints in an election.
 pub(super) const VOTING: &[Place] = &[VOTE_BEFORE_WRITE];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
         .masters(3)
         .faults();
     let mut cluster = cluster.master_arg("--snapshot-entries=30").start().await?;
-    let mut framework = Playing::start(cluster.masters(), "faults").await?;
+    let mut framework = SchedulerHandle::start(cluster.masters(), "faults").await?;
     let mut tasks = Tasks::below(cluster.local().directory().to_owned());
     let writes = Writes::begin(cluster.masters());
 
@@ -53,7 +53,7 @@ async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
         faults::arm(process, &faults::end_at(place))?;
         if VOTING.contains(&place) {
             let other = cluster.local().master_addresses()[(leader + 2) % 3].clone();
-            // Whether it succeeds is not what is looked at.
+            // Its result does not matter.
             let _ = GroupClient::new(cluster.masters()).transfer(Some(&other)).await;
         }
         faults::ended_at(cluster.local().master_at(ends), place, before).await?;
@@ -71,7 +71,7 @@ async fn a_master_that_ends_at_any_place_costs_nothing() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Errors of the disk, which a master cannot do without.
+/// Disk errors are fatal to a master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::Result<()> {
     const ENOSPC: i32 = 28;

@@ -1,4 +1,4 @@
-//! Processes end, as `kill -9` would end them, at every place that a master and an agent name.
+//! Crash tests: kills masters and agents with SIGKILL at each of their failpoints.
 
 mod agent;
 mod formation;
@@ -14,7 +14,7 @@ use proffer_faults::Place;
 use proffer_proto::v1::{TaskId, TaskState};
 use proffer_sdk::Task;
 
-use crate::failover::Playing;
+use crate::failover::SchedulerHandle;
 use crate::shell;
 
 #[test]
@@ -37,7 +37,7 @@ fn every_place_has_its_scenario() {
     assert_eq!(names(&of_agents), names(&[proffer_agent::faults::ALL]));
 }
 
-/// Tasks that say when they are started, and end as it is known from before.
+/// Tasks that record each start, and exit with a known code.
 struct Tasks {
     directory: PathBuf,
     begun: Vec<(TaskId, i32)>,
@@ -49,12 +49,12 @@ impl Tasks {
         Self { directory, begun }
     }
 
-    /// A task that ends at once.
+    /// A task that exits at once.
     fn short(&mut self) -> Task {
         self.task("")
     }
 
-    /// A task that ends when its gate is opened.
+    /// A task that exits when its gate is opened.
     fn gated(&mut self) -> Task {
         let gate = self.directory.join(format!("gate-{}", self.begun.len()));
         self.task(&format!("while ! [ -e {} ]; do sleep 0.05; done;", gate.display()))
@@ -75,10 +75,11 @@ impl Tasks {
         Ok(std::fs::write(self.directory.join(format!("gate-{newest}")), "")?)
     }
 
-    /// Waits until all have ended, and looks whether each did as it should: started once and with its true exit code, or, where
-    /// that may be, not started and said to be so. Returns how many were not started.
-    async fn ended(&self, framework: &mut Playing, may_drop: bool) -> anyhow::Result<usize> {
-        let has_ended = |playing: &Playing, task: &TaskId| playing.last(task).is_some_and(proffer_sdk::is_terminal);
+    /// Waits for all tasks to terminate. Each must have started once and reported its real exit code or, with
+    /// `may_drop`, be reported as dropped without starting. Returns the number of dropped tasks.
+    async fn ended(&self, framework: &mut SchedulerHandle, may_drop: bool) -> anyhow::Result<usize> {
+        let has_ended =
+            |playing: &SchedulerHandle, task: &TaskId| playing.last(task).is_some_and(proffer_sdk::is_terminal);
         framework
             .until(|playing| self.begun.iter().all(|(task, _)| has_ended(playing, task)))
             .await?;
@@ -89,8 +90,9 @@ impl Tasks {
                 .ends
                 .get(task)
                 .map(|status| (status.state(), status.message()));
-            // A new leader may know the end from the agent's registration, and answer with it when the framework asks, before
-            // the agent sends it again. Then it has no message, and the SDK passes on no second end.
+            // A new leader may learn the terminal state from the agent's registration, and report it by reconciliation
+            // before the agent retries its update. That report has no message, and the SDK suppresses the second
+            // terminal update.
             let reconciled = told.is_none().then(|| framework.last(task)).flatten();
             let is_true = match told {
                 _ if reconciled == Some(TaskState::TaskFinished) => *code == 0 && runs == "run\n",

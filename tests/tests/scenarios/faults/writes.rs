@@ -1,4 +1,4 @@
-//! Writes to the masters' state without a pause, which remember what was acknowledged.
+//! A continuous writer to the framework state store that records acknowledged writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -40,7 +40,7 @@ impl Writes {
         }
     }
 
-    /// Looks whether everything is there that was acknowledged before this was called, and at most one write more a key.
+    /// Checks that all writes acknowledged so far are stored, with at most one later write per key.
     pub(super) async fn are_there(&self) -> anyhow::Result<()> {
         ensure!(!self.writing.is_finished(), "a write failed for good");
         let before = self.acknowledged.lock().expect("nobody panics here").clone();

@@ -8,7 +8,7 @@ use proffer_tests::{Cluster, place, require_isolation};
 
 use crate::{grace, proffer, until};
 
-/// Waits for its worker, whose job ends only after the main process has got the signal.
+/// Waits for its worker, which finishes only after the main process has received the signal.
 const QUEUE: &str = "trap 'echo signal $0; touch /tmp/stop; wait; exit' $0; \
                      sh -c 'echo up; until test -e /tmp/stop; do sleep 0.05; done; echo job finished' & wait";
 
@@ -60,7 +60,7 @@ async fn only_the_main_process_gets_the_stop_signal() -> anyhow::Result<()> {
         framework.launch_infos(&offer, vec![task.clone()]).await?;
         let logs = async || anyhow::Ok(proffer(&master, &["logs", name]).await?.stdout);
         until("the task", async || Ok(logs().await?.starts_with(b"up"))).await?;
-        // The next agent finds out by itself whom to signal.
+        // A restarted agent must recover which process to signal.
         cluster.restart_agent(0).await?;
         framework.kill(&task, Some(grace(3_600_000))).await?;
         framework.wait_for(&task, TaskState::TaskKilled).await?;

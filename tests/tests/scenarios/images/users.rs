@@ -17,7 +17,7 @@ const ENTRY: &str = r#"
     if ! test -e /data/db; then mkdir /data/db; chown app /data/db; busybox chmod 775 /data; fi
     su app -c 'echo row >>/data/db/marker; cat /data/db/marker'
 "#;
-/// What `app` has to be able to read.
+/// The files that `app` must be able to read.
 const READ: &str =
     "cd /mnt/mesos/sandbox; su app -c 'cat conf/relative /etc/hostname /etc/new/absolute /data/inner artifact; ls own'";
 const READY: &str = "touch /mnt/mesos/sandbox/marker; exec sleep 1000";
@@ -60,7 +60,7 @@ async fn files_and_volumes_are_usable_after_su_and_closed_to_the_host() -> anyho
         "artifacts": [{"uri": artifact}],
     });
     let mut task = String::new();
-    // The second start finds the volume as the first left it, and is in a pod.
+    // The second run is in a pod, and finds the volume as the first left it.
     for in_pod in [false, true] {
         if in_pod {
             let line = "cd $MESOS_SANDBOX && touch shared/marker && exec sleep 1000";

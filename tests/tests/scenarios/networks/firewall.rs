@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use proffer_proto::v1::{Offer, TaskState};
 use proffer_tests::{TestFramework, require_isolation};
 
-use super::{Scene, mapped, on_hosts, server};
+use super::{TwoHosts, mapped, on_hosts, server};
 use crate::until;
 
 fn sh(script: &str) -> anyhow::Result<()> {
@@ -31,7 +31,7 @@ async fn offer_with_failure(framework: &mut TestFramework, has_failed: bool) -> 
 #[test]
 fn the_agent_reports_a_new_firewall_and_recovers_after_the_remedy() -> anyhow::Result<()> {
     require_isolation!();
-    on_hosts("firewall", async |scene: Scene| {
+    on_hosts("firewall", async |scene: TwoHosts| {
         let mut cluster = scene.cluster("networks-firewall").start().await?;
         let mut framework = cluster.framework("firewall").await?;
         let offer = framework.next_offer_of(0.1, 64.0).await?;

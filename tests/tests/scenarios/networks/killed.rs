@@ -1,4 +1,4 @@
-//! The agent is killed in every step in which a container joins its networks or leaves them.
+//! Crashes the agent at every step of network setup and teardown.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,14 +11,14 @@ use proffer_network::faults::*;
 use proffer_proto::v1::{NetworkInfo, TaskInfo, TaskState, network_info};
 use proffer_tests::{Cluster, DEADLINE, TestFramework, faults, require_isolation};
 
-use super::{Scene, mapped, on_hosts, server, traces};
+use super::{TwoHosts, mapped, on_hosts, server, traces};
 use crate::{shell, until};
 
-/// The steps: a place, and which of its hits. The container joins a network of three plugins and the default one, and leaves them in the
-/// opposite order.
+/// Each step is a failpoint and a hit count. The container joins a network of three plugins and the default network,
+/// and leaves them in reverse order.
 const STEPS: [(Place, u64); 14] = [
     (NOTED, 1),
-    // The plugins were asked for their versions before.
+    // The earlier hits are the version queries of the plugins.
     (PLUGIN_STARTED, 6),
     (PLUGIN_ENDED, 1),
     (PLUGIN_ENDED, 3),
@@ -34,7 +34,7 @@ const STEPS: [(Place, u64); 14] = [
     (FILES_REMOVED, 1),
 ];
 
-/// Leaves a file for each container, which it makes late if it is told so.
+/// A CNI plugin that creates a marker file for each container, optionally after a delay.
 const MARKING: &str = r#"#!/bin/sh
 case $CNI_COMMAND in
 VERSION) echo '{"cniVersion": "1.0.0", "supportedVersions": ["1.0.0"]}' ;;
@@ -56,7 +56,7 @@ fn an_agent_killed_in_any_step_leaves_nothing_and_breaks_no_connection() -> anyh
         proffer_skip::skip!("no CNI plugins here (Debian: containernetworking-plugins, iptables)");
         return Ok(());
     }
-    on_hosts("killed", async |scene: Scene| {
+    on_hosts("killed", async |scene: TwoHosts| {
         let path = |name: &str| scene.directory.join(name);
         for directory in ["marks", "bin", "net.d"] {
             std::fs::create_dir_all(path(directory))?;
@@ -87,7 +87,7 @@ fn an_agent_killed_in_any_step_leaves_nothing_and_breaks_no_connection() -> anyh
         until("the server", async || Ok(scene.asked_from_outside(&outside).is_some())).await?;
         let mut open = scene.outside(|| Ok(TcpStream::connect(&outside)?))?;
 
-        // The first one makes what stays, such as the bridge.
+        // The first launch creates the permanent objects, such as the bridge.
         let first = launch(&mut framework).await?;
         framework.wait_for(&first, TaskState::TaskFinished).await?;
         let directories = [path("marks"), path("data/office")];
@@ -155,7 +155,7 @@ async fn restart(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until a task has ended, in whatever way: it may never have begun.
+/// Waits until a task is terminal. It may never have started.
 async fn ended(framework: &mut TestFramework, task: &TaskInfo) -> anyhow::Result<()> {
     let is_end = |framework: &mut TestFramework| {
         let mut updates = framework.updates().iter();

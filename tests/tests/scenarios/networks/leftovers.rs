@@ -1,4 +1,4 @@
-//! Containers that have ended leave nothing on their host.
+//! Terminated containers leak no network resources on their host.
 
 use std::time::Instant;
 
@@ -8,10 +8,10 @@ use proffer_sdk::Task;
 use proffer_sdk::offers::Matcher;
 use proffer_tests::{TestFramework, require_isolation};
 
-use super::{Scene, container, on_hosts, traces};
+use super::{TwoHosts, container, on_hosts, traces};
 use crate::until;
 
-/// How many run at the same time.
+/// The number of concurrent containers.
 const TOGETHER: usize = 50;
 
 #[test]
@@ -26,13 +26,13 @@ fn a_thousand_containers_leave_nothing() -> anyhow::Result<()> {
     leave_nothing("thousand", 1_000)
 }
 
-/// Containers of an image with addresses and host ports.
+/// Runs image containers with addresses and host ports, and checks for leaks.
 fn leave_nothing(name: &'static str, containers: usize) -> anyhow::Result<()> {
     require_isolation!();
     let Some(busybox) = super::busybox() else {
         return Ok(());
     };
-    on_hosts(name, async move |scene: Scene| {
+    on_hosts(name, async move |scene: TwoHosts| {
         let images = scene.directory.join("images");
         proffer::local::pack(&busybox, &images.join("box"))?;
         let cluster = scene.cluster(&format!("networks-{name}"));
@@ -65,7 +65,7 @@ fn leave_nothing(name: &'static str, containers: usize) -> anyhow::Result<()> {
     })
 }
 
-/// Runs so many to their end at the same time.
+/// Runs this many tasks concurrently to completion.
 async fn run(framework: &mut TestFramework, count: usize) -> anyhow::Result<()> {
     let info = TaskInfo {
         name: "short".into(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use proffer_proto::v1::TaskState;
 use proffer_tests::require_isolation;
 
-use super::{SERVER, Scene, addresses, get, mapped, on_hosts, server};
+use super::{SERVER, TwoHosts, addresses, get, mapped, on_hosts, server};
 use crate::services::Services;
 use crate::until;
 
@@ -16,7 +16,7 @@ fn a_task_joins_a_network_of_plugins() -> anyhow::Result<()> {
         proffer_skip::skip!("no CNI plugins here (Debian: containernetworking-plugins, iptables)");
         return Ok(());
     }
-    on_hosts("plugins", async |scene: Scene| {
+    on_hosts("plugins", async |scene: TwoHosts| {
         let data = scene.directory.join("data");
         let files = scene.directory.join("net.d");
         std::fs::create_dir_all(&files)?;
@@ -49,7 +49,7 @@ fn a_task_joins_a_network_of_plugins() -> anyhow::Result<()> {
 
         // It holds an offer.
         drop(framework);
-        // No host port leads to a service without mappings: it is found at its own address.
+        // A service without port mappings is discovered at its container address.
         let services = Services::start(&mut cluster).await?;
         let web = serde_json::json!({"id": "web", "network": "office", "ports": [{"name": "http"}], "env": {"NAME": "routed"},
             "command": format!("{SERVER} $PORT0"), "readiness": {"http": {"port": "http", "path": "/"}, "interval_seconds": 0.1}});

@@ -1,16 +1,16 @@
-//! The default network: who reaches a task, whom it reaches, and what outlives the agent.
+//! Reachability in the default network: inbound, outbound, and across agent restarts.
 
 use proffer_proto::v1::{HealthCheck, TaskState, health_check};
 use proffer_tests::credential::environment;
 use proffer_tests::{place, require_isolation};
 
-use super::{Scene, addresses, container, get, mapped, on_hosts, server, written};
+use super::{TwoHosts, addresses, container, get, mapped, on_hosts, server, written};
 use crate::{proffer, shell, until};
 
 #[test]
 fn a_port_leads_to_a_task_while_the_agent_is_killed_and_the_table_flushed() -> anyhow::Result<()> {
     require_isolation!();
-    on_hosts("reach", async |scene: Scene| {
+    on_hosts("reach", async |scene: TwoHosts| {
         let mut cluster = scene.cluster("networks-reach").start().await?;
         let mut framework = cluster.framework("reach").await?;
         let offer = framework.next_offer_of(0.1, 64.0).await?;
@@ -67,7 +67,7 @@ fn a_port_leads_to_a_task_while_the_agent_is_killed_and_the_table_flushed() -> a
     })
 }
 
-/// Asks the agent and a neighbour, and says what came of it.
+/// A script that connects to the agent and to a neighbour, and prints the results.
 const ASK: &str = r#"
 import urllib.request, urllib.error, socket
 def ask(url):
@@ -85,7 +85,7 @@ print("end", flush=True)
 #[test]
 fn a_task_reaches_the_health_of_its_agent_and_host_ports_alone() -> anyhow::Result<()> {
     require_isolation!();
-    on_hosts("ask", async |scene: Scene| {
+    on_hosts("ask", async |scene: TwoHosts| {
         let mut cluster = scene.cluster("networks-ask").start().await?;
         let agent = cluster.agent(0).address(proffer_tests::DEADLINE).await?;
         let agent_port = agent.rsplit(':').next().unwrap_or_default().to_owned();
@@ -123,7 +123,7 @@ fn a_task_reaches_the_health_of_its_agent_and_host_ports_alone() -> anyhow::Resu
 #[test]
 fn what_a_task_cannot_have_is_named() -> anyhow::Result<()> {
     require_isolation!();
-    on_hosts("refused", async |scene: Scene| {
+    on_hosts("refused", async |scene: TwoHosts| {
         let mut cluster = scene.cluster("networks-refused").start().await?;
         let mut framework = cluster.framework("refused").await?;
         for (network, host_port, problem) in [
@@ -143,7 +143,7 @@ fn what_a_task_cannot_have_is_named() -> anyhow::Result<()> {
             let status = framework.wait_for(&task, TaskState::TaskError).await?;
             assert!(status.message().ends_with(problem), "{}", status.message());
         }
-        // The log has it with the tasks' states.
+        // The error is logged with the task's state.
         cluster.expect_error("TASK_ERROR");
         let masters = cluster.masters().to_string();
         let listed = proffer(&masters, &["agents"]).await?;
@@ -155,7 +155,7 @@ fn what_a_task_cannot_have_is_named() -> anyhow::Result<()> {
 #[test]
 fn run_publishes_a_port() -> anyhow::Result<()> {
     require_isolation!();
-    on_hosts("publish", async |scene: Scene| {
+    on_hosts("publish", async |scene: TwoHosts| {
         let mut cluster = scene.cluster("networks-publish").start().await?;
         let (port, _) = cluster.ports(0);
         let masters = cluster.masters().to_string();

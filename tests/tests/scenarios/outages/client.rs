@@ -1,4 +1,4 @@
-//! A client of the service behind the proxy, and the verdict on its requests.
+//! A client of the proxied service that records and checks every request.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -6,24 +6,23 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use proffer_tests::http::request;
 
-/// Within which a new request is answered.
+/// The deadline of a request.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(2);
-/// How often a request begins.
+/// The interval between requests.
 pub(super) const REQUEST_EVERY: Duration = Duration::from_millis(50);
 
-/// One request.
+/// The result of one request.
 #[derive(Debug, Clone)]
 struct Sample {
     began: Instant,
     took: Duration,
-    /// Why it failed.
     failure: Option<String>,
 }
 
-/// Somebody who asks again and again, each time on a new connection.
+/// Sends requests continuously, each on a new connection.
 pub(super) struct Client {
     samples: Arc<Mutex<Vec<Sample>>>,
-    /// What was done to the hosts, and when it began and was done.
+    /// Each injected fault, with its start and end time.
     faults: Mutex<Vec<(&'static str, Instant, Instant)>>,
     asking: tokio::task::JoinHandle<()>,
 }
@@ -70,7 +69,7 @@ impl Client {
         self.samples().iter().filter(|sample| sample.failure.is_none()).count()
     }
 
-    /// Lets something fail, and remembers when.
+    /// Injects a fault and records its time.
     pub(super) fn fault(&self, what: &'static str, make: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
         let began = Instant::now();
         make()?;
@@ -80,9 +79,9 @@ impl Client {
         Ok(())
     }
 
-    /// Ends the requests and judges all of them.
+    /// Stops sending, and checks all requests.
     pub(super) async fn finish(self) -> anyhow::Result<()> {
-        // Those that are under way end by themselves.
+        // Requests in flight complete on their own.
         self.asking.abort();
         tokio::time::sleep(REQUEST_MAX).await;
         let faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -15,7 +15,7 @@ const ONE_MACHINE: Layout = Layout {
     master_flags: &[],
 };
 
-/// A small file system in memory.
+/// A small tmpfs.
 struct Mounted(PathBuf);
 
 impl Drop for Mounted {
@@ -35,7 +35,7 @@ async fn scenario(site: &mut Site) -> anyhow::Result<()> {
     std::fs::create_dir(&disk.0)?;
     let mount = ["-t", "tmpfs", "-o", "size=16m,mode=755", "proffer-test"];
     ensure!(Command::new("mount").args(mount).arg(&disk.0).status()?.success());
-    // The agent moves there with its identity.
+    // Move the agent's work directory there, with its identity.
     site.process("a1").kill();
     let work = site.directory.join("a1/work");
     ensure!(Command::new("mv").arg(&work).arg(&disk.0).status()?.success());

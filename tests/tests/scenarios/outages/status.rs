@@ -1,7 +1,7 @@
-//! Compares `proffer status` with the truth, twice a second.
+//! Compares `proffer status` with the actual state of the cluster, twice a second.
 //!
-//! What a report says of a master, of an agent and of the leadership must have been true at some time in the last 15 s. So a
-//! failure must be reported by then, a repair too, and nothing may be reported that did not happen.
+//! Each reported state of a master, an agent or the leadership must have been true at some time in the last 15 s. So
+//! failures and repairs must show up by then, and there must be no false reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use crate::{proffer_as_administrator, until};
 
 const LAG_MAX: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Stands among the processes that are down while no master leads.
+/// A pseudo-process that is down while there is no leader.
 const LEADER: &str = "leader";
 
 type Down = BTreeSet<&'static str>;
@@ -32,7 +32,7 @@ struct Report {
 pub(super) struct Status {
     /// The masters and agents, by their names in findings.
     names: BTreeMap<String, &'static str>,
-    /// What was down from when on.
+    /// The sets of failed processes, with their start times.
     truth: Vec<(Instant, Down)>,
     reports: Arc<Mutex<Vec<Report>>>,
     polling: tokio::task::JoinHandle<anyhow::Result<()>>,
@@ -71,7 +71,7 @@ impl Status {
         &self.truth.last().expect("the truth has a beginning").1
     }
 
-    /// Waits for a report that agrees with the truth.
+    /// Waits for an accurate report.
     pub(super) async fn agrees(&self) -> anyhow::Result<()> {
         let (since, down) = self.truth.last().expect("the truth has a beginning");
         let agrees = |report: &Report| {
@@ -86,7 +86,7 @@ impl Status {
         self.check().and(waited)
     }
 
-    /// Stops, and judges all reports.
+    /// Stops polling, and checks all reports.
     pub(super) async fn finish(mut self) -> anyhow::Result<()> {
         self.agrees().await?;
         self.polling.abort();

@@ -78,7 +78,7 @@ pub(super) async fn deploy_job(site: &Site) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the masters have given these agents up, not only missed them.
+/// Waits until the masters have marked these agents unreachable.
 pub(super) async fn given_up(site: &Site, agents: &[&str]) -> anyhow::Result<()> {
     let lost: Vec<String> = agents.iter().map(|agent| site.ip(agent)).collect();
     let mut operator = site.user.operator();
@@ -94,7 +94,7 @@ pub(super) async fn given_up(site: &Site, agents: &[&str]) -> anyhow::Result<()>
     anyhow::bail!("the masters do not give up {agents:?}")
 }
 
-/// Repairs the network of these hosts, and waits until everything is ready as soon as it has to be.
+/// Heals the network of these hosts, and checks that everything is ready within the deadline.
 pub(super) async fn healed(site: &Site, hosts: &[&str]) -> anyhow::Result<()> {
     for host in hosts {
         site.hosts.heal(host)?;

@@ -1,4 +1,4 @@
-//! axe, which looks at pages for what people with disabilities cannot use. It is test data: fetched from the npm registry, never shipped.
+//! Accessibility checks with axe-core. It is fetched from the npm registry for tests, and never shipped.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ use super::browser::{Browser, folder};
 
 const PACKAGE: &str = "axe-core@4.14.1";
 
-/// The script, fetched once, or why it is not to be had.
+/// Fetches the script once, and returns its path.
 fn script() -> anyhow::Result<PathBuf> {
     let folder = folder()?.join("axe");
     let script = folder.join("package/axe.min.js");
@@ -36,7 +36,7 @@ fn script() -> anyhow::Result<PathBuf> {
     Ok(script)
 }
 
-/// Looks at the page by the rules of WCAG 2.2 AA; returns what breaks them.
+/// Checks the page against WCAG 2.2 AA, and returns the violations.
 pub(super) async fn check(browser: &Browser) -> anyhow::Result<Vec<String>> {
     let script = match script() {
         Ok(script) => script,

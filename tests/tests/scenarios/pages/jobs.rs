@@ -1,4 +1,4 @@
-//! The page of a streaming job names the step that holds it up.
+//! The page of a streaming job identifies its bottleneck operator.
 
 use anyhow::ensure;
 use proffer_tests::{Cluster, cluster, require_isolation};

@@ -1,4 +1,4 @@
-//! Lists are sorted, filtered, read on and searched, as people do it.
+//! Sorting, filtering, pagination and search in lists.
 
 use std::collections::BTreeSet;
 
@@ -117,7 +117,7 @@ async fn no_task_of_100_000_is_shown_twice_or_missed_while_others_come_and_go() 
     ] {
         follow(&browser, &format!("a[rel={link}]")).await?;
         shows(first).await?;
-        // One of the first page goes, and two come before all others.
+        // Remove a task of the first page, and insert two at the front.
         served.change(|model| {
             let place = model.tasks.iter().position(|task| task.id.starts_with('t'));
             let mut task = model.tasks.remove(place.expect("there are tasks"));

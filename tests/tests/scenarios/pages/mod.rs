@@ -1,16 +1,16 @@
-//! The web pages in a real browser: on a made-up cluster, and on real ones.
+//! Browser tests of the web pages, on synthetic and real clusters.
 //!
-//! Screenshots of all pages are kept in `target/pages`, for people to look at.
+//! Screenshots of all pages are saved in `target/pages` for review.
 
+mod accessibility;
 mod axe;
-mod changes;
+mod confirmations;
 mod jobs;
 mod lists;
+mod live_updates;
 mod output;
 mod overview;
 mod proxy;
-mod questions;
-mod readers;
 mod real;
 mod sample;
 mod services;

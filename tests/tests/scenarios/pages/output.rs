@@ -1,4 +1,4 @@
-//! The output of real tasks: while files are rotated, while the agent is away, and when more comes than anybody reads.
+//! Live task output on the web pages: log rotation, agent restarts, and floods of output.
 
 use anyhow::ensure;
 use proffer_pages::links;

@@ -1,4 +1,4 @@
-//! What the overview says of a cluster, and where it leads.
+//! The findings, map and links of the overview page.
 
 use anyhow::ensure;
 use proffer_pages::findings::findings;
@@ -44,7 +44,7 @@ async fn each_finding_appears_leads_to_its_page_and_ends_with_its_cause() -> any
         browser.until_text("All is well").await?;
     }
 
-    // Batch work that waits for room is no trouble.
+    // Batch work that waits for capacity is not a finding.
     served.change(|model| *model = full());
     browser.until_text("shop is at its limit for cpus.").await?;
     ensure!(browser.text("h1").await? == "All is well");

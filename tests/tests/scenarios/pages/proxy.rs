@@ -1,4 +1,4 @@
-//! Pages behind nginx, with the lines of the documentation.
+//! Web pages behind nginx, with the documented configuration.
 
 use anyhow::Context as _;
 use proffer_pages::links;

@@ -1,4 +1,4 @@
-//! Pages of real clusters: they change while they are open, and change the cluster.
+//! Web pages of real clusters: live updates and actions.
 
 use anyhow::{Context as _, ensure};
 use proffer_http::client::Request;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::browser::{Browser, require_browser};
 use crate::{proffer, shell, until};
 
-/// From the cluster to the output of a task, which then changes under the reader's eyes.
+/// Navigates from the overview to a task's output, which then updates live.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     require_browser!();
@@ -25,7 +25,7 @@ async fn the_way_from_the_cluster_to_live_output() -> anyhow::Result<()> {
     browser.until_text("All is well").await?;
     browser.until_text("Live").await?;
 
-    // A framework and its task appear without loading the page again.
+    // A framework and its task appear without a reload.
     browser.run("window.stays = true").await?;
     let mut framework = cluster.framework("talker").await?;
     let offer = framework.next_offer().await?;
@@ -102,7 +102,7 @@ fn task_framework(framework: &proffer_tests::TestFramework) -> String {
     framework.id().value.clone()
 }
 
-/// Every master serves the pages. The leader is killed: a page of another stays, and goes on with the new one.
+/// Every master serves the pages. When the leader is killed, a follower's page continues with the new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     require_browser!();
@@ -127,7 +127,7 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     );
     browser.keep("real-masters-light-1440").await?;
 
-    // `proffer status` says the same, and exits by it.
+    // `proffer status` reports the same, also in its exit code.
     let all = masters.join(",");
     until("the status to know", async || {
         let status = proffer(&all, &["status", "--json"]).await?;
@@ -166,7 +166,7 @@ async fn a_page_outlives_the_leader() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// The master that serves a page stops. The page names the others, and goes on by itself when its master is back.
+/// The serving master stops. The page lists the others, and reconnects when its master returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_waits_for_its_own_master() -> anyhow::Result<()> {
     require_browser!();
@@ -193,7 +193,8 @@ async fn a_page_waits_for_its_own_master() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Links from other sites open pages; nothing else of other sites is let in, and every answer has its headers.
+/// Cross-site links can open pages, but other cross-site requests are rejected. Every response has the security
+/// headers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_are_guarded() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("pages-guard").agents(0).start().await?;
@@ -281,12 +282,12 @@ async fn read_only_pages_change_nothing_and_a_wrong_clock_does_not_age_them() ->
     cluster.stop().await
 }
 
-/// What the pages say is there for terminals, too.
+/// Commands report the same as the pages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_lead_to_the_pages_and_say_the_same() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("pages-commands").agents(0).start().await?;
     let master = cluster.local().master_address().to_owned();
-    // The address logs a browser in once.
+    // The URL has a single-use login token.
     let (address, _) = crate::succeed(&master, &["open", "--print"]).await?;
     let page = address.trim_end().strip_prefix(&format!("http://{master}"));
     let page = page.with_context(|| format!("another address: {address}"))?;
@@ -307,7 +308,7 @@ async fn commands_lead_to_the_pages_and_say_the_same() -> anyhow::Result<()> {
             "{command}: {said}"
         );
     }
-    // The first list is there at once, and the next one follows.
+    // The first list is printed at once, and an update follows.
     let mut watching = tokio::process::Command::new(proffer_tests::cluster::built("proffer-under-test")?)
         .args(["masters", "ls", "--watch=1", "-m", &master])
         .stdout(std::process::Stdio::piped())
@@ -324,7 +325,7 @@ async fn commands_lead_to_the_pages_and_say_the_same() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// The head of an answer, in small letters.
+/// The response head in lower case.
 async fn head(master: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> anyhow::Result<String> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut stream = tokio::net::TcpStream::connect(master).await?;

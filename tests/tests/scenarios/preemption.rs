@@ -1,4 +1,5 @@
-//! What is idle is lent as revocable, and taken back.
+//! Revocable resources and preemption: idle guaranteed or reserved resources go to other roles until their owner needs
+//! them.
 
 use anyhow::ensure;
 use proffer_proto::v1::task_status::Reason;
@@ -8,7 +9,7 @@ use proffer_tests::{Cluster, TestFramework, require_isolation};
 
 use crate::{administer, shell, succeed, until};
 
-/// What the command prints, and what it says beside it.
+/// Returns true if the offer has revocable resources.
 fn is_revocable(offer: &Offer) -> bool {
     offer.resources.iter().any(|resource| resource.revocable.is_some())
 }
@@ -18,7 +19,7 @@ async fn revocable_offer(framework: &mut TestFramework) -> anyhow::Result<Offer>
     framework.until("an offer of what is revocable", find).await
 }
 
-/// One task leaves when it is asked to, the other is killed; the role that is guaranteed the resources has them then.
+/// One task exits on request, and the other is killed. The role with the guarantee then gets the resources.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Result<()> {
     require_isolation!();
@@ -70,7 +71,7 @@ async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Re
     cluster.stop().await
 }
 
-/// A reservation that nobody uses is lent; a task on it outlives the leader, and is taken back by the next one.
+/// A task on an idle reservation survives a leader failover, and the next leader preempts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_reservation_is_lent_over_an_election() -> anyhow::Result<()> {
     require_isolation!();

@@ -1,4 +1,4 @@
-//! Whoever says nothing keeps nobody out.
+//! Idle and unauthenticated connections cannot lock out other clients.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use proffer_tests::{Cluster, DEADLINE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The head of a record of TLS whose content never comes.
+/// The header of a TLS record whose body is never sent.
 const HALF_HANDSHAKE: &[u8] = &[0x16, 0x03, 0x01, 0x02, 0x00, 0x01];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,7 +26,7 @@ async fn silent_connections_are_closed_while_others_are_served() -> anyhow::Resu
     cluster.group().await?;
     for mut stream in silent {
         let mut rest = Vec::new();
-        // The end, or a reset where the master has not read all.
+        // End of file, or a reset if the master has not read everything.
         let _ = tokio::time::timeout(DEADLINE, stream.read_to_end(&mut rest)).await?;
     }
     ensure!(began.elapsed() >= Duration::from_secs(4), "they were closed too soon");

@@ -1,4 +1,4 @@
-//! An agent is one machine: copies, impostors and agents that were sent away stay outside.
+//! Agent identity: the masters reject cloned agents, impostors, and agents that are marked gone.
 
 use anyhow::{Context as _, ensure};
 use proffer_identity::Machine;
@@ -9,10 +9,10 @@ use proffer_sdk::operator::AccessClient;
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
 use tokio::net::TcpListener;
 
-use super::{Extra, authority, channel, copy_all, wait_for_agents};
+use super::{ExtraAgent, authority, channel, copy_all, wait_for_agents};
 use crate::shell;
 
-/// Registers as the agent of this id from another boot, with a certificate or without; returns what the master answers.
+/// Registers with this agent id from another boot, and returns the master's response.
 async fn register(channel: tonic::transport::Channel, info: AgentInfo) -> anyhow::Result<Option<master_message::Body>> {
     let register = Register {
         protocol: 1,
@@ -47,7 +47,7 @@ async fn nobody_else_registers_as_an_agent_that_has_a_certificate() -> anyhow::R
         other => Err(anyhow::anyhow!("it is not refused: {other:?}")),
     };
 
-    // Another machine of the cluster, and one that shows nothing.
+    // Another machine of the cluster, and one without a certificate.
     let other = authority.equip(&Machine::new_agent(authority.pin()));
     let refused = register(channel(&address, &authority, &other).await?, info.clone()).await?;
     let refused = message(refused)?;
@@ -108,8 +108,8 @@ async fn an_agent_with_a_certificate_never_speaks_without_tls() -> anyhow::Resul
     let address = listener.local_addr()?.to_string();
     let directory = cluster.local().directory().join("downgraded/work");
     copy_all(&work, &directory)?;
-    let agent = Extra::start(&mut cluster, "downgraded", &address, "").await?;
-    // It comes back after each answer, and says the same.
+    let agent = ExtraAgent::start(&mut cluster, "downgraded", &address, "").await?;
+    // The agent reconnects after each response, and behaves the same.
     for _ in 0..3 {
         let (stream, _) = tokio::time::timeout(DEADLINE, listener.accept()).await??;
         let mut first = [0];

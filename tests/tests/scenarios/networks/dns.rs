@@ -1,4 +1,4 @@
-//! Names in containers, on a host whose resolver listens on 127.0.0.53 and forwards the zone of services to their scheduler.
+//! DNS in containers, on a host whose resolver listens on 127.0.0.53 and forwards the services zone to the scheduler.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,17 +10,17 @@ use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use rustix::thread::UnshareFlags;
 use tokio::net::UdpSocket;
 
-use super::{Scene, container, on_hosts, written};
+use super::{TwoHosts, container, on_hosts, written};
 use crate::services::Services;
 use crate::shell;
 
 const RESOLVER: &str = "127.0.0.53:53";
 const ZONE_SERVER: &str = "127.0.0.1:8053";
-/// The files of a host that say whom to ask.
+/// The host's resolver configuration files.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// What the C library finds, also by the search list; what busybox finds, which asks by itself; and how many servers there are: with one
-/// alone, those that ask all at once, as musl does, hear nothing else.
+/// A script that resolves names with glibc, including its search list, and with busybox, which has its own resolver. It
+/// also counts the name servers: musl queries all in parallel, so there must be only one.
 const LOOK: &str = "echo glibc $(getent ahostsv4 web | head -n 1); echo zone $(getent ahostsv4 web.default.proffer | head -n 1); \
                     echo other $(getent ahostsv4 other.example | head -n 1); \
                     echo busybox $(busybox nslookup web.default.proffer | grep -A1 Name: | tail -n 1); \
@@ -32,7 +32,7 @@ fn containers_find_services_by_the_hosts_resolver() -> anyhow::Result<()> {
     if super::busybox().is_none() {
         return Ok(());
     }
-    on_hosts("names", async |scene: Scene| {
+    on_hosts("names", async |scene: TwoHosts| {
         name_resolver(&scene.directory)?;
         tokio::spawn(resolve(UdpSocket::bind(RESOLVER).await?));
         let cluster = scene.cluster("networks-names");
@@ -72,7 +72,7 @@ fn containers_find_services_by_the_hosts_resolver() -> anyhow::Result<()> {
     })
 }
 
-/// This thread, and what it starts, ask that resolver alone.
+/// Points this thread and its children at the test's resolver.
 fn name_resolver(directory: &Path) -> anyhow::Result<()> {
     #[allow(
         deprecated,
@@ -88,7 +88,7 @@ fn name_resolver(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Does as dnsmasq with `server=/proffer/127.0.0.1#8053`; all names of other zones have the address 192.0.2.7.
+/// Behaves like dnsmasq with `server=/proffer/127.0.0.1#8053`. Names in other zones resolve to 192.0.2.7.
 async fn resolve(socket: UdpSocket) -> anyhow::Result<()> {
     let mut question = [0; 1500];
     loop {
@@ -113,7 +113,7 @@ async fn forward(question: &[u8], to: SocketAddr) -> anyhow::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// RFC 1035, section 4: the question again, and a record if it asks for an IPv4 address.
+/// Builds a DNS response (RFC 1035, section 4), with a record if the query is for an IPv4 address.
 fn answer(question: &[u8]) -> Vec<u8> {
     let name = question[12..].iter().position(|byte| *byte == 0).unwrap_or_default();
     let end = 12 + name + 5;

@@ -1,4 +1,4 @@
-//! Offers that nobody answers: they end at their deadline, and earlier where another framework waits.
+//! Offer timeouts: an unanswered offer is rescinded at its deadline, or earlier if another framework is waiting.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ async fn an_offer_ends_at_its_deadline() -> anyhow::Result<()> {
     let mut sitter = cluster.framework("sitter").await?;
     let first = sitter.next_offer().await?;
     sitter.wait_for_rescind(&first.id).await?;
-    // Nobody else is there.
+    // No other framework is subscribed.
     let next = sitter.next_offer().await?;
     ensure!(next.id != first.id && deadline(&next) > deadline(&first));
     cluster.stop().await

@@ -1,4 +1,4 @@
-//! Real proxies and resolvers find the instances of services, and nobody's request is lost by an update.
+//! Service discovery through real proxies and resolvers. A rolling update loses no request.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use anyhow::ensure;
 use proffer_examples::load::{Config, Limit, Load, Target};
 use proffer_tests::cluster::free_port;
 use proffer_tests::credential::environment;
-use proffer_tests::front::{Outcome, ProxiedCluster, Proxy, web};
 use proffer_tests::http::request;
+use proffer_tests::service_proxies::{Outcome, ProxiedCluster, Proxy, web};
 use proffer_tests::{Cluster, require_isolation};
 use tokio::sync::watch;
 
 use crate::until;
 
-/// So many requests are answered at least.
+/// The minimum number of requests.
 const REQUESTS: u64 = 2_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,7 +95,7 @@ async fn no_request_is_lost_by_an_update_or_a_killed_scheduler_behind_a_proxy() 
     front.stop().await
 }
 
-/// Waits until the DNS server names so many instances.
+/// Waits until the DNS server returns this many instances.
 async fn found_by_name(server: &str, service: &str, instances: usize) -> anyhow::Result<()> {
     let (address, port) = server.split_once(':').unwrap_or_default();
     let name = format!("_http._tcp.{service}.default.proffer");

@@ -1,4 +1,4 @@
-//! A change is asked for first, and happens only when it is confirmed.
+//! Confirmation dialogs: an action happens only after it is confirmed.
 
 use anyhow::ensure;
 use proffer_pages::links;

@@ -1,4 +1,4 @@
-//! Open pages follow a cluster that changes, and do not disturb who reads them.
+//! Live updates of open pages, which must not disturb the reader.
 
 use anyhow::ensure;
 use proffer_pages::links;
@@ -39,7 +39,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
     browser.until_text("a-000").await?;
     ensure!(browser.run(first).await? != before);
 
-    // What somebody has selected is not replaced.
+    // Selected text is not replaced.
     browser
         .run("getSelection().selectAllChildren(document.querySelector('tbody td:nth-child(2)'))")
         .await?;
@@ -53,7 +53,7 @@ async fn rows_stay_under_the_pointer_and_selected_text_stays() -> anyhow::Result
     browser.stop().await
 }
 
-/// However quickly the cluster changes, the page ends as it is.
+/// After any rate of changes, the live page equals a fresh load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_changes_lead_to_the_page_as_it_is() -> anyhow::Result<()> {
     require_browser!();
@@ -105,7 +105,8 @@ async fn what_has_ended_while_a_page_had_no_stream_goes_from_it() -> anyhow::Res
     browser.stop().await
 }
 
-/// The master that serves a page stops. The page says so, names the others, lets nobody change anything, and goes on by itself.
+/// The serving master stops. The page reports it, lists the other masters, disables actions, and reconnects
+/// automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     require_browser!();
@@ -117,7 +118,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     browser.until(LIVE).await?;
     let text = browser.text("main").await?;
 
-    // Ages are told by the server: a browser whose clock is wrong shows the same.
+    // The server computes ages, so a wrong browser clock has no effect.
     let wrong = "const now = Date.now; Date.now = () => now() + 10_000";
     browser
         .devtools("Page.addScriptToEvaluateOnNewDocument", json!({ "source": wrong }))
@@ -149,7 +150,7 @@ async fn a_page_outlives_its_own_master() -> anyhow::Result<()> {
     browser.stop().await
 }
 
-/// Browsers have six connections to a server: a stream for each tab would leave none for the seventh.
+/// Browsers allow six connections per server, so one stream per tab would block the seventh tab.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seven_tabs_are_open_and_hidden_ones_hold_no_connection() -> anyhow::Result<()> {
     require_browser!();

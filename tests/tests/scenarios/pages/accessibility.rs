@@ -1,4 +1,4 @@
-//! Pages serve everybody: without scripts, by keys alone, magnified, and in the colours that a system forces upon them.
+//! Accessibility of the web pages: no JavaScript, keyboard only, zoom, and forced colours.
 
 use anyhow::ensure;
 use proffer_pages::links;
@@ -80,7 +80,7 @@ async fn arrows_lead_over_the_map_and_keys_can_be_turned_off() -> anyhow::Result
     browser.stop().await
 }
 
-/// In forced colours states keep their shapes, and at 400 % nothing is wider than the window.
+/// With forced colours, states keep distinct shapes. At 400 % zoom, nothing is wider than the window.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_can_be_magnified_and_have_other_colours() -> anyhow::Result<()> {
     require_browser!();

@@ -1,4 +1,4 @@
-//! People and programs: what they may do with a token, and what is refused without one.
+//! Permissions of principals, and the rejection of unauthenticated callers.
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::access::Grants;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::shell;
 
-/// The masters, as the administrator of their machine calls them.
+/// The masters, with the administrator's token.
 pub(super) fn as_administrator(cluster: &mut Cluster) -> anyhow::Result<Masters> {
     let file = cluster.local().master_work_directory(0).join("admin");
     let credential = Credential::read(&std::fs::read_to_string(file)?)?;
@@ -22,7 +22,7 @@ pub(super) fn with_token(masters: &Masters, token: &str) -> anyhow::Result<Maste
     Ok(masters.clone().with_credential(Some(Credential::read(token)?)))
 }
 
-/// Adds a principal by the command, and returns its token.
+/// Adds a principal with `proffer access add`, and returns its token.
 pub(super) async fn add(masters: &Masters, administrator: &str, args: &[&str]) -> anyhow::Result<String> {
     let all = [&["access", "add"], args].concat();
     let output = crate::proffer_as(&masters.to_string(), administrator, &all).await?;
@@ -35,13 +35,13 @@ pub(super) fn administrator_file(cluster: &mut Cluster) -> String {
     format!("@{}", file.display())
 }
 
-/// Sends a request as it stands, and returns the whole answer.
+/// Sends a raw HTTP request, and returns the whole response.
 pub(super) async fn raw(address: &str, request: &str) -> anyhow::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     let mut chunk = [0; 4096];
-    // A body of 16 MiB never comes, so the connection may stay open: the head and the text are enough.
+    // The announced 16 MiB body is never sent, so the connection may stay open. Stop reading after the JSON body.
     while !answer.ends_with(b"}") {
         let count = tokio::time::timeout(DEADLINE, stream.read(&mut chunk)).await??;
         ensure!(count > 0 || !answer.is_empty(), "no answer");
@@ -69,7 +69,7 @@ async fn a_closed_cluster_serves_whoever_has_a_credential() -> anyhow::Result<()
     let refused = refused.err().context("it is answered")?.to_string();
     ensure!(refused.contains("this call needs a credential"), "{refused}");
 
-    // A framework that shows nothing keeps an open cluster open.
+    // Authentication cannot be required while an unauthenticated framework is connected.
     access.open().await?;
     let stranger = TestFramework::subscribe(plain.clone(), Framework::new("stranger").build()).await?;
     let refused = access.close(false).await.err().context("it is closed")?.to_string();
@@ -97,7 +97,7 @@ async fn a_closed_cluster_serves_whoever_has_a_credential() -> anyhow::Result<()
     let refused = refused.err().context("it is answered")?.to_string();
     ensure!(refused.contains("this call needs a credential"), "{refused}");
 
-    // Whoever is removed loses its stream at once, and its tasks run on.
+    // A removed principal loses its stream at once, but its tasks keep running.
     access.remove("services").await?;
     let ended = framework.wait_for_error().await;
     ensure!(ended.is_err(), "the stream goes on: {ended:?}");

@@ -1,4 +1,4 @@
-//! A certificate is good for the services of its kind of machine.
+//! A machine certificate authorizes only the gRPC services of its kind of machine.
 
 use anyhow::ensure;
 use proffer_identity::Machine;
@@ -29,7 +29,7 @@ async fn an_agent_s_certificate_opens_nothing_but_the_link_of_agents() -> anyhow
         Err(status) => ensure_refused(&status),
         Ok(()) => Err(anyhow::anyhow!("it is let in")),
     };
-    // The answer comes although the messages never end: nobody reads them.
+    // The rejection arrives although the request stream never ends, so the master does not read it.
     let endless = futures_util::stream::pending::<Envelope>();
     refused(
         RaftClient::new(channel_of_agent.clone())
