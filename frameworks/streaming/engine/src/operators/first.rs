@@ -17,7 +17,7 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::Groups;
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
@@ -191,7 +191,7 @@ impl Operator for FirstRows {
                 "failed to restore state: the snapshot was written by a newer version".to_owned(),
             ));
         }
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             while !reader.is_empty() {
                 self.get(reader)?;
             }

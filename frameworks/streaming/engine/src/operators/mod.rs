@@ -6,7 +6,7 @@ pub mod first;
 pub(crate) mod groups;
 pub mod join;
 pub mod over;
-pub(crate) mod restored;
+pub(crate) mod restore;
 pub(crate) mod row_buffer;
 pub(crate) mod row_codec;
 pub mod session;

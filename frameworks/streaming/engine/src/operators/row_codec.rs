@@ -1,4 +1,4 @@
-//! Writes whole rows down by key group, and reads them again.
+//! Serialization of whole rows into snapshot blocks, by key group.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::operator::Fault;
 use crate::state::Writer;
 use crate::state::codec::put_bytes;
 
-/// Rows of one schema as bytes.
+/// Encodes and decodes the rows of one schema.
 #[derive(Debug)]
 pub(crate) struct RowCodec {
     schema: SchemaRef,
@@ -28,8 +28,8 @@ impl RowCodec {
         }
     }
 
-    /// Writes rows with these hashes into blocks of their key groups: each block begins with a tag, and each row with what
-    /// `before` puts there.
+    /// Writes rows into the blocks of their key groups. Each block starts with `tag`, and `before` writes a prefix for
+    /// each row.
     pub(crate) fn put(
         &self,
         batch: &RecordBatch,
@@ -52,7 +52,7 @@ impl RowCodec {
         }
     }
 
-    /// Batches of rows, whose bytes are what [`crate::state::codec::Reader::bytes`] finds.
+    /// Decodes rows that were read with [`crate::state::codec::Reader::bytes`].
     pub(crate) fn batches(&self, rows: &[&[u8]]) -> Result<Vec<RecordBatch>, Fault> {
         let batch = |rows: &[&[u8]]| {
             let columns = self.format.columns(rows.iter().copied());

@@ -1,4 +1,6 @@
-//! Keeps rows that may be taken back until the end of the input, and gives out those that are left then.
+//! Materializes a changelog, and emits its final rows at the end of the input.
+//!
+//! The stored state is:
 //!
 //! ```text
 //! common block of a part: 1 u8
@@ -15,37 +17,37 @@ use crate::changes;
 use crate::key::{self, KeyGroup};
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::RowFormat;
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
 
-/// What is known of a row.
+/// The state of a distinct row.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
+struct RowState {
     group: KeyGroup,
     count: i64,
     changed: bool,
 }
 
-/// The operator.
+/// Turns a bounded changelog into its final, append-only result.
 #[derive(Debug)]
 pub struct Settle {
     schema: SchemaRef,
-    /// The columns that say which worker has a row.
+    /// The columns by which the input is partitioned.
     route: Vec<usize>,
     format: RowFormat,
-    rows: HashMap<Box<[u8]>, Known>,
-    /// Whether the rows were given out, so that a restart must not find them.
+    rows: HashMap<Box<[u8]>, RowState>,
+    /// True once the rows are emitted. The next snapshot then drops them.
     is_emitted: bool,
     bytes: usize,
     hashes: Vec<u64>,
 }
 
 impl Settle {
-    /// An operator that gives out rows of `schema`, which come to the owners of the key that the columns `route` make.
+    /// Creates the operator. It emits rows of `schema`, and its input is partitioned by the columns `route`.
     pub fn new(schema: SchemaRef, route: Vec<usize>) -> Settle {
         let types = schema.fields().iter().map(|field| (field.data_type().clone(), false));
         Settle {
@@ -66,7 +68,7 @@ impl Settle {
             return;
         }
         self.bytes += row.len();
-        let known = Known {
+        let known = RowState {
             group,
             count: more,
             changed: true,
@@ -125,7 +127,7 @@ impl Operator for Settle {
         Ok(())
     }
 
-    /// Its rows are of all times.
+    /// The final rows can have any event time.
     fn watermark_delay_ms(&self) -> i64 {
         i64::MAX
     }
@@ -139,7 +141,7 @@ impl Operator for Settle {
             writer.replace();
         }
         let is_base = writer.is_base();
-        let mut rows: Vec<(&[u8], Known)> = self.rows.iter().map(|(row, known)| (&**row, *known)).collect();
+        let mut rows: Vec<(&[u8], RowState)> = self.rows.iter().map(|(row, known)| (&**row, *known)).collect();
         rows.retain(|(_, known)| match is_base {
             true => known.count != 0,
             false => known.changed,
@@ -167,7 +169,9 @@ impl Operator for Settle {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         if part.common.iter().any(|block| **block != [FORMAT]) {
-            return Err(Fault("its snapshot is of a later version".to_owned()));
+            return Err(Fault(
+                "failed to restore state: the snapshot was written by a newer version".to_owned(),
+            ));
         }
         for (group, block) in &part.blocks {
             self.get(*group, block).ok_or_else(corrupt_state)?;

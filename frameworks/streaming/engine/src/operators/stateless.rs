@@ -1,4 +1,4 @@
-//! Operators that look at each batch by itself.
+//! Stateless operators: filter, projection, window assignment and union.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::changes;
 use crate::expr::Expr;
 use crate::operator::{Fault, Operator, Output};
 
-/// Lets through the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
+/// Keeps the rows for which an expression is TRUE. Fails if a row violates an assertion among its conjuncts.
 #[derive(Debug)]
 pub struct Filter(pub Expr);
 
@@ -23,7 +23,7 @@ impl Operator for Filter {
         let chosen = self.0.evaluate(&batch);
         let chosen = chosen
             .as_boolean_opt()
-            .ok_or_else(|| Fault(format!("{} is not a condition", self.0)))?;
+            .ok_or_else(|| Fault(format!("filter {} is not BOOLEAN", self.0)))?;
         // A NULL is not TRUE; the kernel drops its row.
         if chosen.true_count() == batch.num_rows() {
             output.give(batch);
@@ -37,7 +37,7 @@ impl Operator for Filter {
     }
 }
 
-/// Makes the columns of each row from those of its input.
+/// Computes each output column from the input columns.
 #[derive(Debug)]
 pub struct Project {
     exprs: Vec<Expr>,
@@ -45,7 +45,7 @@ pub struct Project {
 }
 
 impl Project {
-    /// One expression for each column of `schema`.
+    /// Creates the operator, with one expression for each column of `schema`.
     pub fn new(exprs: Vec<Expr>, schema: SchemaRef) -> Project {
         Project { exprs, schema }
     }
@@ -54,26 +54,26 @@ impl Project {
 impl Operator for Project {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
         let columns = self.exprs.iter().map(|expr| expr.evaluate(&batch)).collect();
-        output.give(remade(&self.schema, columns, batch.num_rows())?);
+        output.give(build_batch(&self.schema, columns, batch.num_rows())?);
         Ok(())
     }
 }
 
-/// Appends columns to those of its input, each over the columns before it.
+/// Appends computed columns. Each may refer to all columns before it.
 #[derive(Debug)]
 pub struct Compute {
     exprs: Vec<Expr>,
-    /// The schema after each of them.
+    /// The schema after each expression.
     schemas: Vec<SchemaRef>,
 }
 
 impl Compute {
-    /// The expressions are the last columns of `schema`.
+    /// Creates the operator. The expressions compute the last columns of `schema`.
     pub fn new(exprs: Vec<Expr>, schema: &SchemaRef) -> Compute {
         let before = schema.fields().len() - exprs.len();
         let first = |count: usize| {
             let columns: Vec<usize> = (0..count).collect();
-            Arc::new(schema.project(&columns).expect("these are columns of the schema"))
+            Arc::new(schema.project(&columns).expect("the indices are within the schema"))
         };
         Compute {
             schemas: (0..exprs.len()).map(|place| first(before + place + 1)).collect(),
@@ -87,15 +87,15 @@ impl Operator for Compute {
         for (expr, schema) in self.exprs.iter().zip(&self.schemas) {
             let mut columns = batch.columns().to_vec();
             columns.push(expr.evaluate(&batch));
-            batch = remade(schema, columns, batch.num_rows())?;
+            batch = build_batch(schema, columns, batch.num_rows())?;
         }
         output.give(batch);
         Ok(())
     }
 }
 
-/// Gives each row once for each window of a fixed size in which it lies, with the window's start and end as last columns. A
-/// row whose time is NULL lies in none.
+/// Emits each row once for each tumbling or hopping window that contains it, and appends the window's start and end.
+/// Drops rows whose time is NULL.
 #[derive(Debug)]
 pub struct Assign {
     time: usize,
@@ -104,7 +104,8 @@ pub struct Assign {
 }
 
 impl Assign {
-    /// Windows that are `size_ms` long, of which one begins every `slide_ms`, `offset_ms` after multiples of it.
+    /// Creates the operator. Windows are `size_ms` long, and start every `slide_ms`. `offset_ms` shifts tumbling
+    /// windows.
     pub fn new(time: usize, size_ms: i64, slide_ms: i64, offset_ms: i64, schema: SchemaRef) -> Assign {
         let slices = if size_ms == slide_ms {
             Slices::tumble(size_ms, offset_ms)
@@ -133,13 +134,13 @@ impl Operator for Assign {
         for bounds in [starts, ends] {
             columns.push(Arc::new(TimestampMillisecondArray::from(bounds)));
         }
-        output.give(remade(&self.schema, columns, count)?);
+        output.give(build_batch(&self.schema, columns, count)?);
         Ok(())
     }
 }
 
-/// Passes on what comes in, at whatever input, under one schema. Where that says what happened to rows, those of an input that does
-/// not say it have come.
+/// UNION ALL: forwards the rows of all inputs under one schema. If that is a changelog, rows of append-only inputs
+/// become insertions.
 #[derive(Debug)]
 pub struct Union(pub SchemaRef);
 
@@ -150,12 +151,12 @@ impl Operator for Union {
         if columns.len() < self.0.fields().len() && changes::are_in(&self.0) {
             columns.push(Arc::new(Int8Array::from(vec![changes::INSERT; rows])));
         }
-        output.give(remade(&self.0, columns, rows)?);
+        output.give(build_batch(&self.0, columns, rows)?);
         Ok(())
     }
 }
 
-/// Makes of a column that is TRUE for rows which delete others what happened to each row, as its last column.
+/// Replaces a BOOLEAN deletion flag by a changelog operation, which becomes the last column.
 #[derive(Debug)]
 pub struct Deletions {
     column: usize,
@@ -163,7 +164,7 @@ pub struct Deletions {
 }
 
 impl Deletions {
-    /// The column has this number, and what comes out this schema.
+    /// Creates the operator. `column` is the flag, and `schema` the output schema.
     pub fn new(column: usize, schema: SchemaRef) -> Deletions {
         Deletions { column, schema }
     }
@@ -174,7 +175,7 @@ impl Operator for Deletions {
         let flags = batch.remove_column(self.column);
         let flags = flags
             .as_boolean_opt()
-            .ok_or_else(|| Fault("what deletes is no BOOLEAN".to_owned()))?;
+            .ok_or_else(|| Fault("the deletion column of the table is not BOOLEAN".to_owned()))?;
         let operation = |deletes: bool| if deletes { changes::DELETE } else { changes::INSERT };
         let operations = flags.values().iter().map(operation).collect();
         output.give(changes::batch(&self.schema, batch.columns().to_vec(), operations).map_err(defect)?);
@@ -182,7 +183,7 @@ impl Operator for Deletions {
     }
 }
 
-fn remade(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, Fault> {
+fn build_batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, Fault> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options).map_err(defect)
 }

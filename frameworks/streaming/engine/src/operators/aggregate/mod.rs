@@ -45,7 +45,7 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Combiner, Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::plan::{Aggregate, Window};
 use crate::state::{Part, Writer};
 
@@ -525,7 +525,7 @@ impl Operator for WindowAggregate {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             let pane = self.panes.entry(reader.i64()?);
             let pane = pane.or_insert_with(|| Pane::new(&self.shape));
             while !reader.is_empty() {

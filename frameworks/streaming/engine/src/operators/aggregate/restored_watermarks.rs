@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::batch::{BEGINNING, EventTime};
 use crate::key::{self, KEY_GROUPS};
 use crate::operator::Fault;
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::state::Part;
 use crate::state::codec::Reader;
 

@@ -54,7 +54,7 @@ pub struct UpdatingAggregate {
     owns_all: bool,
     pane: Pane,
     blank: Vec<u8>,
-    noted: Vec<ChangedGroups>,
+    previous_results: Vec<ChangedGroups>,
     /// True if the restored groups were never emitted, because an older version emitted only at the end of the input.
     has_unemitted: bool,
     expiry: Option<Expiry>,
@@ -106,7 +106,7 @@ impl UpdatingAggregate {
             operation,
             is_all,
             owns_all: false,
-            noted: Vec::new(),
+            previous_results: Vec::new(),
             has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             touched: Vec::new(),
@@ -132,7 +132,7 @@ impl UpdatingAggregate {
         }
         self.save_results(before);
         if !new.is_empty() {
-            self.noted.push(ChangedGroups {
+            self.previous_results.push(ChangedGroups {
                 slots: new,
                 before: None,
             });
@@ -143,7 +143,7 @@ impl UpdatingAggregate {
     fn save_results(&mut self, slots: Vec<u32>) {
         if !slots.is_empty() {
             let before = Some(self.pane.results(&slots).collect());
-            self.noted.push(ChangedGroups { slots, before });
+            self.previous_results.push(ChangedGroups { slots, before });
         }
     }
 
@@ -180,9 +180,9 @@ impl UpdatingAggregate {
         Some((0..rows).map(|row| Some(counts[row] > 0)).collect())
     }
 
-    /// Emits the changelog rows for `noted`.
-    fn give(&mut self, noted: &ChangedGroups, output: &mut Output) -> Result<(), Fault> {
-        let slots = &noted.slots;
+    /// Emits the changelog rows for `previous_results`.
+    fn give(&mut self, previous_results: &ChangedGroups, output: &mut Output) -> Result<(), Fault> {
+        let slots = &previous_results.slots;
         let after: Vec<ArrayRef> = self.pane.results(slots).collect();
         let is_there = self.non_empty(&after, slots.len());
         let is_there = |row: usize| {
@@ -197,7 +197,7 @@ impl UpdatingAggregate {
             operations.push(operation);
         };
         let mut gone = Vec::new();
-        match &noted.before {
+        match &previous_results.before {
             None => (0..slots.len())
                 .filter(|row| is_there(*row))
                 .for_each(|row| add(0, row, INSERT)),
@@ -225,7 +225,7 @@ impl UpdatingAggregate {
             let mut columns = self.pane.groups.columns(&rows);
             for place in 0..visible {
                 let now = &after[place];
-                let column = match &noted.before {
+                let column = match &previous_results.before {
                     None if rows.len() == slots.len() => Ok(now.clone()),
                     None => interleave(&[&**now], &places),
                     Some(before) => interleave(&[&**now, &*before[place]], &places),
@@ -366,24 +366,24 @@ impl Operator for UpdatingAggregate {
         self.expire();
         if std::mem::take(&mut self.has_unemitted) {
             let all: Vec<u32> = (0..self.pane.groups.len() as u32).collect();
-            let noted = |slots: &[u32]| ChangedGroups {
+            let previous_results = |slots: &[u32]| ChangedGroups {
                 slots: slots.to_vec(),
                 before: None,
             };
-            self.noted = all.chunks(ROWS_MAX).map(noted).collect();
+            self.previous_results = all.chunks(ROWS_MAX).map(previous_results).collect();
         }
         let mut given = 0;
         while given < GROUPS_PER_CALL
-            && let Some(noted) = self.noted.pop()
+            && let Some(previous_results) = self.previous_results.pop()
         {
-            given += noted.slots.len();
-            self.give(&noted, output)?;
+            given += previous_results.slots.len();
+            self.give(&previous_results, output)?;
         }
         Ok(())
     }
 
     fn is_ending(&self) -> bool {
-        !self.noted.is_empty()
+        !self.previous_results.is_empty()
     }
 
     fn combiner(&self) -> Option<Combiner> {

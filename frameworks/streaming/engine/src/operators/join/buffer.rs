@@ -23,20 +23,20 @@ pub(super) struct Link {
     /// The previous row in the same bucket.
     older: u32,
     /// The chunk of the row buffer that holds the row.
-    piece: u32,
+    chunk: u32,
 }
 
 const NO_LINK: Link = Link {
     hash: 0,
     time: 0,
     older: NONE,
-    piece: 0,
+    chunk: 0,
 };
 
 /// The buffered rows of one join side that can still match.
 #[derive(Debug)]
 pub(super) struct JoinBuffer {
-    pile: RowBuffer,
+    rows: RowBuffer,
     /// A ring buffer with row `n` at `n & mask`, like `matched`.
     links: Vec<Link>,
     /// The newest row of each bucket.
@@ -63,7 +63,7 @@ pub(super) struct JoinBuffer {
 impl JoinBuffer {
     pub(super) fn new(retention_ms: i64, outer: bool) -> JoinBuffer {
         JoinBuffer {
-            pile: RowBuffer::new(NONE + 1),
+            rows: RowBuffer::new(NONE + 1),
             links: Vec::new(),
             heads: Vec::new(),
             retention_ms,
@@ -86,8 +86,8 @@ impl JoinBuffer {
 
     /// Optimizes for lookups, after the last row has arrived.
     pub(super) fn seal(&mut self) {
-        if let Some(piece) = self.pile.merge() {
-            self.links.iter_mut().for_each(|link| link.piece = piece);
+        if let Some(chunk) = self.rows.merge() {
+            self.links.iter_mut().for_each(|link| link.chunk = chunk);
         }
     }
 
@@ -108,7 +108,7 @@ impl JoinBuffer {
     }
 
     pub(super) fn len(&self) -> usize {
-        (self.pile.end() - self.begin) as usize
+        (self.rows.end() - self.begin) as usize
     }
 
     fn at(&self, row: u32) -> usize {
@@ -139,7 +139,7 @@ impl JoinBuffer {
     pub(super) fn reserve(&mut self, more: usize) -> Result<(), Fault> {
         if u32::try_from(more)
             .ok()
-            .and_then(|more| self.pile.end().checked_add(more))
+            .and_then(|more| self.rows.end().checked_add(more))
             .is_none()
         {
             self.compact(|_, _| true)?;
@@ -153,7 +153,7 @@ impl JoinBuffer {
                 "a join side exceeds the limit of 2 billion rows per worker".to_owned(),
             ));
         }
-        let rows = self.begin..self.pile.end();
+        let rows = self.begin..self.rows.end();
         let mut links = vec![NO_LINK; slots];
         let mut matched = vec![false; if self.outer { slots } else { 0 }];
         for row in rows.clone() {
@@ -181,11 +181,11 @@ impl JoinBuffer {
     /// Appends rows with their hashes and optional event times. Returns the number of the first.
     pub(super) fn push(&mut self, batch: RecordBatch, hashes: &[u64], times: Option<&[i64]>) -> Result<u32, Fault> {
         self.reserve(batch.num_rows())?;
-        let first = self.pile.end();
-        let (piece, from) = self.pile.push(batch);
+        let first = self.rows.end();
+        let (chunk, from) = self.rows.push(batch);
         for row in from.max(self.begin)..first {
             let at = self.at(row);
-            self.links[at].piece = piece;
+            self.links[at].chunk = chunk;
         }
         for (place, (row, &hash)) in (first..).zip(hashes).enumerate() {
             let at = self.at(row);
@@ -193,7 +193,7 @@ impl JoinBuffer {
                 hash,
                 time: times.map_or(0, |times| times[place]),
                 older: NONE,
-                piece,
+                chunk,
             };
             if self.outer {
                 self.matched[at] = false;
@@ -206,13 +206,13 @@ impl JoinBuffer {
 
     /// Gathers the columns of `rows`, which must not be empty.
     pub(super) fn columns(&self, rows: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
-        let places: Vec<(u32, u32)> = rows.map(|row| (self.link(row).piece, row)).collect();
-        self.pile.columns(&places)
+        let places: Vec<(u32, u32)> = rows.map(|row| (self.link(row).chunk, row)).collect();
+        self.rows.columns(&places)
     }
 
     /// The numbers of all rows.
     pub(super) fn rows(&self) -> impl Iterator<Item = u32> + use<> {
-        self.begin..self.pile.end()
+        self.begin..self.rows.end()
     }
 
     pub(super) fn is_matched(&self, row: u32) -> bool {
@@ -244,11 +244,11 @@ impl JoinBuffer {
     /// Evicts the expired rows at the front of the buffer. Compacts the buffer if most remaining rows have expired too.
     pub(super) fn forget(&mut self, watermark: EventTime) -> Result<(), Fault> {
         let before = self.begin;
-        while self.begin < self.pile.end() && self.is_expired(self.link(self.begin).time, watermark) {
+        while self.begin < self.rows.end() && self.is_expired(self.link(self.begin).time, watermark) {
             self.begin += 1;
         }
         if self.begin > before {
-            self.pile.forget_before(self.begin);
+            self.rows.drop_before(self.begin);
         }
         if self.len() < self.sweep_at {
             return Ok(());
@@ -273,7 +273,7 @@ impl JoinBuffer {
                 .iter()
                 .map(|&row| (self.link(row).hash, self.link(row).time))
                 .unzip();
-            let schema = self.pile.from(rows[0]).next().map(|(_, batch)| batch.schema());
+            let schema = self.rows.from(rows[0]).next().map(|(_, batch)| batch.schema());
             let schema = schema.expect("a buffered row belongs to a batch");
             let batch = RecordBatch::try_new(schema, self.columns(rows.iter().copied()));
             let first = new.push(
@@ -307,9 +307,9 @@ impl JoinBuffer {
         } else {
             self.unwritten.max(self.begin)
         };
-        self.unwritten = self.pile.end();
+        self.unwritten = self.rows.end();
         self.renumbered = false;
-        self.pile.from(from).collect()
+        self.rows.from(from).collect()
     }
 
     /// Returns the rows of earlier snapshots that have had their first match since.
@@ -320,6 +320,6 @@ impl JoinBuffer {
     /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         let links = self.links.capacity() * (size_of::<Link>() + size_of::<u32>());
-        self.pile.bytes() + links + self.matched.capacity() + self.due.capacity() * 16
+        self.rows.bytes() + links + self.matched.capacity() + self.due.capacity() * 16
     }
 }

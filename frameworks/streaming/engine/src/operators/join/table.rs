@@ -19,7 +19,7 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::groups::NO_SLOT;
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::operators::row_codec::RowCodec;
 use crate::operators::upsert::{LastRows, RowStore, Upserts};
 use crate::state::codec::Reader;

@@ -27,7 +27,7 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{Expiry, UNKNOWN};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};

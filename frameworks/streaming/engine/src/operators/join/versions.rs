@@ -28,7 +28,7 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, NO_SLOT, RowFormat};
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::operators::upsert::{RowStore, Upserts};
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
@@ -331,7 +331,7 @@ impl Operator for VersionJoin {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             let tag = reader.u8()?;
             while !reader.is_empty() {
                 self.get(tag, reader)?;

@@ -18,7 +18,7 @@ use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::operators::row_buffer::RowBuffer;
 use crate::operators::row_codec::RowCodec;
 use crate::state::codec::Reader;

@@ -1,4 +1,4 @@
-//! The results of functions with OVER.
+//! Evaluation of window functions (OVER): ranks, LAG and LEAD, and aggregates over frames.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,39 +9,39 @@ use arrow_select::interleave::interleave;
 use arrow_select::take::take;
 
 use super::frame::{Frames, PartitionRows, SortedRows};
-use super::pane::Part;
+use super::pane::Partition;
 use crate::batch::{DataType, SchemaRef};
 use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
 use crate::plan::{Aggregate, Bound, Frame, Function, OverCall, OverFunction};
 
-/// The frames that are aggregated at once have about this many rows together.
+/// The approximate total number of rows in the frames that are aggregated at once.
 const FRAMES_ROWS_MAX: usize = 1 << 20;
 
 /// ROW_NUMBER, RANK and DENSE_RANK of a row.
 pub(super) type Ranks = [i64; 3];
 
-/// A function with OVER.
+/// A window function call.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct WindowFunction {
     planned: OverCall,
     argument: Option<DataType>,
 }
 
-/// Each emitted row with its partition, in the order of the results.
+/// The rows to emit, each with its partition, in output order.
 fn emitted(runs: &[PartitionRows]) -> impl Iterator<Item = (&PartitionRows, usize)> {
     runs.iter()
         .flat_map(|run| run.emitted.clone().map(move |place| (run, place)))
 }
 
-impl Call {
-    pub(super) fn new(planned: &OverCall, input: &SchemaRef) -> Call {
-        Call {
+impl WindowFunction {
+    pub(super) fn new(planned: &OverCall, input: &SchemaRef) -> WindowFunction {
+        WindowFunction {
             planned: planned.clone(),
             argument: planned.argument.map(|column| input.field(column).data_type().clone()),
         }
     }
 
-    /// The rows that it reads. For LAG and LEAD that is one.
+    /// The frame that the call reads. For LAG and LEAD it is a single row.
     pub(super) fn frame(&self) -> Frame {
         match self.planned.function {
             OverFunction::Aggregate(_, frame) | OverFunction::Distinct(_, frame) => frame,
@@ -62,7 +62,7 @@ impl Call {
         )
     }
 
-    /// Whether a row waits for later ones, short of the end of its partition.
+    /// Returns true if the frame includes following rows, but does not reach the end of the partition.
     pub(super) fn waits(&self) -> bool {
         self.planned
             .function
@@ -70,19 +70,23 @@ impl Call {
             .is_some_and(|end| end != Bound::Unbounded)
     }
 
-    /// Whether its frames only grow, so that an accumulator stands for the rows before.
+    /// Returns true if the frame only grows, so that a running accumulator replaces the earlier rows.
     fn is_running(&self) -> bool {
         let (start, end) = self.frame().bounds();
         start == Bound::Unbounded && end != Bound::Unbounded
     }
 
-    /// The accumulator that is kept for each partition, if there is one.
+    /// Creates the running accumulator, if the call has one.
     pub(super) fn running(&self) -> Option<Box<dyn Accumulator>> {
         self.is_running().then(|| self.accumulator(0))
     }
 
     fn accumulator(&self, groups: usize) -> Box<dyn Accumulator> {
-        let (function, _) = self.planned.function.aggregate().expect("only aggregates accumulate");
+        let (function, _) = self
+            .planned
+            .function
+            .aggregate()
+            .expect("only aggregate functions have accumulators");
         let aggregate = Aggregate {
             function,
             argument: self.planned.argument,
@@ -95,12 +99,12 @@ impl Call {
         accumulator
     }
 
-    /// The first row of a partition that is still needed once its rows are emitted.
+    /// The first row of a partition that is still needed after this emission.
     pub(super) fn first_needed(&self, frames: &Frames<'_>, run: &PartitionRows) -> usize {
         let last = run.emitted.end - 1;
         match self.frame() {
             Frame::Before { .. } | Frame::All => run.emitted.end,
-            // The last emitted row says how far the accumulator has read.
+            // Keep the last emitted row: its frame shows how far the accumulator has read.
             _ if self.is_running() => frames.of(run, last).end.min(last),
             frame => match frame.bounds().0 {
                 Bound::Rows(distance) => run
@@ -176,7 +180,7 @@ impl Call {
         interleave(&arrays, &emitted(runs).map(source).collect::<Vec<_>>())
     }
 
-    /// Aggregates each frame from its rows.
+    /// Aggregates each frame separately.
     fn sliding(
         &self,
         argument: Option<&ArrayRef>,
@@ -206,8 +210,8 @@ impl Call {
     }
 }
 
-/// Counts the emitted rows, and returns the ranks of each.
-pub(super) fn ranks(parts: &mut [Part], runs: &[PartitionRows], sorted: &SortedRows) -> Vec<Ranks> {
+/// Advances the row counters of the partitions, and returns the ranks of each emitted row.
+pub(super) fn ranks(parts: &mut [Partition], runs: &[PartitionRows], sorted: &SortedRows) -> Vec<Ranks> {
     let rank = |(run, place): (&PartitionRows, usize)| {
         let part = &mut parts[run.slot as usize];
         part.number += 1;
@@ -221,7 +225,7 @@ pub(super) fn ranks(parts: &mut [Part], runs: &[PartitionRows], sorted: &SortedR
     emitted(runs).map(rank).collect()
 }
 
-/// The bucket of a row, from 1. The first buckets have one row more than the others.
+/// NTILE: the 1-based bucket of a row. The first buckets have one row more than the others.
 fn tile(row: usize, rows: usize, tiles: usize) -> i64 {
     let (size, larger) = (rows / tiles.max(1), rows % tiles.max(1));
     let tile = match row.checked_sub(larger * (size + 1)) {
@@ -231,7 +235,7 @@ fn tile(row: usize, rows: usize, tiles: usize) -> i64 {
     tile as i64 + 1
 }
 
-/// The first, last or nth value of each frame that is not NULL.
+/// The first, last or nth non-NULL value of each frame.
 fn picked(
     function: Function,
     argument: &ArrayRef,
@@ -252,7 +256,7 @@ fn picked(
     take(argument, &emitted(runs).map(pick).collect::<UInt32Array>(), None)
 }
 
-/// Adds rows to groups of an accumulator, and returns the result of each.
+/// Adds row ranges to groups of an accumulator, and returns the result of each group.
 fn accumulated(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
@@ -265,16 +269,16 @@ fn accumulated(
     Ok(accumulator.finish(&parts.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()))
 }
 
-/// The steps in which an accumulator reads partitions. Each round has at most one step of each partition.
+/// Incremental accumulator updates, batched across partitions. Each round has at most one step of each partition.
 #[derive(Default)]
 struct Rounds {
     rounds: Vec<Vec<(u32, Range<usize>)>>,
-    /// The round of each emitted row, and its place in it.
+    /// The round of each emitted row, and its index in that round.
     sources: Vec<(usize, usize)>,
 }
 
 impl Rounds {
-    /// Adds a partition: for each of its emitted rows, the rows that its frame has more than the one before.
+    /// Adds a partition. `steps` has, for each emitted row, the rows that its frame adds to the previous frame.
     fn add(&mut self, slot: u32, steps: impl Iterator<Item = Range<usize>>) {
         let mut count = 0;
         for rows in steps {
@@ -299,7 +303,8 @@ impl Rounds {
     }
 }
 
-/// Aggregates frames from the start of the partition. The accumulator has read the frame of the row that was emitted last.
+/// Aggregates frames that start at the first row of the partition. `running` has read the frame of the last emitted
+/// row.
 fn growing(
     running: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,
@@ -319,7 +324,7 @@ fn growing(
     rounds.results(running, argument)
 }
 
-/// Aggregates frames to the end of the partition, from the last row backwards.
+/// Aggregates frames that end at the last row of the partition, working backwards.
 fn shrinking(
     accumulator: &mut dyn Accumulator,
     argument: Option<&ArrayRef>,

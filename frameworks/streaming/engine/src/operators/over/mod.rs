@@ -1,8 +1,9 @@
-//! Computes something for each row of others in its partition: of those before it, of those around it, or of how many there are.
+//! Window functions (the OVER clause).
 //!
-//! Rows wait until no other can come between them: until the watermark has passed their time or the end of their window, or
-//! until the input ends. Then they are sorted, and each is emitted once, when the last row of its frames is known. Rows that come
-//! for a time that was sorted are late, and go to output 1. Rows without an event time are taken in the order in which they come, at once.
+//! Rows are buffered until their order is final: when the watermark passes their time or the end of their window, or
+//! when the input ends. They are then sorted, and each is emitted once, when its frames are complete. Rows for a time
+//! that is already sorted are late, and go to output 1. Rows without an event time are processed at once, in arrival
+//! order.
 
 mod frame;
 mod functions;
@@ -20,7 +21,7 @@ use arrow_schema::ArrowError;
 use arrow_select::take::{take, take_record_batch};
 
 use self::frame::{Frames, PartitionRows, SortedRows};
-use self::functions::{Call, ranks};
+use self::functions::{WindowFunction, ranks};
 use self::pane::Pane;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
@@ -29,19 +30,19 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{RowFormat, canonical_doubles};
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::plan::{Descending, Due, OverCall};
 use crate::state::{Part as StatePart, Writer};
 
-/// The operator.
+/// Computes window functions over partitions.
 #[derive(Debug)]
 pub struct Over {
     schema: SchemaRef,
     partition: Vec<usize>,
     key_types: Vec<DataType>,
     due: Due,
-    calls: Vec<Call>,
-    /// The columns in the order in which the format has them: those that say which row is first, and then the others.
+    calls: Vec<WindowFunction>,
+    /// The column order of `format`: the sort columns, then the others.
     columns: Vec<usize>,
     format: RowFormat,
     order: Vec<(usize, Descending)>,
@@ -54,8 +55,8 @@ pub struct Over {
 }
 
 impl Over {
-    /// An operator that gives out the columns of `input`, and those of the calls behind them. A call that reads to the end of its
-    /// partition needs [`Due::End`] or [`Due::Window`].
+    /// Creates the operator. It emits the columns of `input`, then one column for each call. A call that reads to the
+    /// end of its partition needs [`Due::End`] or [`Due::Window`].
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -77,7 +78,7 @@ impl Over {
             partition: partition.to_vec(),
             key_types: partition.iter().map(|&column| data_type(column)).collect(),
             due,
-            calls: calls.iter().map(|call| Call::new(call, input)).collect(),
+            calls: calls.iter().map(|call| WindowFunction::new(call, input)).collect(),
             format: RowFormat::new(
                 columns
                     .iter()
@@ -95,10 +96,13 @@ impl Over {
     }
 
     fn pane(&self) -> Pane {
-        Pane::new(&self.key_types, self.calls.iter().map(Call::running).collect())
+        Pane::new(
+            &self.key_types,
+            self.calls.iter().map(WindowFunction::running).collect(),
+        )
     }
 
-    /// Takes rows of one pane, each with the watermark that lets it go.
+    /// Buffers rows of one pane. `times` has the watermark that releases each row.
     fn take(&mut self, key: EventTime, batch: &RecordBatch, times: &[EventTime]) {
         key::hashes(batch, &self.partition, &mut self.hashes);
         let column = |&column: &usize| Arc::clone(batch.column(column));
@@ -117,8 +121,13 @@ impl Over {
         self.panes.insert(key, pane);
     }
 
-    /// Splits a batch by the time at which its rows are due; late ones go out. Returns the rows with their times.
-    fn in_time(&mut self, batch: RecordBatch, column: usize, output: &mut Output) -> (RecordBatch, Vec<EventTime>) {
+    /// Emits the late rows of a batch. Returns the others, with the watermark that releases each.
+    fn split_off_late(
+        &mut self,
+        batch: RecordBatch,
+        column: usize,
+        output: &mut Output,
+    ) -> (RecordBatch, Vec<EventTime>) {
         let of_window = matches!(self.due, Due::Window(_));
         let values = batch.column(column).as_primitive::<TimestampMillisecondType>();
         let time = |row: usize| match (values.is_valid(row), of_window) {
@@ -143,14 +152,15 @@ impl Over {
         }
         let part = |rows: &[usize]| {
             let rows = UInt32Array::from_iter_values(rows.iter().map(|row| *row as u32));
-            take_record_batch(&batch, &rows).expect("the rows are of this batch")
+            take_record_batch(&batch, &rows).expect("the indices are within the batch")
         };
         output.give_at(LATE, part(&late));
         let times = rest.iter().map(|row| times[*row]).collect();
         (part(&rest), times)
     }
 
-    /// Sorts the rows of some partitions up to a time, and emits those whose frames are complete: all, if the partitions have `ended`.
+    /// Sorts the rows of `slots` up to `until`, and emits those whose frames are complete. If the partitions have
+    /// `ended`, that is all of them.
     fn release(
         &self,
         pane: &mut Pane,
@@ -192,7 +202,7 @@ impl Over {
         SortedRows::new(all, order, runs, self.due != Due::Arrival)
     }
 
-    /// Emits the open rows whose frames are complete at a watermark, or without one all of them.
+    /// Emits the open rows whose frames are complete at `watermark`, or all of them if it is `None`.
     fn give(
         &self,
         pane: &mut Pane,
@@ -230,7 +240,7 @@ impl Over {
         for column in &sorted.columns {
             columns.push(take(column, &places, None)?);
         }
-        let ranks = match self.calls.iter().any(Call::is_rank) {
+        let ranks = match self.calls.iter().any(WindowFunction::is_rank) {
             true => ranks(&mut pane.parts, &runs, &sorted),
             false => Vec::new(),
         };
@@ -253,7 +263,7 @@ impl Over {
         Ok(())
     }
 
-    /// Gives out what a watermark lets go.
+    /// Emits the rows that `watermark` releases.
     fn advance(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
         match self.due {
             Due::Window(_) => {
@@ -276,7 +286,7 @@ impl Over {
                     pane.due(watermark)
                 };
                 self.release(&mut pane, &slots, watermark, ended, output)?;
-                slots.iter().for_each(|slot| pane.remind(*slot));
+                slots.iter().for_each(|slot| pane.schedule(*slot));
                 self.panes.insert(END, pane);
             }
         }
@@ -290,11 +300,11 @@ impl Operator for Over {
         match self.due {
             _ if rows == 0 => {}
             Due::Time(column) => {
-                let (batch, times) = self.in_time(batch, column, output);
+                let (batch, times) = self.split_off_late(batch, column, output);
                 self.take(END, &batch, &times);
             }
             Due::Window(column) => {
-                let (batch, times) = self.in_time(batch, column, output);
+                let (batch, times) = self.split_off_late(batch, column, output);
                 let mut windows: BTreeMap<EventTime, Vec<u32>> = BTreeMap::new();
                 for (row, time) in times.iter().enumerate() {
                     windows.entry(*time).or_default().push(row as u32);
@@ -311,7 +321,7 @@ impl Operator for Over {
             }
             Due::End => self.take(END, &batch, &vec![END; rows]),
             Due::Arrival => {
-                // One row after the other: the order in which they are must not change.
+                // Release the rows at once, to keep their arrival order.
                 self.take(END, &batch, &vec![BEGINNING; rows]);
                 self.advance(BEGINNING, output)?;
             }
@@ -334,11 +344,11 @@ impl Operator for Over {
         Ok(())
     }
 
-    /// A row that waits for others may be of any time when it is given.
+    /// A row that waits for following rows can be emitted arbitrarily far behind the watermark.
     fn watermark_delay_ms(&self) -> i64 {
         match self.due {
             Due::End => i64::MAX,
-            Due::Time(_) | Due::Arrival if self.calls.iter().any(Call::waits) => i64::MAX,
+            Due::Time(_) | Due::Arrival if self.calls.iter().any(WindowFunction::waits) => i64::MAX,
             _ => 0,
         }
     }
@@ -370,7 +380,7 @@ impl Operator for Over {
 
     fn restore(&mut self, part: &StatePart<'_>) -> Result<(), Fault> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             let last = reader.i64()?;
             let mut pane = self.panes.remove(&last).unwrap_or_else(|| self.pane());
             while !reader.is_empty() {

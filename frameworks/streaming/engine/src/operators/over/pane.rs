@@ -1,4 +1,4 @@
-//! The partitions of OVER and their state.
+//! The state of the partitions of an OVER operator.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -8,29 +8,29 @@ use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::groups::Groups;
 use crate::state::codec::{Reader, put_bytes};
 
-/// The partitions whose rows are given together, or as time goes on.
+/// The partitions of one window, or all partitions if there is no window.
 #[derive(Debug)]
 pub(super) struct Pane {
     pub(super) groups: Groups,
-    pub(super) parts: Vec<Part>,
-    /// What is computed of all rows before a row, by call.
+    pub(super) parts: Vec<Partition>,
+    /// The running accumulator of each call that has one.
     pub(super) running: Vec<Option<Box<dyn Accumulator>>>,
-    /// The least time that a partition has waiting.
+    /// A min-heap of the earliest buffered time of each partition.
     next: BinaryHeap<Reverse<(EventTime, u32)>>,
 }
 
-/// A partition.
+/// The state of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Part {
-    /// Rows that wait, with the watermark that lets them go.
+pub(super) struct Partition {
+    /// Unsorted rows, each with the watermark that releases it.
     waiting: Vec<(EventTime, Box<[u8]>)>,
-    /// Rows in order: some that were given, and behind them `open` that wait for later ones.
+    /// Sorted rows: emitted ones that frames still need, then `open` rows with incomplete frames.
     pub(super) rows: VecDeque<Box<[u8]>>,
     pub(super) open: usize,
     pub(super) number: i64,
     pub(super) rank: i64,
     pub(super) dense_rank: i64,
-    /// By what the last row was ordered.
+    /// The sort key of the last emitted row.
     pub(super) peer: Box<[u8]>,
     /// The watermark that completes the frames of the first open row, if no further row is needed.
     pub(super) wake: Option<EventTime>,
@@ -49,7 +49,7 @@ impl Pane {
 
     pub(super) fn grow(&mut self) {
         let count = self.groups.len();
-        self.parts.resize_with(count, Part::default);
+        self.parts.resize_with(count, Partition::default);
         self.running
             .iter_mut()
             .flatten()
@@ -62,14 +62,14 @@ impl Pane {
         let is_first = part.waiting.first().is_none_or(|(first, _)| time < *first);
         part.waiting.push((time, row));
         if is_first {
-            // The first one has the least time.
+            // Keep the earliest row first.
             let last = part.waiting.len() - 1;
             part.waiting.swap(0, last);
             self.next.push(Reverse((time, slot)));
         }
     }
 
-    /// The partitions that have rows up to a time.
+    /// Returns the partitions that have rows due by `until`.
     pub(super) fn due(&mut self, until: EventTime) -> Vec<u32> {
         let mut slots = Vec::new();
         while let Some(Reverse((time, slot))) = self.next.peek()
@@ -83,9 +83,9 @@ impl Pane {
         slots
     }
 
-    /// Remembers the least time that a partition has waiting.
-    pub(super) fn remind(&mut self, slot: u32) {
-        let Part { waiting, wake, .. } = &mut self.parts[slot as usize];
+    /// Schedules a partition for its earliest buffered row.
+    pub(super) fn schedule(&mut self, slot: u32) {
+        let Partition { waiting, wake, .. } = &mut self.parts[slot as usize];
         self.next.extend(wake.map(|time| Reverse((time, slot))));
         if let Some(least) = (0..waiting.len()).min_by_key(|place| waiting[*place].0) {
             waiting.swap(0, least);
@@ -113,17 +113,17 @@ impl Pane {
             .for_each(|running| running.put(slot, bytes));
     }
 
-    /// Reads a partition that was written down; it replaces what was known of it.
+    /// Deserializes a partition, replacing its current state.
     pub(super) fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let slot = self.groups.get(reader)? as usize;
         self.grow();
-        let mut part = Part {
+        let mut part = Partition {
             number: reader.i64()?,
             rank: reader.i64()?,
             dense_rank: reader.i64()?,
             open: usize::try_from(reader.i64()?).ok()?,
             peer: reader.bytes()?.into(),
-            ..Part::default()
+            ..Partition::default()
         };
         for _ in 0..reader.u32()? {
             part.rows.push_back(reader.bytes()?.into());
@@ -134,25 +134,25 @@ impl Pane {
         for running in self.running.iter_mut().flatten() {
             running.get(slot, reader)?;
         }
-        // The next watermark finds out when the open rows are due.
+        // The next watermark recomputes when the open rows are due.
         part.wake = (part.open > 0).then_some(BEGINNING);
         self.parts[slot] = part;
-        self.remind(slot as u32);
+        self.schedule(slot as u32);
         Some(())
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let part = |part: &Part| {
+        let part = |part: &Partition| {
             let rows = part.rows.iter().chain(part.waiting.iter().map(|(_, row)| row));
-            size_of::<Part>() + rows.map(|row| 24 + row.len()).sum::<usize>()
+            size_of::<Partition>() + rows.map(|row| 24 + row.len()).sum::<usize>()
         };
         let running = self.running.iter().flatten().map(|running| running.bytes());
         self.groups.bytes() + running.sum::<usize>() + self.parts.iter().map(part).sum::<usize>()
     }
 }
 
-impl Part {
-    /// Puts the rows up to a time behind those that are in order.
+impl Partition {
+    /// Appends the rows that are due by `until` to the sorted rows.
     pub(super) fn order(&mut self, until: EventTime, sorts: bool) {
         let waiting = std::mem::take(&mut self.waiting);
         let (due, rest): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(time, _)| *time <= until);

@@ -1,14 +1,13 @@
-//! Groups rows by keys and sessions: rows of a key that are at most a gap apart belong together.
+//! Aggregation over session windows: rows of a key that are at most a gap apart form one session.
 //!
-//! A row may begin a session, prolong one at either end, or make one of several. The row of a session is given out when the
-//! watermark reaches its end, one gap after its last row: until then a row may come that prolongs it. Its event time is the
-//! millisecond before, so that the watermark behind this operator is one behind. Rows whose session would be over by then are
-//! late, and go to output 1 as they are.
+//! A row starts a session, extends one at either end, or merges several. A session fires when the watermark reaches its
+//! end, one gap after its last row. The result's event time is one millisecond earlier, so the output watermark lags by
+//! 1 ms. Rows whose session would already have fired are late, and go unchanged to output 1.
 //!
-//! What is written down of a key is all of its open sessions, in place of those known before: sessions that became one need no
-//! other word, and those that are over follow from how far the watermark was: [`over`].
+//! A snapshot stores all open sessions of a changed key, replacing the earlier ones, so merges need no record. Sessions
+//! that have fired are recognized by the stored watermark; see [`firing_threshold`].
 
-mod open;
+mod open_sessions;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +18,7 @@ use arrow_array::types::TimestampMillisecondType;
 use arrow_array::{Array, ArrayRef, RecordBatch, TimestampMillisecondArray, UInt32Array};
 use arrow_select::take::take_record_batch;
 
-use self::open::Open;
+use self::open_sessions::OpenSessions;
 use crate::batch::{BEGINNING, DataType, END, EventTime, ROWS_MAX, SchemaRef};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
@@ -28,12 +27,12 @@ use crate::operators::aggregate::accumulator::{self, Accumulator, Rows};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::Groups;
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::plan::Aggregate;
 use crate::state::codec::Reader;
 use crate::state::{Part, Writer};
 
-/// Groups by keys and sessions.
+/// Aggregates by key and session window.
 #[derive(Debug)]
 pub struct SessionAggregate {
     schema: SchemaRef,
@@ -41,15 +40,15 @@ pub struct SessionAggregate {
     key_types: Vec<DataType>,
     aggregates: Vec<Aggregate>,
     time: usize,
-    open: Open,
+    open: OpenSessions,
     groups: Groups,
-    /// One value for each session's slot.
+    /// Indexed by session slot.
     accumulators: Vec<Box<dyn Accumulator>>,
-    /// What the accumulators write down of a session without rows.
+    /// The serialized accumulators of an empty session.
     blank: Vec<u8>,
-    /// Accumulators for one session that becomes part of another.
+    /// Scratch accumulators for merging sessions.
     spare: Vec<Box<dyn Accumulator>>,
-    /// The last millisecond of the sessions that are over.
+    /// Sessions whose last millisecond is at or before this have fired.
     watermark: EventTime,
     restored_watermarks: Option<RestoredWatermarks>,
     hashes: Vec<u64>,
@@ -57,11 +56,11 @@ pub struct SessionAggregate {
 }
 
 impl SessionAggregate {
-    /// An operator that gives out rows of `schema` (keys, start and end of the session, aggregates) for rows of `input`, whose
-    /// event time is the column `time`.
+    /// Creates the operator. `schema` has the keys, the session's start and end, and the aggregates. `time` is the
+    /// event-time column of `input`.
     ///
-    /// There is no lateness: a session that was given out and takes one more row may become one with others that were given
-    /// out, and nobody could be told to forget those.
+    /// There is no allowed lateness: a late row could merge sessions that were already emitted, and they cannot be
+    /// retracted.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -87,7 +86,7 @@ impl SessionAggregate {
             key_types,
             aggregates: aggregates.to_vec(),
             time,
-            open: Open::new(gap_ms),
+            open: OpenSessions::new(gap_ms),
             accumulators: aggregates.iter().map(accumulator).collect(),
             blank,
             spare,
@@ -98,7 +97,7 @@ impl SessionAggregate {
         }
     }
 
-    /// How far the watermark has come for the groups of a hash.
+    /// The effective watermark for the key with this hash.
     fn effective_watermark(&self, hash: u64) -> EventTime {
         let floor = self
             .restored_watermarks
@@ -107,7 +106,7 @@ impl SessionAggregate {
         self.watermark.max(floor)
     }
 
-    /// Finds the session of each row, and returns the rows that are late in place of those that have none.
+    /// Appends the session of each row to `slots`. Returns the late rows, which get no slot.
     fn assign(&mut self, batch: &RecordBatch, slots: &mut Vec<u32>) -> Vec<u32> {
         let times = batch.column(self.time).as_primitive::<TimestampMillisecondType>();
         let mut late = Vec::new();
@@ -141,7 +140,7 @@ impl SessionAggregate {
         }
     }
 
-    /// Adds what one session has to another.
+    /// Merges the accumulators of session `from` into `into`.
     fn merge(&mut self, into: u32, from: u32) {
         for (accumulator, spare) in self.accumulators.iter_mut().zip(&mut self.spare) {
             let mut bytes = Vec::new();
@@ -151,7 +150,7 @@ impl SessionAggregate {
         }
     }
 
-    /// Makes a slot ready for another session.
+    /// Resets a slot for reuse.
     fn clear(&mut self, slot: u32) {
         let mut reader = Reader(&self.blank);
         for accumulator in &mut self.accumulators {
@@ -169,12 +168,12 @@ impl SessionAggregate {
             columns.extend([starts, ends].map(|bound| Arc::new(TimestampMillisecondArray::from(bound)) as ArrayRef));
             columns.extend(self.accumulators.iter().map(|accumulator| accumulator.finish(slots)));
             let batch = RecordBatch::try_new(Arc::clone(&self.schema), columns);
-            output.give(batch.expect("the columns are those that were planned"));
+            output.give(batch.expect("the columns match the planned schema"));
         }
     }
 
-    /// Forgets keys without sessions once they are the most.
-    fn tidy(&mut self) {
+    /// Drops keys without sessions once they are the majority.
+    fn compact(&mut self) {
         if self.groups.len() < 2 * self.open.keys_in_use() + ROWS_MAX {
             return;
         }
@@ -194,7 +193,7 @@ impl SessionAggregate {
         }
     }
 
-    /// Reads a key that was written down; its sessions replace those that were known.
+    /// Deserializes a key, replacing its current sessions.
     fn get(&mut self, reader: &mut Reader<'_>) -> Option<()> {
         let key = self.groups.get(reader)?;
         let known: Vec<u32> = self.open.sessions(key).collect();
@@ -214,8 +213,8 @@ impl SessionAggregate {
     }
 }
 
-/// The last millisecond of the sessions that are over at a watermark.
-fn over(watermark: EventTime) -> EventTime {
+/// Sessions whose last millisecond is at or before the result have fired at `watermark`.
+fn firing_threshold(watermark: EventTime) -> EventTime {
     match watermark {
         END => END,
         watermark => watermark.saturating_sub(1),
@@ -223,7 +222,7 @@ fn over(watermark: EventTime) -> EventTime {
 }
 
 fn rows_of(batch: &RecordBatch, rows: Vec<u32>) -> RecordBatch {
-    take_record_batch(batch, &UInt32Array::from(rows)).expect("the rows are of this batch")
+    take_record_batch(batch, &UInt32Array::from(rows)).expect("the indices are within the batch")
 }
 
 impl Operator for SessionAggregate {
@@ -248,15 +247,15 @@ impl Operator for SessionAggregate {
     }
 
     fn watermark(&mut self, watermark: EventTime, output: &mut Output) -> Result<(), Fault> {
-        let watermark = over(watermark);
+        let watermark = firing_threshold(watermark);
         self.watermark = watermark;
-        let over = self.open.over(watermark);
+        let over = self.open.take_due(watermark);
         if !over.is_empty() {
             let mut given = over.clone();
             if let Some(restored_watermarks) = &self.restored_watermarks {
                 given.retain(|&slot| {
                     let hash = self.groups.hash(self.open.key_of(slot) as usize);
-                    restored_watermarks.of(hash) < self.open.last_moment(slot)
+                    restored_watermarks.of(hash) < self.open.last_millisecond(slot)
                 });
             }
             self.give(&given, output);
@@ -264,7 +263,7 @@ impl Operator for SessionAggregate {
                 self.open.close(slot);
                 self.clear(slot);
             }
-            self.tidy();
+            self.compact();
         }
         if self
             .restored_watermarks
@@ -301,7 +300,7 @@ impl Operator for SessionAggregate {
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             while !reader.is_empty() {
                 self.get(reader)?;
             }

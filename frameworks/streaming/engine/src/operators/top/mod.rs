@@ -1,10 +1,9 @@
-//! Keeps the first rows of each partition, and gives them out at the end: of their window, or of the input.
+//! Top-N: emits the first rows of each partition at the end of their window, or of the input.
 //!
-//! Rows are kept as bytes that compare as the order asks, and, where it does not say which of two is first, as all their columns
-//! do: the same rows are kept whatever the order in which they come. Rows that come for a window that is over, or for none, are
-//! late, and go to output 1 as they are.
+//! Ties are broken by all remaining columns, so the result does not depend on the arrival order. Rows whose window is
+//! NULL or has fired are late, and go unchanged to output 1.
 
-mod kept;
+mod partitions;
 #[cfg(test)]
 mod tests;
 pub mod updating;
@@ -24,20 +23,20 @@ use crate::operators::aggregate::LATE;
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::restored;
+use crate::operators::restore;
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The last millisecond of a window, and its start. Without windows, that is the end of the input.
+/// (last millisecond, start) of a window. Without windows, the first is the end of the input.
 type Window = (EventTime, EventTime);
 
 const NO_WINDOW: Window = (END, BEGINNING);
-/// That of a row without one is always over.
+/// The window of rows with NULL bounds. It counts as already fired.
 const NEVER: Window = (BEGINNING, BEGINNING);
 
-/// Keeps the first rows of each partition.
+/// Keeps the first N rows of each partition.
 #[derive(Debug)]
 pub struct TopN {
     schema: SchemaRef,
@@ -45,11 +44,11 @@ pub struct TopN {
     key_types: Vec<DataType>,
     window: Option<(usize, usize)>,
     n: usize,
-    /// Does all the work of an operator from [`TopN::upsert`].
+    /// The delegate of an operator that was created by [`TopN::latest`].
     latest: Option<Box<UpsertMaterializer>>,
     number: bool,
     format: RowFormat,
-    /// The columns in the order in which the format has them: those that say which row is first, and then the others.
+    /// The column order of `format`: the sort columns, then the others.
     columns: Vec<usize>,
     panes: BTreeMap<Window, Pane>,
     watermark: EventTime,
@@ -64,7 +63,7 @@ struct Pane {
     groups: Groups,
     /// The first rows of each partition, in order.
     rows: Vec<Vec<Vec<u8>>>,
-    /// Which partitions have changed since they were last written down.
+    /// The partitions that changed since the last snapshot.
     changed: Vec<bool>,
     bytes: usize,
 }
@@ -84,7 +83,7 @@ impl Pane {
         self.changed.resize(self.groups.len(), false);
     }
 
-    /// Takes a row, if it is one of the first `n`. Where all are wanted, they are sorted when they are given out.
+    /// Stores a row if it is among the first `n`. Without a limit, rows are sorted only when they are emitted.
     fn take(&mut self, slot: usize, row: &[u8], n: usize) {
         let rows = &mut self.rows[slot];
         if n == usize::MAX {
@@ -111,8 +110,8 @@ impl Pane {
 }
 
 impl TopN {
-    /// An operator that gives out the first `n` rows of `input` in each partition and window, as rows of `schema`: with their
-    /// number as a last column, if `number` says so.
+    /// Creates the operator, which emits the first `n` rows of each partition and window. With `number`, it appends the
+    /// row number.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -130,7 +129,7 @@ impl TopN {
             .map(|(column, descending)| (*column, descending.0))
             .chain(rest)
         {
-            // Only the first mention of a column says anything.
+            // Only the first mention of a column affects the order.
             if columns.iter().all(|(known, _)| *known != column) {
                 columns.push((column, descending));
             }
@@ -157,7 +156,7 @@ impl TopN {
         }
     }
 
-    /// An operator that gives out, at the end of the input, the last row that came of each key.
+    /// Creates an operator that emits the last row of each key at the end of the input.
     pub fn latest(schema: &SchemaRef, keys: &[usize]) -> TopN {
         TopN {
             latest: Some(Box::new(UpsertMaterializer::new(Arc::clone(schema), keys))),
@@ -165,7 +164,7 @@ impl TopN {
         }
     }
 
-    /// Takes rows that are all of one window.
+    /// Processes rows that all belong to `window`.
     fn take(&mut self, window: Window, batch: &RecordBatch, output: &mut Output) {
         if window.0 <= self.watermark {
             return output.give_at(LATE, batch.clone());
@@ -186,16 +185,16 @@ impl TopN {
         }
     }
 
-    /// Splits a batch by window. A row whose window is NULL lies in none.
+    /// Splits a batch by window. Rows with a NULL window are late.
     fn by_window(
         &mut self,
         (start, end): (usize, usize),
         batch: &RecordBatch,
         output: &mut Output,
     ) -> Result<(), Fault> {
-        let moments = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>();
+        let timestamps = |column: usize| batch.column(column).as_primitive::<TimestampMillisecondType>();
         let mut rows: BTreeMap<Window, Vec<u32>> = BTreeMap::new();
-        for (row, (start, end)) in moments(start).iter().zip(moments(end).iter()).enumerate() {
+        for (row, (start, end)) in timestamps(start).iter().zip(timestamps(end).iter()).enumerate() {
             let window = end.zip(start).map(|(end, start)| (end.saturating_sub(1), start));
             rows.entry(window.unwrap_or(NEVER)).or_default().push(row as u32);
         }
@@ -210,7 +209,7 @@ impl TopN {
         Ok(())
     }
 
-    /// Gives out what a window has, but not the partitions that were given out before they were taken over.
+    /// Emits a window, except for the partitions that were emitted before a restore.
     fn give(&self, window: Window, pane: &Pane, output: &mut Output) -> Result<(), Fault> {
         let is_due = |slot: usize| {
             let restored_watermarks = self.restored_watermarks.as_ref();
@@ -240,7 +239,7 @@ impl TopN {
         Ok(())
     }
 
-    /// Reads a partition that was written down; it replaces what was known of it.
+    /// Deserializes a partition, replacing its current state.
     fn get(&mut self, window: Window, reader: &mut Reader<'_>) -> Option<()> {
         let pane = self.panes.entry(window).or_insert_with(|| Pane::new(&self.key_types));
         let slot = pane.groups.get(reader)? as usize;
@@ -337,7 +336,7 @@ impl Operator for TopN {
             return latest.restore(part);
         }
         RestoredWatermarks::restore(&mut self.restored_watermarks, part)?;
-        restored::blocks(part, |reader| {
+        restore::blocks(part, |reader| {
             let window = (reader.i64()?, reader.i64()?);
             while !reader.is_empty() {
                 self.get(window, reader)?;

@@ -1,4 +1,6 @@
-//! Keeps the first rows of each partition, and gives out at the end of each epoch what has changed of them.
+//! Top-N without a window, which emits a changelog of the first rows of each partition at the end of each epoch.
+//!
+//! The stored state is:
 //!
 //! ```text
 //! common block of a part: 1 u8                                     a part of a version that answered at the end has another length
@@ -12,58 +14,58 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::Int8Type;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 
-use super::kept::Kept;
+use super::partitions::SortedPartitions;
 use crate::batch::{DataType, ROWS_MAX, SchemaRef};
 use crate::changes::{self, DELETE, INSERT};
 use crate::key;
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::pane::sort_by_group;
 use crate::operators::groups::{Groups, RowFormat};
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::{DELETED, Expiry, UNKNOWN};
 use crate::operators::upsert::UpsertMaterializer;
 use crate::plan::Descending;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};
 
-/// The version of the state.
+/// The version of the state format.
 const FORMAT: u8 = 1;
-/// So many rows are given out before others have their turn.
+/// The number of rows to emit before yielding to other operators.
 const ROWS_PER_CALL: usize = 32 * ROWS_MAX;
 
-/// What is kept of a partition.
+/// The rows of a partition that a top-N keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Which {
-    /// The first so many rows, by the order.
+    /// The first N rows in sort order.
     First(usize),
-    /// The last row that came. One that is taken back deletes it, whatever it says.
+    /// The last row that arrived. Any retraction deletes it, regardless of its columns.
     Last,
 }
 
-/// The operator.
+/// Maintains the first rows of each partition, and emits their changes.
 #[derive(Debug)]
 pub struct UpdatingTop {
     schema: SchemaRef,
     partition: Vec<usize>,
     most: usize,
-    /// Does all the work for [`Which::Last`].
-    latest: Option<Box<UpsertMaterializer>>,
+    /// The delegate for [`Which::Last`].
+    upserts: Option<Box<UpsertMaterializer>>,
     number: bool,
-    /// The column that says what happened to the rows that come in.
+    /// The operation column, if the input is a changelog.
     operation: Option<usize>,
     format: RowFormat,
-    /// The columns in the order in which the format has them.
+    /// The column order of `format`.
     columns: Vec<usize>,
     groups: Groups,
-    kept: Kept,
-    /// Which partitions have changed since the last snapshot.
+    kept: SortedPartitions,
+    /// The partitions that changed since the last snapshot.
     changed: Vec<bool>,
-    /// These, with the rows that were given out of them before.
-    noted: Vec<(u32, Vec<Box<[u8]>>)>,
-    /// Rows of which there are more or less than was written down, where all are kept.
+    /// The changed partitions, with their previously emitted rows.
+    previous_results: Vec<(u32, Vec<Box<[u8]>>)>,
+    /// The rows whose count changed since the last snapshot, if all rows are stored.
     unwritten: Vec<(u32, Box<[u8]>)>,
-    /// Nothing was given out of the partitions that were taken over.
-    unsaid: bool,
+    /// True if the restored partitions were never emitted.
+    has_unemitted: bool,
     expiry: Option<Expiry>,
     touched: Vec<u32>,
     hashes: Vec<u64>,
@@ -71,8 +73,8 @@ pub struct UpdatingTop {
 }
 
 impl UpdatingTop {
-    /// An operator that gives out rows of `schema`: the columns of `input`, with `number` the number of the row, and what happened to
-    /// it. Partitions without rows for `ttl_ms` are forgotten, unless rows may be taken back.
+    /// Creates the operator. `schema` has the columns of `input`, with `number` the row number, and the operation
+    /// column. For append-only input, a partition expires `ttl_ms` after its last row.
     pub fn new(
         input: &SchemaRef,
         schema: SchemaRef,
@@ -97,7 +99,7 @@ impl UpdatingTop {
             .map(|&(column, descending)| (data_type(column), descending));
         let format = RowFormat::new(types);
         let key_types: Vec<DataType> = partition.iter().map(|&column| data_type(column)).collect();
-        let (most, latest) = match which {
+        let (most, upserts) = match which {
             Which::First(most) => (most, None),
             Which::Last => (
                 1,
@@ -109,19 +111,19 @@ impl UpdatingTop {
             partition: partition.to_vec(),
             groups: Groups::new(&key_types),
             most,
-            latest,
+            upserts,
             number,
             kept: match operation {
-                Some(_) => Kept::all(),
-                None => Kept::first(most),
+                Some(_) => SortedPartitions::all(),
+                None => SortedPartitions::first(most),
             },
             operation,
             format,
             columns: columns.into_iter().map(|(column, _)| column).collect(),
             changed: Vec::new(),
-            noted: Vec::new(),
+            previous_results: Vec::new(),
             unwritten: Vec::new(),
-            unsaid: false,
+            has_unemitted: false,
             expiry: ttl_ms.map(Expiry::new),
             touched: Vec::new(),
             hashes: Vec::new(),
@@ -129,9 +131,8 @@ impl UpdatingTop {
         }
     }
 
-    /// Whether all rows are kept.
     fn keeps_all(&self) -> bool {
-        matches!(self.kept, Kept::All { .. })
+        matches!(self.kept, SortedPartitions::All { .. })
     }
 
     fn grow(&mut self) {
@@ -145,22 +146,22 @@ impl UpdatingTop {
         }
     }
 
-    /// Notes what was given out of a partition, unless that was done in this epoch.
-    fn note(&mut self, slot: u32) {
+    /// Saves the previously emitted rows of a partition, at its first change in this epoch.
+    fn save_previous(&mut self, slot: u32) {
         if !std::mem::replace(&mut self.changed[slot as usize], true) {
             let before = self.kept.leading(slot as usize, self.most);
             let before = before.into_iter().map(Into::into).collect();
-            self.noted.push((slot, before));
+            self.previous_results.push((slot, before));
         }
     }
 
     fn take(&mut self, slot: u32, row: &[u8], sign: i32) {
         if self.keeps_all() {
-            self.note(slot);
+            self.save_previous(slot);
             self.kept.add(slot as usize, row, sign);
             self.unwritten.push((slot, row.into()));
         } else if self.kept.wants(slot as usize, row) {
-            self.note(slot);
+            self.save_previous(slot);
             self.kept.add(slot as usize, row, 1);
         }
     }
@@ -174,7 +175,7 @@ impl UpdatingTop {
                 UNKNOWN => self.touched[slot] = now,
                 at if at != DELETED && at <= over => {
                     self.touched[slot] = DELETED;
-                    self.note(slot as u32);
+                    self.save_previous(slot as u32);
                     self.kept.replace(slot, None);
                 }
                 _ => {}
@@ -182,7 +183,7 @@ impl UpdatingTop {
         }
     }
 
-    /// Gives out rows, each with its number and what happened to it.
+    /// Emits (row, row number, operation) triples.
     fn give(&self, rows: &[(&[u8], i64, i8)], output: &mut Output) -> Result<(), Fault> {
         let values = self.format.columns(rows.iter().map(|(row, ..)| *row));
         let mut columns: Vec<(usize, ArrayRef)> = self.columns.iter().copied().zip(values).collect();
@@ -197,7 +198,7 @@ impl UpdatingTop {
         Ok(())
     }
 
-    /// The partition of each of some rows.
+    /// Looks up the partition of each encoded row.
     fn slots_of(&mut self, rows: &[&[u8]]) -> Result<Vec<u32>, Fault> {
         let columns = self.format.columns(rows.iter().copied());
         let place = |column: &usize| self.columns.iter().position(|known| known == column);
@@ -214,7 +215,7 @@ impl UpdatingTop {
         Ok(slots)
     }
 
-    /// Reads a partition; it replaces what was known of it.
+    /// Deserializes a partition, replacing its current state.
     fn get(&mut self, reader: &mut Reader<'_>, is_old: bool) -> Option<()> {
         let slot = self.groups.get(reader)? as usize;
         self.grow();
@@ -287,7 +288,8 @@ fn defect(error: arrow_schema::ArrowError) -> Fault {
     Fault(error.to_string())
 }
 
-/// What has changed of the first rows of a partition: with numbers, a row that stands elsewhere is another one.
+/// Computes the changelog between two results of a partition. With row numbers, a row that moves is retracted and
+/// inserted again.
 fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, into: &mut Vec<(&'a [u8], i64, i8)>) {
     if number {
         for place in 0..before.len().max(after.len()) {
@@ -322,8 +324,8 @@ fn changes_of<'a>(before: &'a [Box<[u8]>], after: &[&'a [u8]], number: bool, int
 
 impl Operator for UpdatingTop {
     fn batch(&mut self, _: usize, batch: RecordBatch, output: &mut Output) -> Result<(), Fault> {
-        if let Some(latest) = &mut self.latest {
-            return latest.batch(0, batch, output);
+        if let Some(upserts) = &mut self.upserts {
+            return upserts.batch(0, batch, output);
         }
         if batch.num_rows() == 0 || self.most == 0 {
             return Ok(());
@@ -356,23 +358,23 @@ impl Operator for UpdatingTop {
     }
 
     fn end_epoch(&mut self, output: &mut Output) -> Result<(), Fault> {
-        if let Some(latest) = &mut self.latest {
-            return latest.end_epoch(output);
+        if let Some(upserts) = &mut self.upserts {
+            return upserts.end_epoch(output);
         }
         self.expire();
-        if std::mem::take(&mut self.unsaid) {
-            self.noted = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
+        if std::mem::take(&mut self.has_unemitted) {
+            self.previous_results = (0..self.groups.len() as u32).map(|slot| (slot, Vec::new())).collect();
         }
         let mut given = 0;
-        while given < ROWS_PER_CALL && !self.noted.is_empty() {
-            let from = self.noted.len() - self.noted.len().min(ROWS_MAX.div_ceil(self.most));
-            let noted = self.noted.split_off(from);
+        while given < ROWS_PER_CALL && !self.previous_results.is_empty() {
+            let from = self.previous_results.len() - self.previous_results.len().min(ROWS_MAX.div_ceil(self.most));
+            let previous_results = self.previous_results.split_off(from);
             let mut rows = Vec::new();
-            for (slot, before) in &noted {
+            for (slot, before) in &previous_results {
                 let after = self.kept.leading(*slot as usize, self.most);
                 changes_of(before, &after, self.number, &mut rows);
             }
-            given += rows.len().max(noted.len());
+            given += rows.len().max(previous_results.len());
             if !rows.is_empty() {
                 self.give(&rows, output)?;
             }
@@ -381,7 +383,7 @@ impl Operator for UpdatingTop {
     }
 
     fn is_ending(&self) -> bool {
-        !self.noted.is_empty() || self.latest.as_ref().is_some_and(|latest| latest.is_ending())
+        !self.previous_results.is_empty() || self.upserts.as_ref().is_some_and(|upserts| upserts.is_ending())
     }
 
     fn is_stateful(&self) -> bool {
@@ -389,8 +391,8 @@ impl Operator for UpdatingTop {
     }
 
     fn snapshot(&mut self, writer: &mut Writer) -> Result<(), Fault> {
-        if let Some(latest) = &mut self.latest {
-            return latest.snapshot(writer);
+        if let Some(upserts) = &mut self.upserts {
+            return upserts.snapshot(writer);
         }
         let changed = (0..).zip(&self.changed);
         let changed = changed.filter(|(_, changed)| writer.is_base() || **changed);
@@ -423,14 +425,16 @@ impl Operator for UpdatingTop {
     }
 
     fn restore(&mut self, part: &Part<'_>) -> Result<(), Fault> {
-        if let Some(latest) = &mut self.latest {
-            return latest.restore(part);
+        if let Some(upserts) = &mut self.upserts {
+            return upserts.restore(part);
         }
         let is_old = part.common.iter().any(|block| block.len() != 1);
         if part.common.iter().any(|block| block.len() == 1 && block[0] != FORMAT) {
-            return Err(Fault("its snapshot is of a later version".to_owned()));
+            return Err(Fault(
+                "failed to restore state: the snapshot was written by a newer version".to_owned(),
+            ));
         }
-        self.unsaid |= is_old;
+        self.has_unemitted |= is_old;
         for (_, block) in &part.blocks {
             if self.keeps_all() {
                 self.read_all_rows(block)?;
@@ -438,7 +442,7 @@ impl Operator for UpdatingTop {
             }
             let mut reader = Reader(block);
             if is_old {
-                // The window, of which there was one.
+                // Skip the bounds of the only window.
                 reader.take(16).ok_or_else(corrupt_state)?;
             }
             while !reader.is_empty() {
@@ -449,7 +453,7 @@ impl Operator for UpdatingTop {
     }
 
     fn state_bytes(&self) -> usize {
-        let latest = self.latest.as_ref().map_or(0, |latest| latest.state_bytes());
-        latest + self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
+        let upserts = self.upserts.as_ref().map_or(0, |upserts| upserts.state_bytes());
+        upserts + self.groups.bytes() + self.kept.bytes() + self.changed.capacity() + self.touched.capacity() * 4
     }
 }

@@ -190,7 +190,7 @@ impl LastRows {
 
     /// Gathers the columns of `records`, which must not be empty.
     pub(super) fn columns(&self, records: impl Iterator<Item = u32>) -> Vec<ArrayRef> {
-        let places: Vec<(u32, u32)> = records.map(|record| (self.records.piece_of(record), record)).collect();
+        let places: Vec<(u32, u32)> = records.map(|record| (self.records.chunk_of(record), record)).collect();
         self.records.columns(&places)
     }
 

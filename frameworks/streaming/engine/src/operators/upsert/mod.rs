@@ -28,7 +28,7 @@ use crate::changes::{self, DELETE, INSERT};
 use crate::operator::{Fault, Operator, Output};
 use crate::operators::aggregate::restored_watermarks::RestoredWatermarks;
 use crate::operators::groups::RowFormat;
-use crate::operators::restored::corrupt_state;
+use crate::operators::restore::corrupt_state;
 use crate::operators::ttl::UNKNOWN;
 use crate::state::codec::{Reader, put_bytes};
 use crate::state::{Part, Writer};

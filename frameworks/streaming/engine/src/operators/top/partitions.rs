@@ -1,17 +1,17 @@
-//! The rows of each partition, in order: the first of them, or all where rows may be taken back.
+//! The sorted rows of each partition of a top-N: only the first N, or all if rows can be retracted.
 
 use std::collections::BTreeMap;
 
-/// Rows as bytes that compare as the order asks.
+/// Rows in the row format, whose bytes sort in the requested order.
 #[derive(Debug)]
-pub(super) enum Kept {
-    /// As many as are given out.
+pub(super) enum SortedPartitions {
+    /// Only the first `most` rows.
     First {
         most: usize,
         rows: Vec<Vec<Box<[u8]>>>,
         bytes: usize,
     },
-    /// All, each with how often it is there. Within an epoch that may be less than not at all.
+    /// All rows with their multiplicity, which can be negative within an epoch.
     All {
         rows: Vec<BTreeMap<Box<[u8]>, i32>>,
         count: usize,
@@ -19,17 +19,17 @@ pub(super) enum Kept {
     },
 }
 
-impl Kept {
-    pub(super) fn first(most: usize) -> Kept {
-        Kept::First {
+impl SortedPartitions {
+    pub(super) fn first(most: usize) -> SortedPartitions {
+        SortedPartitions::First {
             most,
             rows: Vec::new(),
             bytes: 0,
         }
     }
 
-    pub(super) fn all() -> Kept {
-        Kept::All {
+    pub(super) fn all() -> SortedPartitions {
+        SortedPartitions::All {
             rows: Vec::new(),
             count: 0,
             bytes: 0,
@@ -38,26 +38,26 @@ impl Kept {
 
     pub(super) fn resize(&mut self, partitions: usize) {
         match self {
-            Kept::First { rows, .. } => rows.resize_with(partitions, Vec::new),
-            Kept::All { rows, .. } => rows.resize_with(partitions, BTreeMap::new),
+            SortedPartitions::First { rows, .. } => rows.resize_with(partitions, Vec::new),
+            SortedPartitions::All { rows, .. } => rows.resize_with(partitions, BTreeMap::new),
         }
     }
 
-    /// Whether a row that comes would change the first rows of its partition. Where all are kept, it may.
+    /// Returns true if adding `row` may change the first rows of its partition.
     pub(super) fn wants(&self, slot: usize, row: &[u8]) -> bool {
         match self {
-            Kept::First { most, rows, .. } => {
+            SortedPartitions::First { most, rows, .. } => {
                 let rows = &rows[slot];
                 rows.len() < *most || rows.last().is_some_and(|last| &**last > row)
             }
-            Kept::All { .. } => true,
+            SortedPartitions::All { .. } => true,
         }
     }
 
-    /// Takes a row so many times more. Where only the first are kept, that is once, and for a row that is wanted.
+    /// Adds `more` to the count of a row. For `First`, `more` is 1 and [`SortedPartitions::wants`] must hold.
     pub(super) fn add(&mut self, slot: usize, row: &[u8], more: i32) {
         match self {
-            Kept::First { most, rows, bytes } => {
+            SortedPartitions::First { most, rows, bytes } => {
                 let rows = &mut rows[slot];
                 if rows.len() == *most
                     && let Some(last) = rows.pop()
@@ -68,7 +68,7 @@ impl Kept {
                 let place = rows.partition_point(|other| &**other <= row);
                 rows.insert(place, row.into());
             }
-            Kept::All { rows, count, bytes } => match rows[slot].get_mut(row) {
+            SortedPartitions::All { rows, count, bytes } => match rows[slot].get_mut(row) {
                 Some(times) => {
                     *times += more;
                     if *times == 0 {
@@ -86,9 +86,9 @@ impl Kept {
         }
     }
 
-    /// Puts a row, or none, in the place of all that a partition has.
+    /// Replaces all rows of a partition by `row`.
     pub(super) fn replace(&mut self, slot: usize, row: Option<&[u8]>) {
-        if let Kept::First { rows, bytes, .. } = self {
+        if let SortedPartitions::First { rows, bytes, .. } = self {
             let rows = &mut rows[slot];
             *bytes -= rows.iter().map(|row| row.len()).sum::<usize>();
             rows.clear();
@@ -97,19 +97,19 @@ impl Kept {
         }
     }
 
-    /// How often a row is there.
+    /// The multiplicity of a row.
     pub(super) fn times(&self, slot: usize, row: &[u8]) -> i32 {
         match self {
-            Kept::First { rows, .. } => rows[slot].iter().filter(|known| ***known == *row).count() as i32,
-            Kept::All { rows, .. } => rows[slot].get(row).copied().unwrap_or(0),
+            SortedPartitions::First { rows, .. } => rows[slot].iter().filter(|known| ***known == *row).count() as i32,
+            SortedPartitions::All { rows, .. } => rows[slot].get(row).copied().unwrap_or(0),
         }
     }
 
-    /// The first rows of a partition, at most so many.
+    /// The first `most` rows of a partition.
     pub(super) fn leading(&self, slot: usize, most: usize) -> Vec<&[u8]> {
         match self {
-            Kept::First { rows, .. } => rows[slot].iter().take(most).map(|row| &**row).collect(),
-            Kept::All { rows, .. } => {
+            SortedPartitions::First { rows, .. } => rows[slot].iter().take(most).map(|row| &**row).collect(),
+            SortedPartitions::All { rows, .. } => {
                 let each = rows[slot].iter();
                 let each = each.flat_map(|(row, times)| std::iter::repeat_n(&**row, (*times).max(0) as usize));
                 each.take(most).collect()
@@ -117,15 +117,15 @@ impl Kept {
         }
     }
 
-    /// All rows, with their partitions and how often they are there.
+    /// All rows, with their partition and multiplicity.
     pub(super) fn rows(&self) -> Vec<(u32, &[u8], i32)> {
         match self {
-            Kept::First { rows, .. } => {
+            SortedPartitions::First { rows, .. } => {
                 let each = (0..).zip(rows);
                 each.flat_map(|(slot, rows)| rows.iter().map(move |row| (slot, &**row, 1)))
                     .collect()
             }
-            Kept::All { rows, .. } => {
+            SortedPartitions::All { rows, .. } => {
                 let each = (0..).zip(rows);
                 each.flat_map(|(slot, rows)| rows.iter().map(move |(row, times)| (slot, &**row, *times)))
                     .collect()
@@ -133,14 +133,14 @@ impl Kept {
         }
     }
 
-    /// How many bytes of memory this takes, about.
+    /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Kept::First { rows, bytes, .. } => {
+            SortedPartitions::First { rows, bytes, .. } => {
                 let places: usize = rows.iter().map(Vec::capacity).sum();
                 rows.capacity() * 24 + places * 16 + bytes
             }
-            Kept::All { rows, count, bytes } => rows.capacity() * 24 + count * 32 + bytes,
+            SortedPartitions::All { rows, count, bytes } => rows.capacity() * 24 + count * 32 + bytes,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The sessions that are not over: which each key has, and which is over when.
+//! The open sessions of each key, and their timers.
 //!
-//! Sessions have slots, which are used again. A timer is set once for each session, for the end that it had then: if the session
-//! has been prolonged by that time, the timer is set again.
+//! Session slots are reused. Each session has one timer, set for the end that it had at that time. If the session was
+//! extended when the timer fires, the timer is set again.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,13 +18,13 @@ struct Session {
     key: u32,
     /// The next session of the key.
     next: u32,
-    /// How often the slot was given up: a timer of a session before does not count.
+    /// Incremented when the slot is closed, to invalidate old timers.
     generation: u32,
 }
 
-/// The sessions that are not over.
+/// The sessions that have not fired.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenSessions {
     gap: i64,
     sessions: Vec<Session>,
     free: Vec<u32>,
@@ -37,9 +37,9 @@ pub(super) struct Open {
     merges: Vec<(u32, u32)>,
 }
 
-impl Open {
-    pub(super) fn new(gap: i64) -> Open {
-        Open {
+impl OpenSessions {
+    pub(super) fn new(gap: i64) -> OpenSessions {
+        OpenSessions {
             gap,
             sessions: Vec::new(),
             free: Vec::new(),
@@ -52,7 +52,7 @@ impl Open {
         }
     }
 
-    /// How many slots there are.
+    /// The number of slots.
     pub(super) fn slots(&self) -> usize {
         self.sessions.len()
     }
@@ -72,7 +72,7 @@ impl Open {
     }
 
     /// The last millisecond of a session.
-    pub(super) fn last_moment(&self, slot: u32) -> EventTime {
+    pub(super) fn last_millisecond(&self, slot: u32) -> EventTime {
         self.bounds(slot).1 - 1
     }
 
@@ -83,15 +83,15 @@ impl Open {
         std::iter::successors(head, move |&slot| some(self.sessions[slot as usize].next))
     }
 
-    /// Takes a row into a session, which it may begin, and returns its slot; none where the row is late, because the session
-    /// would be over when the watermark is at `effective_watermark`.
+    /// Adds a row to a new or existing session, and returns its slot. Returns `None` if the row is late, because its
+    /// session would have fired at `effective_watermark`.
     pub(super) fn take(&mut self, key: u32, time: EventTime, effective_watermark: EventTime) -> Option<u32> {
         let mut found = None;
         let mut slot = self.heads.get(key as usize).copied().unwrap_or(NONE);
         while slot != NONE {
             let session = self.sessions[slot as usize];
             let near = time <= session.last.saturating_add(self.gap) && session.first <= time.saturating_add(self.gap);
-            if near && self.last_moment(slot) > effective_watermark {
+            if near && self.last_millisecond(slot) > effective_watermark {
                 match found {
                     None => found = Some(slot),
                     Some(into) => self.join(into, slot),
@@ -152,7 +152,8 @@ impl Open {
 
     fn set_timer(&mut self, slot: u32) {
         let generation = self.sessions[slot as usize].generation;
-        self.timers.push(Reverse((self.last_moment(slot), slot, generation)));
+        self.timers
+            .push(Reverse((self.last_millisecond(slot), slot, generation)));
     }
 
     fn change(&mut self, key: u32) {
@@ -161,13 +162,12 @@ impl Open {
         }
     }
 
-    /// The sessions that have become part of another since this was asked before, in order: (the other one, the one that is
-    /// no more). Their slots are to be freed.
+    /// Returns the merges since the last call, in order, as (into, from). The caller frees the `from` slots.
     pub(super) fn take_merges(&mut self) -> Vec<(u32, u32)> {
         std::mem::take(&mut self.merges)
     }
 
-    /// Takes a session from its key. Its slot is to be freed.
+    /// Unlinks a session from its key. The caller frees its slot.
     pub(super) fn close(&mut self, slot: u32) {
         let Session { key, next, .. } = self.sessions[slot as usize];
         let head = &mut self.heads[key as usize];
@@ -185,13 +185,13 @@ impl Open {
         self.sessions[slot as usize].generation += 1;
     }
 
-    /// Makes the slot of a closed session one that is used again.
+    /// Releases the slot of a closed session for reuse.
     pub(super) fn free(&mut self, slot: u32) {
         self.free.push(slot);
     }
 
-    /// The sessions whose last millisecond the watermark has reached. They are to be closed.
-    pub(super) fn over(&mut self, watermark: EventTime) -> Vec<u32> {
+    /// Returns the sessions whose last millisecond the watermark has reached. The caller closes them.
+    pub(super) fn take_due(&mut self, watermark: EventTime) -> Vec<u32> {
         let mut over = Vec::new();
         while let Some(&Reverse((due, slot, generation))) = self.timers.peek() {
             if due > watermark {
@@ -201,7 +201,7 @@ impl Open {
             if self.sessions[slot as usize].generation != generation {
                 continue;
             }
-            if self.last_moment(slot) > watermark {
+            if self.last_millisecond(slot) > watermark {
                 self.set_timer(slot);
             } else {
                 over.push(slot);
@@ -210,7 +210,7 @@ impl Open {
         over
     }
 
-    /// The keys with sessions: all, or those that have changed. They count as unchanged then.
+    /// Returns the keys to snapshot (all with sessions, or the changed ones), and clears the marks.
     pub(super) fn keys_to_write(&mut self, all: bool) -> Vec<u32> {
         let mut changed = std::mem::take(&mut self.changed_keys);
         changed.iter().for_each(|&key| self.changed[key as usize] = false);
@@ -221,7 +221,7 @@ impl Open {
         changed
     }
 
-    /// Gives keys other numbers; those without sessions are forgotten.
+    /// Renumbers the keys, and drops those without sessions.
     pub(super) fn renumber_keys(&mut self, mut number: impl FnMut(u32) -> u32) {
         let heads = std::mem::take(&mut self.heads);
         let changed = std::mem::take(&mut self.changed);
@@ -245,20 +245,20 @@ impl Open {
         }
     }
 
-    /// Writes a session down.
+    /// Serializes the bounds of a session.
     pub(super) fn put(&self, slot: u32, bytes: &mut Vec<u8>) {
         let Session { first, last, .. } = self.sessions[slot as usize];
         bytes.extend_from_slice(&first.to_le_bytes());
         bytes.extend_from_slice(&last.to_le_bytes());
     }
 
-    /// Reads a session of a key that was written down, and returns its slot.
+    /// Deserializes a session of `key`, and returns its slot.
     pub(super) fn get(&mut self, key: u32, reader: &mut Reader<'_>) -> Option<u32> {
         let (first, last) = (reader.i64()?, reader.i64()?);
         Some(self.begin(key, first, last))
     }
 
-    /// How many bytes of memory this takes, about.
+    /// The approximate memory size.
     pub(super) fn bytes(&self) -> usize {
         self.sessions.capacity() * size_of::<Session>()
             + self.timers.capacity() * 16
