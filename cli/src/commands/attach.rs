@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::exec::Signals;
 use super::session::stdio::{self, WriteError};
-use super::session::{self, TargetArgs, rejected};
+use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use super::{ClusterArgs, all_tasks, is_active, logs, state_name};
 use crate::exit::{Failure, FailureKind};
@@ -90,7 +90,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
         ..Default::default()
     };
     output.set_type(call::Type::AttachContainerOutput);
-    let mut messages = agent.output(output).await.map_err(|error| rejected(&error))?;
+    let mut messages = agent.output(output).await.map_err(|error| agent_failure(&error))?;
     let raw = if tty && fed { Some(RawTerminal::new()?) } else { None };
     if !fed && !args.no_stdin {
         eprintln!(
@@ -128,7 +128,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &AttachArgs) -> Result<Exit
             fed_so_far = &mut feeding, if fed && !refused => {
                 refused = true;
                 if let Ok(Err(error)) = fed_so_far {
-                    break Err(rejected(&error));
+                    break Err(agent_failure(&error));
                 }
             }
             result = &mut detached => break result.map(|()| false),
@@ -167,7 +167,7 @@ async fn forward_input(
                     (_, true) => return Ok(true),
                     // An empty chunk would signal the end of input.
                     (passed, false) if passed.is_empty() && !chunk.is_empty() => continue,
-                    (passed, false) => session::typed(&passed),
+                    (passed, false) => session::input_data(&passed),
                 }
             }
             Some(()) = changed.recv(), if tty => session::resized(terminal::size()),

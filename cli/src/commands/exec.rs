@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::ClusterArgs;
 use super::session::stdio::{self, BROKEN_PIPE_CODE, WriteError};
-use super::session::{self, TargetArgs, rejected};
+use super::session::{self, TargetArgs, agent_failure};
 use super::terminal::{self, RawTerminal};
 use crate::exit::{Failure, FailureKind};
 
@@ -66,7 +66,7 @@ pub(crate) async fn run_in(
     let mut messages = agent
         .output(launch(args, id.clone()))
         .await
-        .map_err(|error| rejected(&error))?;
+        .map_err(|error| agent_failure(&error))?;
     let raw = match args.tty && args.interactive {
         true => Some(RawTerminal::new()?),
         false => None,
@@ -178,12 +178,12 @@ async fn forward_input(
     };
     // A terminal stays open without input.
     if !interactive && !tty {
-        let _ = calls.send(session::typed(&[])).await;
+        let _ = calls.send(session::input_data(&[])).await;
     }
     let mut changed = signal(SignalKind::window_change())?;
     loop {
         let call = tokio::select! {
-            Some(chunk) = typed.recv() => session::typed(&chunk?),
+            Some(chunk) = typed.recv() => session::input_data(&chunk?),
             Some(()) = changed.recv(), if tty => session::resized(terminal::size()),
             else => return Ok(()),
         };
@@ -242,7 +242,7 @@ async fn wait_for_exit(agent: &mut AgentClient, id: ContainerId) -> Result<ExitC
         ..Default::default()
     };
     wait.set_type(call::Type::WaitContainer);
-    let answer = agent.submit(wait).await.map_err(|error| rejected(&error))?;
+    let answer = agent.submit(wait).await.map_err(|error| agent_failure(&error))?;
     let mut remove = Call {
         remove_container: Some(call::RemoveContainer { container_id: id }),
         ..Default::default()

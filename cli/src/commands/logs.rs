@@ -124,11 +124,11 @@ pub(crate) async fn copy(
     if let Some(path) = &args.token_file {
         agent = agent
             .token(&session::read_token(path)?)
-            .map_err(|error| session::rejected(&error))?;
+            .map_err(|error| session::agent_failure(&error))?;
     } else {
         // Fetch the scoped token first: later, a denial would look like a missing file.
         let pass = passes.token(Right::Read).await;
-        pass.map_err(|error| session::refused(&error))?;
+        pass.map_err(|error| session::token_failure(&error))?;
     }
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
     let within = if is_in_pod(task) {
@@ -290,7 +290,7 @@ pub(crate) async fn connect_to_agent(
     let address = agents::address(agent);
     let connected = AgentClient::connect_with(&address, passes.clone()).await;
     connected.map_err(|error| match error.is_rejection() {
-        true => session::refused(&error),
+        true => session::token_failure(&error),
         false => Failure::new(
             FailureKind::Unreachable,
             format!("agent {} does not respond at {address}: {error}", task.agent_id),

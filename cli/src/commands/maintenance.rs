@@ -156,11 +156,11 @@ pub(crate) async fn run(command: MaintenanceCommand) -> Result<(), Failure> {
         }
         MaintenanceCommand::Unschedule { cluster, machines } => update_schedule(&cluster, &machines, None).await,
         MaintenanceCommand::Start { cluster, machines } => {
-            let done = cluster.operator().start_maintenance(machine_ids(&machines)).await;
+            let done = cluster.operator().start_maintenance(parse_machines(&machines)).await;
             done.map_err(|error| cluster.failure(error))
         }
         MaintenanceCommand::Stop { cluster, machines } => {
-            let done = cluster.operator().stop_maintenance(machine_ids(&machines)).await;
+            let done = cluster.operator().stop_maintenance(parse_machines(&machines)).await;
             done.map_err(|error| cluster.failure(error))
         }
     }
@@ -173,7 +173,7 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
     let Ok(status) = operator.get_maintenance_status().await else {
         return;
     };
-    let machines = machine_ids(machines);
+    let machines = parse_machines(machines);
     for machine in status.draining_machines {
         if machine.agents == Some(0) && machines.contains(&machine.id) {
             eprintln!(
@@ -187,7 +187,7 @@ async fn warn_without_agent(cluster: &ClusterArgs, machines: &[String]) {
 }
 
 /// Parses each machine as an IP address, or else as a host name.
-fn machine_ids(machines: &[String]) -> Vec<MachineId> {
+fn parse_machines(machines: &[String]) -> Vec<MachineId> {
     let of = |text: &String| match text.parse::<IpAddr>() {
         Ok(_) => MachineId {
             hostname: None,
@@ -210,7 +210,7 @@ async fn update_schedule(
     let mut operator = cluster.operator();
     let schedule = operator.get_maintenance_schedule().await;
     let mut windows = schedule.map_err(|error| cluster.failure(error))?.windows;
-    let machine_ids = machine_ids(machines);
+    let machine_ids = parse_machines(machines);
     let known = |machine: &MachineId| windows.iter().any(|window| window.machine_ids.contains(machine));
     if when.is_none()
         && let Some(unknown) = machine_ids.iter().find(|machine| !known(machine))

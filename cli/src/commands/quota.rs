@@ -320,7 +320,7 @@ mod tests {
         for (bad, text) in [
             ("", "is empty"),
             ("cpus", "has no `:`"),
-            ("cpus:x", "is no number"),
+            ("cpus:x", "is not a number"),
             ("cpus:1;cpus:2", "twice"),
         ] {
             let failure = parse(bad, "--limit").expect_err(bad);

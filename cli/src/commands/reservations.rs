@@ -125,7 +125,7 @@ fn match_reservations(reserved: &Resources, wanted: &Resources) -> Result<Resour
             .collect();
         let [key] = same[..] else {
             let problem = if same.is_empty() {
-                "none"
+                "no reservation"
             } else {
                 "more than one reservation"
             };

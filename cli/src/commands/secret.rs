@@ -1,4 +1,4 @@
-//! `proffer secret`: passwords and keys that the masters keep encrypted, and give to tasks that name them.
+//! `proffer secret`: manages secrets, which the masters store encrypted and pass to the tasks that reference them.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
@@ -20,18 +20,18 @@ pub(crate) enum SecretCommand {
         /// Role and name, such as `web/db-password`. `all/NAME` is for every role, and needs `admin`.
         name: String,
     },
-    /// List the secrets of the roles in which you may run.
+    /// List the secrets of the roles for which you have `run`.
     Ls {
         #[command(flatten)]
         cluster: ClusterArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Remove a secret. Tasks that have it keep it.
+    /// Remove a secret. Running tasks keep their copy.
     Rm {
         #[command(flatten)]
         cluster: ClusterArgs,
-        /// Role and name.
+        /// Role and name, such as `web/db-password`.
         name: String,
     },
 }
@@ -88,7 +88,8 @@ fn secrets(cluster: &ClusterArgs) -> State {
     State::of(cluster.master.clone(), NAMESPACE).timeout(Duration::from_secs(cluster.timeout))
 }
 
-/// Arguments would stay in the shell's history. What is typed ends with its line, and a file is taken as it is.
+/// Reads the secret from standard input, because an argument would stay in the shell history. From a terminal it reads
+/// one line; other input is taken unchanged.
 fn read() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     if std::io::stdin().is_terminal() {
@@ -97,7 +98,7 @@ fn read() -> Result<Vec<u8>, Failure> {
         std::io::stdin().read_line(&mut line)?;
         value.extend_from_slice(line.trim_end_matches(['\r', '\n']).as_bytes());
     } else {
-        // One byte more, so that the masters refuse what is too long.
+        // One byte over the limit, so that the masters reject an oversized secret.
         std::io::stdin().take(BYTES_MAX as u64 + 1).read_to_end(&mut value)?;
     }
     Ok(value)

@@ -1,4 +1,4 @@
-//! Shared parts of `run`, `exec` and `attach`: the agent with its token, standard input as calls, and the output.
+//! Code that `run`, `exec` and `attach` share: agent authentication, input calls, and output.
 
 pub(crate) mod stdio;
 
@@ -16,7 +16,7 @@ use self::stdio::{Stream, WriteError};
 use super::{ClusterArgs, is_active, logs, state_name};
 use crate::exit::{Failure, FailureKind};
 
-/// Which task, and with what right.
+/// The target task, and the token for its agent.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TargetArgs {
     /// Task: its id or a unique prefix of it.
@@ -24,79 +24,82 @@ pub(crate) struct TargetArgs {
     /// Framework of the task, if several frameworks have a task with this id.
     #[arg(long)]
     pub(crate) framework: Option<String>,
-    /// File with the token of the task's agent. Without it the masters issue a pass to callers with a credential; to others the agent's own
-    /// file is read, which root can do on its machine.
+    /// File with the agent's token. By default authenticated callers get a scoped token from the masters; other callers
+    /// use the agent's own token file, which root can read on that machine.
     #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 }
 
 impl TargetArgs {
-    /// The task, its container, and its agent with the token.
+    /// Returns the task, its container, and an authenticated client of its agent.
     pub(crate) async fn find(&self, cluster: &ClusterArgs) -> Result<(Task, ContainerId, AgentClient), Failure> {
         let mut operator = cluster.operator();
         let framework = self.framework.as_deref();
         let task = cluster.task(&mut operator, &self.task, framework).await?;
         if !is_active(&task) {
-            let text = format!("task {} has ended already ({})", task.task_id, state_name(task.state()));
+            let text = format!("task {} has already ended ({})", task.task_id, state_name(task.state()));
             return Err(Failure::new(FailureKind::NotFound, text));
         }
         let passes = passes(cluster, &task);
-        let mut agent = logs::agent_of(cluster, &mut operator, &task, &passes).await?;
+        let mut agent = logs::connect_to_agent(cluster, &mut operator, &task, &passes).await?;
         let container = container_of(&mut agent, &task).await?;
         let token = match &self.token_file {
             Some(path) => Some(read_token(path)?),
-            None if has_pass(&passes).await? => None,
-            None => Some(agents_own(&mut agent).await?),
+            None if has_scoped_token(&passes).await? => None,
+            None => Some(read_agent_token_file(&mut agent).await?),
         };
         if let Some(token) = token {
-            agent = agent.token(&token).map_err(|error| rejected(&error))?;
+            agent = agent.token(&token).map_err(|error| agent_failure(&error))?;
         }
         Ok((task, container, agent))
     }
 }
 
-/// What lets this command in at a task's agent, for what belongs to the task.
+/// Returns the source of scoped tokens for a task's executor.
 pub(crate) fn passes(cluster: &ClusterArgs, task: &Task) -> Passes {
     let executor = task.executor_id.clone();
     let executor = executor.unwrap_or_else(|| task.task_id.value.as_str().into());
     Passes::new(&cluster.master, task.agent_id.clone()).within(&task.framework_id, &executor)
 }
 
-/// Whether the masters let this command act inside containers. They leave it to the agent where the caller has no credential, or the agent
-/// no certificate.
-pub(crate) async fn has_pass(passes: &Passes) -> Result<bool, Failure> {
+/// Returns true if the masters issue a scoped token for `exec`. They issue none if the caller has no credential or the
+/// agent no certificate.
+pub(crate) async fn has_scoped_token(passes: &Passes) -> Result<bool, Failure> {
     let token = passes.token(Right::Exec).await;
-    token.map(|token| token.is_some()).map_err(|error| refused(&error))
+    token
+        .map(|token| token.is_some())
+        .map_err(|error| token_failure(&error))
 }
 
-/// The masters refused a pass, or do not answer.
-pub(crate) fn refused(error: &CallError) -> Failure {
+/// Converts the error of a scoped token request.
+pub(crate) fn token_failure(error: &CallError) -> Failure {
     match error {
         CallError::Rejected(text) => Failure::new(FailureKind::Rejected, text),
         other => Failure::new(FailureKind::Unreachable, other),
     }
 }
 
-/// The token of the agent at an address, from the file that the agent itself uses.
+/// Reads the token of the agent at an address from the agent's own token file.
 pub(crate) async fn token_of(address: &str) -> Result<String, Failure> {
-    let mut agent = AgentClient::connect(address).await.map_err(|error| rejected(&error))?;
-    agents_own(&mut agent).await
+    let mut agent = AgentClient::connect(address)
+        .await
+        .map_err(|error| agent_failure(&error))?;
+    read_agent_token_file(&mut agent).await
 }
 
-async fn agents_own(agent: &mut AgentClient) -> Result<String, Failure> {
-    let flags = agent.get_flags().await.map_err(|error| rejected(&error))?;
+async fn read_agent_token_file(agent: &mut AgentClient) -> Result<String, Failure> {
+    let flags = agent.get_flags().await.map_err(|error| agent_failure(&error))?;
     let flag = flags.flags.into_iter().find(|flag| flag.name == "token-file");
     let path = flag.and_then(|flag| flag.value).unwrap_or_default();
     read_token(Path::new(&path)).map_err(|failure| {
         let text = format!(
-            "{failure}; the agent accepts only callers with its token: run this as root on the agent's machine, or copy the file \
-             there and name the copy with --token-file"
+            "{failure}; the agent accepts only callers with its token: run this as root on the agent's \
+             machine, or copy that file and pass the copy with --token-file"
         );
         Failure::new(failure.kind, text)
     })
 }
 
-/// The token in a file.
 pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     let read = std::fs::read_to_string(path);
     read.map_err(|error| {
@@ -107,7 +110,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// As the task's own updates name it, or else as its agent does.
+/// Returns the task's container id from its status updates, or else from its agent.
 async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerId, Failure> {
     let status = task
         .statuses
@@ -118,26 +121,29 @@ async fn container_of(agent: &mut AgentClient, task: &Task) -> Result<ContainerI
         return Ok(id);
     }
     let executor = task.executor_id.as_ref().map_or(&task.task_id.value, |id| &id.value);
-    let containers = agent.get_containers().await.map_err(|error| rejected(&error))?;
+    let containers = agent.get_containers().await.map_err(|error| agent_failure(&error))?;
     let found = containers.containers.into_iter().find(|container| {
         container.executor_id.as_ref().is_some_and(|id| id.value == *executor)
             && container.framework_id.as_ref() == Some(&task.framework_id)
     });
     found.map(|container| container.container_id).ok_or_else(|| {
-        let text = format!("task {} does not run ({})", task.task_id, state_name(task.state()));
+        let text = format!("task {} is not running ({})", task.task_id, state_name(task.state()));
         Failure::new(FailureKind::NotFound, text)
     })
 }
 
-/// The agent refused, or does not answer.
-pub(crate) fn rejected(error: &CallError) -> Failure {
+/// Converts the error of an agent call.
+pub(crate) fn agent_failure(error: &CallError) -> Failure {
     match error {
         CallError::Rejected(text) | CallError::NotSubscribed(text) => Failure::new(FailureKind::Rejected, text),
-        other => Failure::new(FailureKind::Unreachable, format!("the agent: {other}")),
+        other => Failure::new(
+            FailureKind::Unreachable,
+            format!("the request to the agent failed: {other}"),
+        ),
     }
 }
 
-/// The call that a stream of input begins with.
+/// Builds the first call of an input stream.
 pub(crate) fn attach(container: ContainerId) -> Call {
     let mut attach = AttachContainerInput {
         container_id: Some(container),
@@ -147,8 +153,8 @@ pub(crate) fn attach(container: ContainerId) -> Call {
     input_call(attach)
 }
 
-/// What was typed; nothing at all is the end.
-pub(crate) fn typed(bytes: &[u8]) -> Call {
+/// Builds a call with input data; empty data means end of file.
+pub(crate) fn input_data(bytes: &[u8]) -> Call {
     let mut data = Data {
         data: Some(bytes.to_vec()),
         ..Default::default()
@@ -162,7 +168,7 @@ pub(crate) fn typed(bytes: &[u8]) -> Call {
     process_io_call(message)
 }
 
-/// The size of the terminal.
+/// Builds a call that reports the terminal's size.
 pub(crate) fn resized(size: TtyInfo) -> Call {
     let mut control = Control {
         tty_info: Some(size),

@@ -1,4 +1,4 @@
-//! `proffer state`: looks into the replicated state of frameworks, and mends it.
+//! `proffer state`: reads and writes the replicated state of frameworks.
 
 use std::io::{self, IsTerminal as _, Read};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) enum StateCommand {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print the value of a key: unchanged, but for control characters on a terminal.
+    /// Print the value of a key. Control characters are escaped on a terminal.
     Get {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -73,7 +73,7 @@ pub(crate) enum StateCommand {
     },
 }
 
-/// When a key is written.
+/// Compare-and-set condition of a write.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Condition {
     /// Change the key only if it has this version; 0 means that it must not exist.
@@ -95,15 +95,15 @@ impl Row for KeyRow {
     }
 }
 
-/// An entry for programs.
+/// The machine-readable form of an entry.
 #[derive(Debug, Serialize)]
 struct EntryObject {
     key: String,
     version: Option<u64>,
-    /// Where it is text.
+    /// The value, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
-    /// Where it is not.
+    /// The value in hexadecimal, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_hex: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -182,7 +182,7 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             let state = state(&cluster, namespace);
             let version = match condition.expect {
                 None => state.put(key, value).await.map_err(failure(&cluster))?,
-                Some(version) => done(
+                Some(version) => written_version(
                     state
                         .compare_and_set(key, version, value)
                         .await
@@ -201,7 +201,7 @@ pub(crate) async fn run(command: StateCommand) -> Result<(), Failure> {
             let state = state(&cluster, namespace);
             match condition.expect {
                 None => state.delete(key).await.map_err(failure(&cluster)),
-                Some(version) => done(
+                Some(version) => written_version(
                     state
                         .compare_and_delete(key, version)
                         .await
@@ -249,18 +249,18 @@ fn state(cluster: &ClusterArgs, namespace: String) -> State {
     State::of(cluster.master.clone(), namespace).timeout(Duration::from_secs(cluster.timeout))
 }
 
-/// The version of a write that was done.
-fn done(outcome: Outcome) -> Result<u64, Failure> {
+/// Returns the new version, or a failure for a conflict or an unknown outcome.
+fn written_version(outcome: Outcome) -> Result<u64, Failure> {
     let there = |present: Option<Entry>| match present {
         Some(entry) => format!("the key has version {}", entry.version),
-        None => "the key is not there".to_owned(),
+        None => "the key does not exist".to_owned(),
     };
     match outcome {
         Outcome::Done { version } => Ok(version),
         Outcome::Conflict { present } => Err(Failure::new(FailureKind::Rejected, there(present))),
         Outcome::Unknown { present } => {
             let text = format!(
-                "the answer was lost, so the change may have been made; {} now",
+                "the response was lost, so the change may have been applied; {} now",
                 there(present)
             );
             Err(Failure::new(FailureKind::Failed, text))

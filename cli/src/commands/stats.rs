@@ -1,4 +1,4 @@
-//! `proffer stats`: what tasks use.
+//! `proffer stats`: shows the resource usage of tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Row for StatsRow {
         "WRITTEN",
         "RECEIVED",
         "SENT",
-        "WAITS",
+        "PRESSURE",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -89,17 +89,21 @@ impl Row for StatsRow {
             bytes(self.disk_written_bytes),
             bytes(self.net_rx_bytes),
             bytes(self.net_tx_bytes),
-            // For CPU, memory and disk.
+            // Pressure stall percentages of CPU, memory and I/O.
             waits.map(percent).join("/"),
         ]
     }
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &StatsArgs) -> Result<(), Failure> {
-    let interval = Duration::try_from_secs_f64(args.interval)
-        .map_err(|_| Failure::new(FailureKind::Failed, "--interval: a number of seconds, zero or more"))?;
+    let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
+        Failure::new(
+            FailureKind::Failed,
+            "--interval: expected a number of seconds, zero or more",
+        )
+    })?;
     let mut operator = cluster.operator();
-    // A pass for a whole agent needs `list` for every role.
+    // A scoped token for a whole agent needs `list` for every role.
     let has_credential = matches!(cluster.master.credential(), Ok(Some(_)));
     let is_limited = has_credential && !cluster.whoami().await?.grants.may_all(Right::List);
     let mut tasks = Vec::new();
@@ -133,13 +137,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     for (agent, answer) in asked {
         match answer.await.map_err(|error| Failure::new(FailureKind::Failed, error))? {
             Ok((before, now)) => {
-                // The tasks of a pod share a pass.
+                // The tasks of a pod share a scoped token.
                 let new = now.iter().filter(|now| seen.insert(now.container_id.value.clone()));
                 rows.extend(new.map(|now| row(now, &before)));
             }
-            Err(error) if error.is_rejection() => return Err(session::refused(&error)),
+            Err(error) if error.is_rejection() => return Err(session::token_failure(&error)),
             Err(problem) => problems.push(format!(
-                "agent {} does not answer at {}: {problem}",
+                "agent {} does not respond at {}: {problem}",
                 agent.agent_info.hostname,
                 agents::address(agent)
             )),
@@ -166,7 +170,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Stats
     }
 }
 
-/// Twice, an interval apart.
+/// Samples an agent's containers twice, `interval` apart.
 async fn containers(
     address: &str,
     passes: Passes,
@@ -188,7 +192,7 @@ fn row(now: &Container, before: &[Container]) -> StatsRow {
         framework_id: now.framework_id.clone().unwrap_or_default().value,
         task_id: match &now.task_id {
             Some(task) => task.value.clone(),
-            // The container of a custom executor, or an agent that does not say.
+            // A custom executor's container, or an agent that does not report task ids.
             None => now.executor_id.clone().unwrap_or_default().value,
         },
         container_id: now.container_id.value.clone(),
@@ -219,14 +223,14 @@ fn row(now: &Container, before: &[Container]) -> StatsRow {
     }
 }
 
-/// CPUs in use between two samples.
+/// Returns the average number of CPUs in use between two samples.
 fn cpus(earlier: &ResourceStatistics, now: &ResourceStatistics) -> Option<f64> {
     let seconds = |sample: &ResourceStatistics| Some(sample.cpus_user_time_secs? + sample.cpus_system_time_secs?);
     let span = now.timestamp - earlier.timestamp;
     (span > 0.0).then_some((seconds(now)? - seconds(earlier)?) / span)
 }
 
-/// Of the quota's periods between two samples.
+/// Returns the percentage of CFS periods that were throttled between two samples.
 fn throttled(earlier: &ResourceStatistics, now: &ResourceStatistics) -> Option<f64> {
     let between = |now: Option<u32>, earlier: Option<u32>| now?.checked_sub(earlier?);
     let periods = between(now.cpus_nr_periods, earlier.cpus_nr_periods)?;

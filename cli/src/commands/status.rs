@@ -1,4 +1,4 @@
-//! `proffer status`: whether the cluster is well, in the words of the web pages.
+//! `proffer status`: reports cluster health, with the same findings as the web UI.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::suggestion;
 
-/// The exit code if something is bad. Failures of commands end before it.
-const BAD: u8 = 7;
+/// Exit code for an unhealthy cluster. It is above all exit codes of failures.
+const UNHEALTHY_CODE: u8 = 7;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     format: FormatOrJsonArgs,
-    /// Leave out findings that you know: all of a kind, or those about one thing.
+    /// Ignore known findings: all of a kind, or those about one object.
     #[arg(long, value_name = "KIND[=NAME]")]
     ignore: Vec<Known>,
-    /// Exit with 7 for warnings, too.
+    /// Also exit with 7 for warnings.
     #[arg(long)]
     strict: bool,
 }
@@ -37,11 +37,11 @@ pub(crate) struct StatusArgs {
 #[derive(Serialize)]
 struct Report<'a> {
     cluster: &'a str,
-    /// The headline, and the numbers behind it.
+    /// The headline; `summary` has the counts behind it.
     title: &'a str,
     summary: &'a str,
     findings: &'a [Finding],
-    /// How many things `--ignore` left out.
+    /// Number of findings that `--ignore` suppressed.
     ignored: usize,
 }
 
@@ -59,14 +59,18 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &StatusArgs) -> Result<Exit
         };
         output::document(args.format.get(), &report)?;
     } else {
-        output::text(&written(&said, &findings))?;
+        output::text(&format_findings(&said, &findings))?;
     }
     let is_bad = findings.count(Severity::Bad) > 0 || args.strict && findings.count(Severity::Warn) > 0;
-    Ok(if is_bad { ExitCode::from(BAD) } else { ExitCode::SUCCESS })
+    Ok(if is_bad {
+        ExitCode::from(UNHEALTHY_CODE)
+    } else {
+        ExitCode::SUCCESS
+    })
 }
 
-/// The findings for a terminal.
-pub(super) fn written(said: &Headline, findings: &Findings) -> String {
+/// Formats the findings for a terminal.
+pub(super) fn format_findings(said: &Headline, findings: &Findings) -> String {
     let mut text = format!("{}\n{}\n", said.title, said.line);
     for finding in &findings.list {
         let sign = match finding.severity {
@@ -82,13 +86,13 @@ pub(super) fn written(said: &Headline, findings: &Findings) -> String {
     }
     match findings.ignored {
         0 => {}
-        1 => text += "\n1 thing that you know is left out\n",
-        ignored => text += &format!("\n{ignored} things that you know are left out\n"),
+        1 => text += "\n1 finding is ignored\n",
+        ignored => text += &format!("\n{ignored} findings are ignored\n"),
     }
     text
 }
 
-/// Asks for everything that findings are made of. Where masters answer and none leads, only they are known.
+/// Fetches the data that findings are computed from. Without a leader, only the list of masters is available.
 pub(super) async fn read(cluster: &ClusterArgs) -> Result<Model, Failure> {
     let mut group = GroupClient::new(cluster.master.clone()).timeout(Duration::from_secs(cluster.timeout));
     let masters = group.list().await.map_err(|error| cluster.group_failure(error))?;
@@ -118,7 +122,7 @@ async fn answers(operator: &mut OperatorClient) -> Result<Answers, CallError> {
         schedule: operator.get_maintenance_schedule().await?,
         maintenance: operator.get_maintenance_status().await?,
         events: operator.get_events(0, None, Duration::ZERO).await?.events,
-        // Older masters know of none.
+        // Older masters do not have this call.
         subjects: operator.get_subjects().await.unwrap_or_default(),
         metrics: operator.submit(metrics).await?.get_metrics.unwrap_or_default().metrics,
         ..Answers::default()

@@ -65,7 +65,7 @@ async fn what_is_kept_for_a_role_is_lent_until_the_role_wants_it() -> anyhow::Re
     owner.wait_for(&task, TaskState::TaskFinished).await?;
     until("the counts", async || {
         let (_, beside) = succeed(&masters, &["lent"]).await?;
-        Ok(beside.contains("2 tasks asked back, of which 1 were returned and 1 killed"))
+        Ok(beside.contains("2 tasks preempted, of which 1 stopped in time and 1 were killed"))
     })
     .await?;
     cluster.stop().await

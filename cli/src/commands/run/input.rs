@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::output::AgentEndpoint;
-use crate::commands::session::{self, rejected, stdio};
+use crate::commands::session::{self, agent_failure, stdio};
 use crate::exit::{Failure, FailureKind};
 
 /// Capacity of the queue of input chunks; a full queue blocks the writer.
@@ -32,7 +32,7 @@ pub(super) async fn feed(access: AgentEndpoint, container: ContainerId) -> Resul
             while let Ok(permit) = calls.reserve().await
                 && let Some(chunk) = input.recv().await
             {
-                permit.send(session::typed(&chunk?));
+                permit.send(session::input_data(&chunk?));
                 *sent = true;
             }
             Ok::<(), Failure>(())
@@ -52,7 +52,7 @@ pub(super) async fn feed(access: AgentEndpoint, container: ContainerId) -> Resul
             },
         };
         if has_sent || !matches!(error, CallError::Disconnected(_)) {
-            let text = format!("cannot forward standard input: {}", rejected(&error));
+            let text = format!("cannot forward standard input: {}", agent_failure(&error));
             return Err(Failure::new(FailureKind::Failed, text));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

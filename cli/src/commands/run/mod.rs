@@ -9,8 +9,8 @@ mod input;
 mod network;
 mod outcome;
 mod output;
+mod pending;
 mod scheduler;
-mod waiting;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -34,8 +34,8 @@ use constraints::{Constraints, has_network};
 use network::{Network, PublishedPort};
 use outcome::Outcome;
 use output::{AgentEndpoint, CopyResult, OutputStream};
+use pending::PendingReporter;
 use scheduler::{Event, RunScheduler, TaskControl, TaskLocation};
-use waiting::Waiting;
 
 /// How long the task survives while this process is disconnected from the master.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -290,7 +290,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
             // Handle the scheduler's last events before its exit.
             biased;
             Some(event) = received.recv() => match event {
-                Event::Subscribed(id) => run.waiting.subscribed(id),
+                Event::Subscribed(id) => run.pending.subscribed(id),
                 Event::Launched(place) => run.place = Some(place),
                 Event::Running(container) => if let Err(failure) = run.follow(container, args.interactive).await {
                     break Err(failure);
@@ -313,7 +313,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &RunArgs) -> Result<ExitCod
                 run.outcome.input_failure = Some(failure);
                 run.control(TaskControl::Kill);
             }
-            failure = run.waiting.explain(), if run.place.is_none() => break Err(failure),
+            failure = run.pending.explain(), if run.place.is_none() => break Err(failure),
         }
     };
     let ended = match ended {
@@ -342,7 +342,7 @@ struct Run<'a> {
     args: &'a RunArgs,
     masters: Masters,
     wishes: Sender<TaskControl>,
-    waiting: Waiting<'a>,
+    pending: PendingReporter<'a>,
     /// Where the task was launched.
     place: Option<TaskLocation>,
     is_following: bool,
@@ -360,7 +360,7 @@ impl<'a> Run<'a> {
             args,
             masters: cluster.master.clone(),
             wishes,
-            waiting: Waiting::new(cluster, constraints),
+            pending: PendingReporter::new(cluster, constraints),
             place: None,
             is_following: false,
             streams: JoinSet::new(),
@@ -384,7 +384,9 @@ impl<'a> Run<'a> {
         let passes = Passes::new(&self.masters, place.agent_id.clone()).within(&place.framework_id, &executor);
         let token = match (&self.args.token_file, has_input) {
             (Some(path), _) => Some(session::read_token(path)?),
-            (None, true) if !session::has_pass(&passes).await? => Some(session::token_of(&place.address).await?),
+            (None, true) if !session::has_scoped_token(&passes).await? => {
+                Some(session::token_of(&place.address).await?)
+            }
             (None, _) => None,
         };
         let address = place.address.clone();

@@ -1,4 +1,4 @@
-//! What the scheduler says, as tables for people and as JSON for programs.
+//! Output of `proffer service ls`, `show`, `versions` and `plan`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{Dual, Format, OptionalText, Row, document, lines, optional, print, printable};
 
-/// So many instances are named that wait for the same.
+/// Maximum number of instances that one line names.
 const NAMES_MAX: usize = 5;
 
 /// A number that may be absent.
 type Count = Dual<Option<u64>>;
 
 #[derive(Serialize)]
-struct Service {
+struct ServiceRow {
     id: String,
     version: Count,
     wanted: Count,
@@ -31,7 +31,7 @@ struct Service {
     role: OptionalText,
 }
 
-impl Row for Service {
+impl Row for ServiceRow {
     const TITLES: &'static [&'static str] = &[
         "ID", "VERSION", "WANTED", "RUNNING", "READY", "UPDATE", "RESTARTS", "ROLE",
     ];
@@ -59,7 +59,7 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
     {
         eprintln!("{outage}");
     }
-    let rows = all.as_object().into_iter().flatten().map(|(id, service)| Service {
+    let rows = all.as_object().into_iter().flatten().map(|(id, service)| ServiceRow {
         id: id.clone(),
         version: service["version"].as_u64().into(),
         wanted: service["spec"]["instances"].as_u64().into(),
@@ -76,12 +76,12 @@ pub(super) fn services(output: &OutputArgs, all: &Value) -> Result<(), Failure> 
 }
 
 #[derive(Serialize)]
-struct Instance<'a> {
+struct InstanceRow<'a> {
     index: Count,
-    /// The string also names a crash loop.
+    /// The string form also mentions a crash loop.
     state: Dual<String>,
     crash_looping: bool,
-    /// Whether its agent does not answer.
+    /// True if the instance's agent does not respond.
     silent: bool,
     ready: bool,
     version: Count,
@@ -89,18 +89,25 @@ struct Instance<'a> {
     ports: Dual<BTreeMap<String, Option<u64>>>,
     task: OptionalText,
     last_end: OptionalText,
-    /// In seconds.
+    /// Seconds since the instance last ended.
     last_end_ago: Dual<Option<u64>>,
     waits_for: OptionalText,
     check_output: OptionalText,
-    /// The version and the update of the service; the same in every row.
+    /// The service's version and update status, repeated in every row.
     service_version: &'a Value,
     update: &'a Value,
 }
 
-impl Row for Instance<'_> {
+impl Row for InstanceRow<'_> {
     const TITLES: &'static [&'static str] = &[
-        "INDEX", "STATE", "READY", "VERSION", "HOST", "PORTS", "TASK", "LAST END",
+        "INDEX",
+        "STATE",
+        "READY",
+        "VERSION",
+        "HOST",
+        "PORTS",
+        "TASK",
+        "LAST EXIT",
     ];
     fn cells(&self) -> Vec<String> {
         let state = match self.silent {
@@ -124,7 +131,7 @@ impl Row for Instance<'_> {
     }
 }
 
-/// Shows the instances of a service, and where its update stands.
+/// Prints the instances of a service and the status of its update.
 pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let rows = service["instances"].as_array().into_iter().flatten().map(|instance| {
         let ports = instance["ports"].as_array().into_iter().flatten();
@@ -133,7 +140,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         let state = text(&instance["state"]);
         let (crashes, silent) = (instance["crash_looping"] == true, instance["silent"] == true);
         let last_end_ago = seconds_since(&instance["last_end_ms"]);
-        Instance {
+        InstanceRow {
             index: instance["index"].as_u64().into(),
             state: Dual::new(state.clone(), state + if crashes { " (crash loop)" } else { "" }),
             crash_looping: crashes,
@@ -146,7 +153,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
             last_end: optional(text(&instance["last_end"])),
             last_end_ago: Dual::new(
                 last_end_ago.map(|seconds| seconds as u64),
-                last_end_ago.map(ago).unwrap_or_default(),
+                last_end_ago.map(compact_ago).unwrap_or_default(),
             ),
             service_version: &service["version"],
             update: &service["update"],
@@ -164,7 +171,7 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
         }
         let notes = [
             role(service),
-            waits(service),
+            wait_reasons(service),
             check_outputs(service),
             images(service),
             sidecars(service),
@@ -176,13 +183,13 @@ pub(super) fn instances(output: &OutputArgs, service: &Value) -> Result<(), Fail
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
 
-/// The role; older schedulers name none.
+/// Describes the role, which older schedulers do not report.
 fn role(service: &Value) -> Vec<String> {
     let role = service["role"].as_str().map(|role| format!("role {role}"));
     role.into_iter().collect()
 }
 
-/// What the last failed checks of the first instances printed.
+/// Describes the output of the last failed check, for the first few instances.
 fn check_outputs(service: &Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let lines = instances.filter_map(|instance| {
@@ -193,7 +200,7 @@ fn check_outputs(service: &Value) -> Vec<String> {
     lines.take(NAMES_MAX).collect()
 }
 
-/// That most agents are silent.
+/// Describes an outage in which most agents do not respond.
 fn outage(service: &Value) -> Option<String> {
     let outage = service["outage"].as_object()?;
     let since = seconds_since(&outage["since_ms"]).map(ago).unwrap_or_default();
@@ -203,8 +210,8 @@ fn outage(service: &Value) -> Option<String> {
     ))
 }
 
-/// What instances wait for that are not ready, those that wait for the same together.
-pub(crate) fn waits(service: &Value) -> Vec<String> {
+/// Describes what pending instances wait for, grouped by reason.
+pub(crate) fn wait_reasons(service: &Value) -> Vec<String> {
     let id = text(&service["spec"]["id"]);
     let mut reasons: Vec<(String, Vec<String>)> = Vec::new();
     for instance in service["instances"].as_array().into_iter().flatten() {
@@ -232,12 +239,12 @@ pub(crate) fn waits(service: &Value) -> Vec<String> {
 }
 
 #[derive(Serialize)]
-struct Wait {
+struct WaitReasonRow {
     instance: String,
     why: String,
 }
 
-impl Row for Wait {
+impl Row for WaitReasonRow {
     const TITLES: &'static [&'static str] = &["INSTANCE", "WHY"];
     fn cells(&self) -> Vec<String> {
         vec![self.instance.clone(), self.why.clone()]
@@ -249,12 +256,12 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     let id = text(&service["spec"]["id"]);
     let instances = service["instances"].as_array().into_iter().flatten();
     let rows = instances.filter_map(|instance| {
-        Some(Wait {
+        Some(WaitReasonRow {
             instance: format!("{id}.{}", instance["index"]),
             why: instance["waits_for"].as_str()?.to_owned(),
         })
     });
-    let rows: Vec<Wait> = rows.collect();
+    let rows: Vec<WaitReasonRow> = rows.collect();
     if rows.is_empty() && output.output == Format::Table {
         let (ready, wanted) = (&service["ready"], &service["spec"]["instances"]);
         lines([format!("{ready} of {wanted} instances of {id} are ready")])?;
@@ -263,17 +270,32 @@ pub(super) fn why(output: &OutputArgs, service: &Value) -> Result<(), Failure> {
     Ok(print(output.output, &rows)?)
 }
 
-/// How long ago something was, from milliseconds since the epoch.
+/// Returns the seconds elapsed since a Unix time in milliseconds.
 fn seconds_since(at_ms: &Value) -> Option<f64> {
     let at = Duration::from_millis(at_ms.as_u64().filter(|at_ms| *at_ms > 0)?);
     Some(unix_time::now().saturating_sub(at).as_secs_f64())
+}
+
+/// Formats an age as `1m 30s ago`. `-o json` has this form in `last_end_ago`, so it must not change.
+fn compact_ago(seconds: f64) -> String {
+    let seconds = seconds as u64;
+    let units = [
+        ("d", seconds / 86_400),
+        ("h", seconds / 3600 % 24),
+        ("m", seconds / 60 % 60),
+        ("s", seconds % 60),
+    ];
+    let largest = units.iter().skip_while(|(_, count)| *count == 0).take(2);
+    let parts = largest.filter(|(_, count)| *count > 0);
+    let text: String = parts.map(|(unit, count)| format!("{count}{unit} ")).collect();
+    format!("{}ago", if text.is_empty() { "0s " } else { &text })
 }
 
 fn ago(seconds: f64) -> String {
     format!("{} ago", format_duration(Duration::from_secs_f64(seconds)))
 }
 
-/// That instances of one version run from different images, which happens where a tag moved while they were started.
+/// Warns if instances of one version run different images, which happens when a tag moves during a rollout.
 fn images(service: &Value) -> Vec<String> {
     let mut versions: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
     for instance in service["instances"].as_array().into_iter().flatten() {
@@ -290,12 +312,12 @@ fn images(service: &Value) -> Vec<String> {
             .map(|(image, indices)| format!("{image} (instance {})", indices.join(", ")));
         let images = images.collect::<Vec<_>>().join(", ");
         let id = text(&service["spec"]["id"]);
-        format!("version {version} runs from different images: {images}; `proffer service restart {id}` ends that")
+        format!("version {version} runs from different images: {images}; `proffer service restart {id}` fixes that")
     });
     lines.collect()
 }
 
-/// What runs beside the instances.
+/// Describes the sidecars of each instance.
 fn sidecars(service: &Value) -> Vec<String> {
     let instances = service["instances"].as_array().into_iter().flatten();
     let lines = instances.filter_map(|instance| {
@@ -308,7 +330,7 @@ fn sidecars(service: &Value) -> Vec<String> {
     lines.collect()
 }
 
-/// Where persistent volumes lie that no running instance has.
+/// Describes persistent volumes that no running instance uses.
 fn volumes(service: &Value) -> Vec<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let waiting = list(&service["instances"])
@@ -327,7 +349,7 @@ fn volumes(service: &Value) -> Vec<String> {
 }
 
 #[derive(Serialize)]
-struct Version {
+struct VersionRow {
     version: u64,
     instance_version: u64,
     at_ms: u64,
@@ -337,14 +359,14 @@ struct Version {
     reverts: OptionalText,
 }
 
-impl Row for Version {
+impl Row for VersionRow {
     const TITLES: &'static [&'static str] = &[
         "VERSION",
-        "OF INSTANCES",
+        "INSTANCE VERSION",
         "INSTANCES",
         "WHEN",
         "BY",
-        "DONE LAST",
+        "STABLE",
         "REVERTS",
     ];
     fn cells(&self) -> Vec<String> {
@@ -360,11 +382,11 @@ impl Row for Version {
     }
 }
 
-/// Lists versions, the latest first.
+/// Lists versions, newest first.
 pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Failure> {
     let number = |value: &Value| value.as_u64().unwrap_or_default();
     let past = versions["history"].as_array().into_iter().flatten().rev();
-    let rows = std::iter::once(versions).chain(past).map(|version| Version {
+    let rows = std::iter::once(versions).chain(past).map(|version| VersionRow {
         version: number(&version["version"]),
         instance_version: number(&version["instance_version"]),
         at_ms: number(&version["at_ms"]),
@@ -376,7 +398,7 @@ pub(super) fn versions(output: &OutputArgs, versions: &Value) -> Result<(), Fail
     Ok(print(output.output, &rows.collect::<Vec<_>>())?)
 }
 
-/// Shows what a specification would do.
+/// Prints the plan for a specification.
 pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Result<(), Failure> {
     if output.output != Format::Table {
         return Ok(document(output.output, plan)?);
@@ -393,7 +415,7 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
     }
     if plan["replaces"] != 0 {
         text.push(format!(
-            "replaces {} instances, of which {} are ready at any time",
+            "replaces {} instances; at least {} stay ready",
             plan["replaces"], plan["least_ready"]
         ));
     }
@@ -407,48 +429,45 @@ pub(super) fn plan(output: &OutputArgs, spec: &ServiceSpec, plan: &Value) -> Res
             .as_str()
             .map(|why| format!(": {why}"))
             .unwrap_or_default();
-        text.push(format!(
-            "finds no place now for {} instances{why}",
-            plan["without_place"]
-        ));
+        text.push(format!("cannot place {} instances now{why}", plan["without_place"]));
     }
-    text.extend(touches(plan));
+    text.extend(side_effects(plan));
     for index in plan["ends"].as_array().into_iter().flatten() {
-        text.push(format!("ends {}.{index}", spec.id));
+        text.push(format!("stops {}.{index}", spec.id));
     }
     lines(text)?;
     Ok(())
 }
 
-/// What a change would touch of others.
-fn touches(plan: &Value) -> Vec<String> {
+/// Describes the effects of a change on quotas and on revocable tasks.
+fn side_effects(plan: &Value) -> Vec<String> {
     let mut said = Vec::new();
     for quota in plan["quota"].as_array().into_iter().flatten() {
         let (role, resource) = (text(&quota["role"]), text(&quota["resource"]));
         let most = quota["limit"].as_f64().map(|limit| format!(" of at most {limit}"));
         let (used, more) = (&quota["used"], &quota["more"]);
         let beyond = if quota["beyond_limit"] == true {
-            ", which is too much"
+            ", which exceeds the limit"
         } else {
             ""
         };
         let most = most.unwrap_or_default();
         said.push(format!(
-            "uses {more} {resource} more of the role {role}, which has {used}{most}{beyond}"
+            "adds {more} {resource} to the role {role}, which uses {used}{most}{beyond}"
         ));
     }
     for recall in plan["recalls"].as_array().into_iter().flatten() {
         let tasks = recall["tasks"].as_array().into_iter().flatten().map(text);
         let (host, tasks) = (text(&recall["host"]), tasks.collect::<Vec<_>>().join(", "));
         said.push(match tasks.is_empty() {
-            true => format!("takes lent resources back on {host}"),
-            false => format!("takes lent resources back on {host}, where these run: {tasks}"),
+            true => format!("preempts revocable resources on {host}"),
+            false => format!("preempts revocable tasks on {host}: {tasks}"),
         });
     }
     said
 }
 
-/// A value as people read it; what is not there is nothing.
+/// Formats a JSON value for display; null becomes empty.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

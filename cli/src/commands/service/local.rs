@@ -1,4 +1,4 @@
-//! What is done with files alone.
+//! Service commands that need no cluster: `check`, `convert` and `schema`.
 
 use std::fmt::Display;
 use std::io::Read as _;
@@ -11,13 +11,13 @@ use proffer_services::spec::{SCHEMA, marathon};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
-/// The specification in a file.
+/// Reads a specification from a file.
 pub(super) fn spec(file: &Path) -> Result<ServiceSpec, Failure> {
     ServiceSpec::from_yaml(&read(file)?).map_err(|rejection| rejected(file, &rejection))
 }
 
-/// Makes specifications of the applications of Marathon in a file, and names what is not in them. They are printed, several
-/// as a list, or written into a directory, each into a file of its own.
+/// Converts the Marathon applications in a file to specifications, and lists unsupported settings. Prints the result,
+/// or writes one file for each application into a directory.
 pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Result<(), Failure> {
     let all = marathon::read(&read(file)?).map_err(|rejection| rejected(file, &rejection))?;
     let left_out = all.applications.iter().flat_map(|one| &one.left_out);
@@ -26,7 +26,7 @@ pub(super) fn convert(file: &Path, into: Option<&Path>, format: Format) -> Resul
     }
     let wrong = all.applications.iter().filter(|one| !one.wrong.is_empty());
     let wrong: Vec<_> = wrong
-        .inspect(|one| one.wrong.iter().for_each(|wrong| eprintln!("wrong: {wrong}")))
+        .inspect(|one| one.wrong.iter().for_each(|wrong| eprintln!("invalid: {wrong}")))
         .collect();
     let drafts: Vec<_> = all.applications.iter().map(marathon::Application::draft).collect();
     match (into, drafts.as_slice()) {
@@ -71,10 +71,10 @@ fn read(file: &Path) -> Result<String, Failure> {
         std::fs::read(file).map(|content| bytes = content)
     };
     read.map_err(|error| Failure::new(FailureKind::NotFound, format!("{}: {error}", file.display())))?;
-    text(&bytes).ok_or_else(|| rejected(file, &"is no text in UTF-8; accepted: a service in YAML or JSON"))
+    text(&bytes).ok_or_else(|| rejected(file, &"is not UTF-8 text; expected a service in YAML or JSON"))
 }
 
-/// The text in UTF-8, or in UTF-16 where it begins with the mark of that, as PowerShell writes files.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes.
 fn text(bytes: &[u8]) -> Option<String> {
     let unit: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,

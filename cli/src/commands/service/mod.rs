@@ -1,6 +1,6 @@
 //! `proffer service`: manages services.
 //!
-//! Commands that need a cluster ask the control API of the services' scheduler. The masters know its address.
+//! Commands that need a cluster call the control API of the services scheduler, which they find through the masters.
 
 mod listing;
 mod local;
@@ -73,7 +73,7 @@ pub(crate) enum ServiceCommand {
         /// Id of the service.
         id: String,
     },
-    /// Change an existing service: single fields, or all of it from a file.
+    /// Change individual fields of a service, or replace its specification from a file.
     Update {
         #[command(flatten)]
         services: SchedulerArgs,
@@ -101,7 +101,7 @@ pub(crate) enum ServiceCommand {
         instance: Named,
         #[command(flatten)]
         member: MemberArgs,
-        /// File with the token of the instance's agent; by default the agent's own file, which root can read on its machine.
+        /// File with the agent's token; by default the agent's own token file, which root can read on that machine.
         #[arg(long, env = "PROFFER_TOKEN_FILE", value_name = "FILE")]
         token_file: Option<PathBuf>,
         #[command(flatten)]
@@ -118,7 +118,7 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Restart all instances, step by step.
+    /// Restart all instances with a rolling update.
     Restart {
         #[command(flatten)]
         services: SchedulerArgs,
@@ -127,13 +127,13 @@ pub(crate) enum ServiceCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Return to an earlier version.
+    /// Roll back to an earlier version.
     Rollback {
         #[command(flatten)]
         services: SchedulerArgs,
         /// Id of the service.
         id: String,
-        /// Version to return to; by default the latest one that differs.
+        /// Version to roll back to; by default the latest one that differs.
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
@@ -146,7 +146,7 @@ pub(crate) enum ServiceCommand {
         /// Id of the service.
         id: String,
     },
-    /// Write a file from a template with the addresses of instances, such as the configuration of a proxy.
+    /// Render a template with the addresses of instances, such as a proxy configuration.
     Render {
         #[command(flatten)]
         services: SchedulerArgs,
@@ -182,8 +182,8 @@ pub(crate) enum ServiceCommand {
 /// The role of a service.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct RoleArgs {
-    /// Role of the service, in place of the one in the file. By default a service keeps its role, and a new one gets your only role,
-    /// else the scheduler's.
+    /// Role of the service, overriding the file. By default an existing service keeps its role, and a new one gets your
+    /// only role, or else the scheduler's.
     #[arg(long, value_name = "ROLE")]
     role: Option<String>,
 }
@@ -195,7 +195,7 @@ impl RoleArgs {
     }
 }
 
-/// How a change is made.
+/// Options of a change to a service.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ChangeArgs {
     /// Change the service only if it has this version; 0 means that it must not exist.
@@ -208,7 +208,7 @@ pub(crate) struct ChangeArgs {
 
 pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
     let done = match command {
-        // It ends as what it ran has ended.
+        // `exec` returns the exit code of its program.
         ServiceCommand::Exec {
             services,
             instance,

@@ -1,4 +1,4 @@
-//! `proffer service render`: files that follow the services, as the configuration of a proxy.
+//! `proffer service render`: renders a template from service discovery data, such as a proxy configuration.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use crate::commands::workload::client::Client;
 use crate::commands::workload::{SchedulerArgs, percent_encoded};
 use crate::exit::{Failure, FailureKind};
 
-/// How long one request waits for a change.
-const WAIT: Duration = Duration::from_secs(50);
-/// The same while a check or a reload is to be tried again.
-const RETRY: Duration = Duration::from_secs(5);
-/// Between requests that were not answered.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Timeout of one long poll for changes.
+const POLL_TIMEOUT: Duration = Duration::from_secs(50);
+/// Shorter poll timeout while a failed check or reload is to be retried.
+const RETRY_POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RenderArgs {
@@ -58,17 +58,17 @@ fn seconds(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().filter(|seconds| (0.0..=86_400.0).contains(seconds));
     seconds
         .map(Duration::from_secs_f64)
-        .ok_or_else(|| "seconds from 0 to 86400 are accepted".to_owned())
+        .ok_or_else(|| "expected a number of seconds from 0 to 86400".to_owned())
 }
 
 fn parameter(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("NAME=VALUE is accepted".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
-/// Prints a template that comes with Proffer.
+/// Prints a built-in template.
 pub(super) fn show(name: &str) -> Result<(), Failure> {
     match BUILT_IN.iter().find(|(known, _)| *known == name) {
         Some((_, source)) => print(source),
@@ -98,39 +98,39 @@ pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(
 }
 
 async fn once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
-    // Something is known from the first answer on; a scheduler that was just started takes a moment.
+    // Index 0 waits for the first data, which a scheduler that has just started does not have yet.
     let directory = directory(&Client::find(services).await?, args, Some(0), Duration::from_secs(20)).await?;
     if args.out == Path::new("-") {
         let made = template.make(&directory).map_err(|error| refused(&error))?;
-        LeftOut::default().say(made.left_out);
+        OmissionReporter::default().report(made.left_out);
         return print(&made.text);
     }
     let mut renderer = renderer(args, template);
     let updated = renderer.update(&directory).await;
-    LeftOut::default().say(renderer.left_out());
+    OmissionReporter::default().report(renderer.left_out());
     if updated.map_err(failed)? == Installed::Changed {
         print(&format!("{} changed\n", args.out.display()))?;
     }
     Ok(())
 }
 
-/// Follows the services until it is told to end. What fails is said, and tried again.
+/// Renders after every change until it is cancelled. Failures are printed and retried.
 async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) {
     let mut renderer = renderer(args, template);
     let (mut client, mut index) = (None, None);
-    // What was changed by one that died before it could say so is said now.
+    // A previous process may have changed the file and died before the reload.
     renderer.require_reload();
     let mut settled = false;
-    let mut complaints = Complaints::default();
-    let mut left_out = LeftOut::default();
+    let mut errors = ErrorDeduplicator::default();
+    let mut left_out = OmissionReporter::default();
     loop {
-        let wait = if settled { WAIT } else { RETRY };
+        let wait = if settled { POLL_TIMEOUT } else { RETRY_POLL_TIMEOUT };
         let directory = match ask(services, args, &mut client, index, wait).await {
             Ok(directory) => directory,
             Err(failure) => {
                 client = None;
-                complaints.say(&failure.to_string());
-                tokio::time::sleep(PAUSE).await;
+                errors.report(&failure.to_string());
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
@@ -140,15 +140,15 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
         }
         index = found;
         let made = renderer.update(&directory).await.map_err(failed);
-        left_out.say(renderer.left_out());
+        left_out.report(renderer.left_out());
         settled = made.is_ok() && !renderer.wants_retry();
         match made {
-            Ok(Installed::Same) => complaints.end(),
+            Ok(Installed::Same) => errors.reset(),
             Ok(Installed::Changed) => {
-                complaints.end();
+                errors.reset();
                 let _ = print(&format!("{} changed\n", args.out.display()));
             }
-            Err(failure) => complaints.say(&failure.to_string()),
+            Err(failure) => errors.report(&failure.to_string()),
         }
         tokio::time::sleep(args.interval).await;
     }
@@ -166,11 +166,11 @@ async fn ask(
     }
     match client {
         Some(client) => directory(client, args, index.or(Some(0)), wait).await,
-        None => unreachable!("it was found"),
+        None => unreachable!("the client was set above"),
     }
 }
 
-/// The workers of the proxy, where there is a reload and it is known which process it is.
+/// Returns the proxy's worker processes, if there is a reload command and the PID file is known.
 fn workers(args: &RenderArgs) -> Option<Workers> {
     args.reload.as_ref()?;
     let known = BUILT_IN.iter().find(|(name, _)| *name == args.template);
@@ -178,12 +178,12 @@ fn workers(args: &RenderArgs) -> Option<Workers> {
     args.pid_file.clone().or(usual).map(Workers::of)
 }
 
-/// What was left out is said once.
+/// Prints each omitted entry once.
 #[derive(Default)]
-struct LeftOut(Vec<String>);
+struct OmissionReporter(Vec<String>);
 
-impl LeftOut {
-    fn say(&mut self, now: Vec<String>) {
+impl OmissionReporter {
+    fn report(&mut self, now: Vec<String>) {
         for text in now.iter().filter(|text| !self.0.contains(text)) {
             eprintln!("proffer: {text}");
         }
@@ -191,21 +191,21 @@ impl LeftOut {
     }
 }
 
-/// What is said once, and not again before something else was said.
+/// Suppresses consecutive repeats of an error message.
 #[derive(Default)]
-struct Complaints {
+struct ErrorDeduplicator {
     last: Option<String>,
 }
 
-impl Complaints {
-    fn say(&mut self, text: &str) {
+impl ErrorDeduplicator {
+    fn report(&mut self, text: &str) {
         if self.last.as_deref() != Some(text) {
             eprintln!("proffer: {text}");
             self.last = Some(text.to_owned());
         }
     }
 
-    fn end(&mut self) {
+    fn reset(&mut self) {
         self.last = None;
     }
 }
@@ -219,7 +219,7 @@ async fn directory(client: &Client, args: &RenderArgs, index: Option<u64>, wait:
         let ids: Vec<String> = args.services.iter().map(|id| percent_encoded(id)).collect();
         path.push_str(&format!("&service={}", ids.join(",")));
     }
-    client.ask_within(wait + PAUSE * 10, "GET", &path, None).await
+    client.ask_within(wait + RETRY_DELAY * 10, "GET", &path, None).await
 }
 
 fn renderer(args: &RenderArgs, template: Template) -> Renderer {

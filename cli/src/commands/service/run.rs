@@ -1,20 +1,20 @@
-//! Makes a change, and waits for it where that is wanted.
+//! Submits a change to a service, and optionally waits for the rollout.
 
 use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::listing::waits;
+use super::listing::wait_reasons;
 use super::local::print;
 use super::{ChangeArgs, path};
 use crate::commands::workload::client::Client;
 use crate::exit::{Failure, FailureKind};
 
-/// How often it is asked how far an update is.
+/// Polling interval for the status of an update.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Makes a change of a service.
+/// Submits a change and prints the new version.
 pub(super) async fn change(
     client: &Client,
     id: &str,
@@ -29,7 +29,7 @@ pub(super) async fn change(
     let version = accepted["version"].as_u64().unwrap_or_default();
     let again = accepted["again"]
         .as_u64()
-        .map(|again| format!(", which is {again} again"));
+        .map(|again| format!(", the same as version {again}"));
     print(&format!("{id}: version {version}{}\n", again.unwrap_or_default()))?;
     match args.wait {
         Some(seconds) => wait(client, id, version, Duration::from_secs(seconds)).await,
@@ -37,7 +37,7 @@ pub(super) async fn change(
     }
 }
 
-/// Waits until an update has ended, and fails unless it is done. The observation of a new version extends the timeout.
+/// Waits for an update, and fails unless it completes. The version's minimum ready time extends the timeout.
 async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
@@ -50,7 +50,7 @@ async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Res
         match update["state"].as_str() {
             _ if now != version => match update["reverts"].as_str() {
                 Some(reason) => return failed(format!("version {version} was reverted: {reason}")),
-                None => return failed(format!("version {now} came instead of {version}")),
+                None => return failed(format!("version {version} was superseded by version {now}")),
             },
             Some("done") if is_settled(&service) => {
                 return print(&format!(
@@ -61,7 +61,7 @@ async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Res
             Some("paused") => return failed(format!("the update is paused: {}", update["reason"])),
             _ if began.elapsed() >= timeout => {
                 let (ready, outdated) = (&service["ready"], &update["outdated"]);
-                let why: String = waits(&service).iter().map(|why| format!("; {why}")).collect();
+                let why: String = wait_reasons(&service).iter().map(|why| format!("; {why}")).collect();
                 return failed(format!(
                     "not done after {} s: {ready} instances are ready, {outdated} still have an older version{why}",
                     timeout.as_secs()
@@ -77,7 +77,8 @@ async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Res
     }
 }
 
-/// Whether exactly the wanted instances are there, and ready: how many those are may change without an update.
+/// Returns true if exactly the wanted number of instances exist and are ready. Scaling changes that number without an
+/// update.
 fn is_settled(service: &Value) -> bool {
     let instances = service["instances"].as_array().map(Vec::len);
     let wanted = service["spec"]["instances"].as_u64();

@@ -1,4 +1,4 @@
-//! `proffer service update`: fields of a service that is there.
+//! `proffer service update`: changes an existing service.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::exit::{Failure, FailureKind};
 pub(crate) struct UpdateArgs {
     /// Id of the service.
     id: String,
-    /// New specification; by default the present one with the changes. `-` reads standard input.
+    /// New specification; by default the current one. `-` reads standard input.
     #[arg(required_unless_present_any = ["set", "role"])]
     file: Option<PathBuf>,
     /// Field to change, such as `instances=5`, `env.MODE=fast` or `ports[0].port=8080`. Lists and maps are JSON; `null` removes a
@@ -26,7 +26,8 @@ pub(crate) struct UpdateArgs {
     change: ChangeArgs,
 }
 
-/// Changes a service that is there. What is changed of what it is now is refused where somebody else changes it meanwhile.
+/// Updates a service. Without a file the change is conditional on the version that was read, so a concurrent change is
+/// not lost.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<(), Failure> {
     let id = &args.id;
     let known = client.ask("GET", &path(id), None).await?;
@@ -40,7 +41,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<(), Failur
     };
     let spec = spec.with(&args.set).map_err(|rejection| rejected(&rejection))?;
     if spec.id != *id {
-        let text = format!("the id is {:?}; accepted: that of the service, {id:?}", spec.id);
+        let text = format!("the specification has the id {:?}; expected {id:?}", spec.id);
         return Err(Failure::new(FailureKind::Rejected, text));
     }
     let body = serde_json::to_value(args.role.apply(spec)).map_err(anyhow::Error::from)?;

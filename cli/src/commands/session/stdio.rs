@@ -12,7 +12,7 @@ use crate::exit::{Failure, FailureKind};
 
 /// The exit code after the reader closed the pipe, as a shell reports SIGPIPE.
 pub(crate) const BROKEN_PIPE_CODE: u8 = 141;
-/// How much of standard input is sent at a time.
+/// Size of one chunk of standard input.
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// One of the two output streams.
@@ -22,12 +22,12 @@ pub(crate) enum Stream {
     Stderr,
 }
 
-/// Why output was not written.
+/// The reason that a write failed.
 #[derive(Debug)]
 pub(crate) enum WriteError {
     /// The reader closed the pipe, as `head` does.
     Closed,
-    /// For example, the disk is full.
+    /// Any other error, such as a full disk.
     Failed(Failure),
 }
 
@@ -57,7 +57,7 @@ impl fmt::Display for Stream {
     }
 }
 
-/// Prints a message of this command. Other tasks go on while standard error blocks.
+/// Prints a warning without stalling other async tasks if standard error blocks.
 pub(crate) fn warn(message: impl fmt::Display) {
     tokio::task::block_in_place(|| eprintln!("proffer: {message}"));
 }
@@ -88,7 +88,7 @@ pub(crate) fn read_input() -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
     receiver
 }
 
-/// The parent process may have made the descriptor non-blocking.
+/// Retries on `EAGAIN`, because the parent process may have made the descriptor non-blocking.
 fn write_all(descriptor: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Errno> {
     while !bytes.is_empty() {
         match rustix::io::write(descriptor, bytes) {

@@ -1,4 +1,4 @@
-//! Waits for what becomes of a job, and tells it.
+//! Waits for a streaming job or a change to it, and reports progress.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ use crate::commands::workload::client::Client;
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
-/// How often a job is looked at.
+/// Polling interval for a job's status.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// For how long a scheduler may be away while a job is followed.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a savepoint may take.
-pub(super) const SAVEPOINT: Duration = Duration::from_secs(65);
+/// How long the scheduler may be unreachable while a job is followed.
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a savepoint request.
+pub(super) const SAVEPOINT_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// Tells that a change was accepted.
+/// Prints the version of an accepted change.
 pub(super) fn accepted(name: &str, accepted: &Value) -> Result<(), Failure> {
     print(&format!("{name}: version {}\n", accepted["version"]))
 }
 
-/// Shows how a job does until it has ended, and fails where it did. An interrupt ends the show, not the job.
+/// Prints progress until the job ends, and fails if the job failed. An interrupt stops only the display, not the job.
 pub(super) async fn until_ended(client: &Client, name: &str) -> Result<(), Failure> {
     tokio::select! {
         ended = show(client, name) => ended,
@@ -40,8 +40,8 @@ async fn show(client: &Client, name: &str) -> Result<(), Failure> {
     loop {
         let status = match status(client, name).await {
             Ok(status) => status,
-            // Another scheduler takes over meanwhile.
-            Err(failure) if failure.kind != FailureKind::NotFound && heard.elapsed() < PATIENCE => {
+            // A standby scheduler may be taking over.
+            Err(failure) if failure.kind != FailureKind::NotFound && heard.elapsed() < SCHEDULER_TIMEOUT => {
                 tokio::time::sleep(INTERVAL).await;
                 continue;
             }
@@ -60,16 +60,16 @@ async fn show(client: &Client, name: &str) -> Result<(), Failure> {
     }
 }
 
-/// Waits until a change is done: until the job computes as it should, or has ended.
+/// Waits until a change has taken effect or the job has ended.
 pub(super) async fn until_done(
     client: &Client,
     name: &str,
     answer: &Value,
-    patience: Option<u64>,
+    timeout: Option<u64>,
 ) -> Result<(), Failure> {
     accepted(name, answer)?;
-    let Some(patience) = patience else { return Ok(()) };
-    let deadline = Instant::now() + Duration::from_secs(patience);
+    let Some(timeout) = timeout else { return Ok(()) };
+    let deadline = Instant::now() + Duration::from_secs(timeout);
     loop {
         let status = status(client, name).await;
         if let Ok(status) = &status {
@@ -87,7 +87,7 @@ pub(super) async fn until_done(
         }
         if Instant::now() >= deadline {
             let text = match status {
-                Ok(status) => format!("{name}: not done after {patience} s: {}", line(&status)),
+                Ok(status) => format!("{name}: not done after {timeout} s: {}", line(&status)),
                 Err(failure) => failure.message,
             };
             return Err(Failure::new(FailureKind::Failed, text));
@@ -96,7 +96,7 @@ pub(super) async fn until_done(
     }
 }
 
-/// Whether a job computes with the workers that it should have, and is not going to end.
+/// Returns true if the current program version runs with all wanted workers and is not stopping.
 fn is_settled(status: &JobStatus) -> bool {
     let attempt = status.attempt.as_ref();
     let present = attempt.is_some_and(|attempt| attempt.program_version == status.versions.program_version);
@@ -120,7 +120,7 @@ async fn status(client: &Client, name: &str) -> Result<JobStatus, Failure> {
     serde_json::from_value(value).map_err(|error| anyhow::Error::from(error).into())
 }
 
-/// How a job does, on one line.
+/// Formats a job's status on one line.
 fn line(status: &JobStatus) -> String {
     let mut line = format!("{} {}", status.name(), phase(status.phase));
     if let Some(attempt) = &status.attempt {
@@ -149,16 +149,16 @@ fn line(status: &JobStatus) -> String {
     line
 }
 
-/// What is wrong with a job at present, and may mend itself: what its scheduler finds, and what its workers tell.
+/// Returns a job's current, possibly transient, problems, as reported by the scheduler and the workers.
 pub(super) fn troubles(status: &JobStatus) -> impl Iterator<Item = String> {
-    // Of one that has ended nothing of that is left.
+    // A job that has ended has no current problems.
     let is_open = status.outcome.is_none();
     let told = status.report.iter().flat_map(|report| &report.troubles);
     let told = told.map(|trouble| format!("{} of worker {}: {}", trouble.place, trouble.worker, trouble.text));
     status.trouble.iter().cloned().chain(told).filter(move |_| is_open)
 }
 
-/// A phase as people read it.
+/// Returns the display name of a phase.
 pub(super) fn phase(phase: JobPhase) -> &'static str {
     match phase {
         JobPhase::Waiting => "waiting",

@@ -1,4 +1,4 @@
-//! What the scheduler says, as tables for people and as JSON for programs.
+//! Output of `proffer stream ls`, `show` and `savepoints`.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use crate::commands::OutputArgs;
 use crate::exit::Failure;
 use crate::output::{self, Dual, Format, Row, print as rows};
 
-/// Prints a text that may contain users' text.
+/// Prints untrusted text with control characters escaped.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
     Ok(output::text(&output::printable(text))?)
 }
 
-/// What the scheduler says of a job.
+/// Parses a job status from the scheduler's response.
 pub(super) fn read(value: &Value) -> Result<JobStatus, Failure> {
     JobStatus::deserialize(value).map_err(|error| anyhow::Error::from(error).into())
 }
 
 #[derive(Serialize)]
-struct Job {
+struct JobRow {
     name: String,
     phase: String,
     /// The string is `1 of 3` while workers are missing.
@@ -36,12 +36,12 @@ struct Job {
     restarts: u64,
     epoch: u64,
     lag_ms: Option<i64>,
-    /// What stands in its way.
+    /// The job's most important problem.
     trouble: Option<String>,
     role: Option<String>,
 }
 
-impl Row for Job {
+impl Row for JobRow {
     const TITLES: &'static [&'static str] = &[
         "NAME", "PHASE", "WORKERS", "VERSION", "ATTEMPT", "RESTARTS", "EPOCH", "LAG", "ROLE", "TROUBLE",
     ];
@@ -70,7 +70,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
             (there, wanted) => format!("{there} of {wanted}"),
         };
         let lags = job.report.iter().flat_map(|report| &report.vertices);
-        listed.push(Job {
+        listed.push(JobRow {
             name: job.name().to_owned(),
             phase,
             workers: Dual::new(job.workers(), workers),
@@ -87,7 +87,7 @@ pub(super) fn jobs(output: &OutputArgs, all: &Value) -> Result<(), Failure> {
     Ok(rows(output.output, &listed)?)
 }
 
-/// What stands in the way of a job, the most important first.
+/// Returns a job's problems, most important first.
 fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
     let shortfall = job.shortfall.as_ref().map(|shortfall| format!("missing {shortfall}"));
     let failure = match &job.outcome {
@@ -98,7 +98,7 @@ fn problems(job: &JobStatus) -> impl Iterator<Item = String> {
     shortfall.into_iter().chain(follow::troubles(job)).chain(failure)
 }
 
-/// The newest epoch that counts; that of a job that has read all of its input is no number for people.
+/// Returns the last committed epoch. A job that has read all its input reports `u64::MAX`, which is shown as 0.
 fn epoch(job: &JobStatus) -> u64 {
     if job.committed == u64::MAX { 0 } else { job.committed }
 }
@@ -113,7 +113,7 @@ fn outcome_word(outcome: &Outcome) -> &'static str {
 }
 
 #[derive(Serialize)]
-struct Worker {
+struct WorkerRow {
     index: usize,
     host: String,
     port: u16,
@@ -121,7 +121,7 @@ struct Worker {
     task: String,
 }
 
-impl Row for Worker {
+impl Row for WorkerRow {
     const TITLES: &'static [&'static str] = &["INDEX", "HOST", "PORT", "AGENT", "TASK"];
     fn cells(&self) -> Vec<String> {
         let (index, port) = (self.index.to_string(), self.port.to_string());
@@ -156,7 +156,9 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     line("user", job.versions.spec.user.clone());
     let planner = job.versions.planner_version;
     let is_outdated = job.versions.spec.sql.is_some() && planner < PlannerVersion::CURRENT.number();
-    let outdated = format!("version {planner}, as its state; `run` without state gets the corrections of the newest");
+    let outdated = format!(
+        "version {planner}, to match the job's state; `run` without state uses the newest planner and its fixes"
+    );
     line("planner", is_outdated.then_some(outdated));
     line("waits for", job.waits_for.clone());
     line("missing", job.shortfall.clone());
@@ -175,7 +177,7 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     output::lines(lines)?;
     let attempt = job.attempt.iter().filter(|attempt| !attempt.over);
     let workers = attempt.flat_map(|attempt| attempt.workers.iter().enumerate());
-    let workers = workers.map(|(index, worker)| Worker {
+    let workers = workers.map(|(index, worker)| WorkerRow {
         index,
         host: worker.host.clone(),
         port: worker.port,
@@ -186,12 +188,12 @@ pub(super) fn job(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
 }
 
 #[derive(Serialize)]
-struct Reason {
+struct ReasonRow {
     job: String,
     why: String,
 }
 
-impl Row for Reason {
+impl Row for ReasonRow {
     const TITLES: &'static [&'static str] = &["JOB", "WHY"];
     fn cells(&self) -> Vec<String> {
         vec![self.job.clone(), self.why.clone()]
@@ -202,11 +204,11 @@ impl Row for Reason {
 pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
     let job = read(value)?;
     let waits = job.waits_for.iter().map(|what| format!("waits for {what}"));
-    let reason = |why| Reason {
+    let reason = |why| ReasonRow {
         job: job.name().to_owned(),
         why,
     };
-    let reasons: Vec<Reason> = waits.chain(problems(&job)).map(reason).collect();
+    let reasons: Vec<ReasonRow> = waits.chain(problems(&job)).map(reason).collect();
     if reasons.is_empty() && output.output == Format::Table {
         let (name, workers, wanted) = (job.name(), job.workers(), job.workers_wanted);
         return print(&match &job.outcome {
@@ -221,13 +223,13 @@ pub(super) fn why(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
 }
 
 #[derive(Serialize)]
-struct Savepoint {
+struct SavepointRow {
     epoch: u64,
     at_ms: u64,
     manifest: String,
 }
 
-impl Row for Savepoint {
+impl Row for SavepointRow {
     const TITLES: &'static [&'static str] = &["EPOCH", "AGE", "MANIFEST"];
     fn cells(&self) -> Vec<String> {
         let now = unix_time::now().as_millis() as u64;
@@ -238,7 +240,7 @@ impl Row for Savepoint {
 
 /// Lists the savepoints of a job.
 pub(super) fn savepoints(output: &OutputArgs, value: &Value) -> Result<(), Failure> {
-    let savepoints = read(value)?.savepoints.into_iter().map(|savepoint| Savepoint {
+    let savepoints = read(value)?.savepoints.into_iter().map(|savepoint| SavepointRow {
         epoch: savepoint.epoch,
         at_ms: savepoint.at_ms,
         manifest: savepoint.manifest,

@@ -232,7 +232,9 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
         StreamCommand::Savepoint { jobs, format, name } => {
             let client = jobs.find().await?;
             let path = format!("{}/savepoint", job_path(&name));
-            let savepoint = client.ask_within(follow::SAVEPOINT, "POST", &path, None).await?;
+            let savepoint = client
+                .ask_within(follow::SAVEPOINT_TIMEOUT, "POST", &path, None)
+                .await?;
             match format.output {
                 Format::Table => listing::print(&format!("{name}: savepoint {}\n", savepoint["epoch"])),
                 format => Ok(output::document(format, &savepoint)?),

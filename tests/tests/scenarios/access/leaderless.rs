@@ -58,7 +58,7 @@ async fn a_log_is_followed_while_no_master_leads() -> anyhow::Result<()> {
     let refused = proffer_as(&masters.to_string(), &anna, &["logs", "--timeout=1", id]).await?;
     let text = String::from_utf8_lossy(&refused.stderr);
     ensure!(
-        refused.status.code() == Some(3) && text.contains("on which agent the task runs"),
+        refused.status.code() == Some(3) && text.contains("the task's agent cannot be found"),
         "{refused:?}"
     );
 

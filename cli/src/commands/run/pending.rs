@@ -1,4 +1,4 @@
-//! Says what the command waits for while there is no place for it.
+//! Reports why the command's task cannot be placed yet.
 
 use std::time::Duration;
 
@@ -14,39 +14,40 @@ use crate::commands::session::stdio::warn;
 use crate::commands::{ClusterArgs, show, why};
 use crate::exit::Failure;
 
-/// How long nothing is said: usually there is a place at once.
-const SILENCE: Duration = Duration::from_millis(500);
-/// How often the masters are asked for the reason.
+/// Delay before the first report, because most tasks are placed at once.
+const INITIAL_DELAY: Duration = Duration::from_millis(500);
+/// Interval at which the masters are asked for the reason.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What was said so far.
-pub(super) struct Waiting<'a> {
+/// Polls the masters for the reason of a pending launch, and prints it when it changes.
+pub(super) struct PendingReporter<'a> {
     cluster: &'a ClusterArgs,
     operator: OperatorClient,
     constraints: Constraints,
     framework_id: Option<FrameworkId>,
     next: Instant,
-    said: Option<String>,
+    last_reported: Option<String>,
 }
 
-impl<'a> Waiting<'a> {
+impl<'a> PendingReporter<'a> {
     pub(super) fn new(cluster: &'a ClusterArgs, constraints: Constraints) -> Self {
-        Waiting {
+        PendingReporter {
             cluster,
             operator: cluster.operator(),
             constraints,
             framework_id: None,
-            next: Instant::now() + SILENCE,
-            said: None,
+            next: Instant::now() + INITIAL_DELAY,
+            last_reported: None,
         }
     }
 
-    /// From now on the masters know whom it is about.
+    /// Sets the framework to ask about.
     pub(super) fn subscribed(&mut self, framework_id: FrameworkId) {
         self.framework_id = Some(framework_id);
     }
 
-    /// Says what is waited for, and again when that has changed. Returns only where there is nobody to wait for.
+    /// Prints the reason whenever it changes. Returns only if no master can be reached before the framework has
+    /// subscribed.
     pub(super) async fn explain(&mut self) -> Failure {
         loop {
             tokio::time::sleep_until(self.next).await;
@@ -57,11 +58,11 @@ impl<'a> Waiting<'a> {
             match asked {
                 Ok(Some(explained)) => {
                     let unmet = self.unmet_constraint().await;
-                    self.say(unmet.unwrap_or_else(|| reason(&explained)));
+                    self.report(unmet.unwrap_or_else(|| reason(&explained)));
                 }
                 Ok(None) => {}
                 Err(error) if self.framework_id.is_none() => return self.cluster.failure(error),
-                Err(_) => self.say("a leading master".into()),
+                Err(_) => self.report("a leading master".into()),
             }
             self.next = Instant::now() + INTERVAL;
         }
@@ -75,15 +76,15 @@ impl<'a> Waiting<'a> {
         self.constraints.unmet(&agents).filter(|_| !agents.is_empty())
     }
 
-    fn say(&mut self, what: String) {
-        if self.said.as_ref() != Some(&what) {
+    fn report(&mut self, what: String) {
+        if self.last_reported.as_ref() != Some(&what) {
             warn(format_args!("waiting for {what}"));
-            self.said = Some(what);
+            self.last_reported = Some(what);
         }
     }
 }
 
-/// Why there is no offer that fits.
+/// Explains why no offer fits.
 fn reason(explained: &Explain) -> String {
     let reasons = explained.claims.iter().flat_map(|claim| &claim.reasons);
     let reasons: Vec<String> = reasons
@@ -105,7 +106,7 @@ fn reason(explained: &Explain) -> String {
     }
 }
 
-/// A reason in words, without times: they would make a new line every second.
+/// Describes a reason without its times, which would cause a new line every second.
 fn detail(reason: &Reason) -> String {
     match reason.kind() {
         Kind::Constraints => "an attribute does not match".to_owned(),
