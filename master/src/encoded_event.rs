@@ -1,28 +1,28 @@
-//! Events as they wait for those who read them over HTTP, and for operators: encoded, which takes a fifth of the memory. They are
-//! written as JSON only when they leave.
+//! Encoded events, as queued for HTTP schedulers and for operators. Protobuf takes a fifth of the memory of the decoded
+//! form; JSON is produced only when an event is sent.
 
 use proffer_proto::compiled::Compiled;
 
 use crate::stream_queue::Weigh;
 
-/// A reader that does not read costs 16 MiB: what waits for it, the event that is being written, and what the connection holds.
+/// The queue limit. With the event being written and the connection's buffers, a stalled reader costs 16 MiB.
 pub const WAITING_BYTES_MAX: usize = 15 << 20;
 
-/// What an event costs beside its bytes: its place in the queue, and what the allocator adds.
+/// The overhead of a queued event: its queue slot and allocator padding.
 const EVENT_BYTES: usize = 80;
 
-/// An event as protobuf.
+/// A protobuf-encoded event.
 #[derive(Debug)]
-pub struct Encoded(pub Vec<u8>);
+pub struct EncodedEvent(pub Vec<u8>);
 
-impl Encoded {
+impl EncodedEvent {
     /// Encodes an event.
     pub fn new(event: &impl Compiled) -> Self {
-        Encoded(event.encoded())
+        EncodedEvent(event.encoded())
     }
 }
 
-impl Weigh for Encoded {
+impl Weigh for EncodedEvent {
     fn weight(&self) -> usize {
         self.0.len() + EVENT_BYTES
     }

@@ -1,9 +1,9 @@
-//! A panic that the master must not outlive.
+//! Aborting the process on a panic in the core or in raft.
 //!
-//! Where the core or raft panics, what is in memory cannot be trusted any more; what is on disk can. So the process ends
-//! before anything else is said or written, and the next one starts from the log.
+//! After such a panic, the state in memory is untrustworthy but the disk is intact. The process aborts before it sends
+//! or writes anything else, and recovers from the log at the next start.
 
-/// Runs its closure when a panic unwinds through it, before whatever was made earlier in the same scope is dropped.
+/// A guard that runs its closure during unwinding, before earlier locals of its scope are dropped.
 pub(crate) struct OnPanic<F: FnMut()>(pub(crate) F);
 
 impl<F: FnMut()> Drop for OnPanic<F> {
@@ -14,11 +14,11 @@ impl<F: FnMut()> Drop for OnPanic<F> {
     }
 }
 
-/// Ends the process. The panic's own message is on stderr already.
-pub(crate) fn end_process() {
+/// Aborts the process. The panic message is already on stderr.
+pub(crate) fn abort() {
     tracing::error!(
-        "the master panicked and ends; start it again: nothing acknowledged is lost. If it panics again, keep its work \
-         directory and the panic's message above for a report"
+        "master panicked and is aborting; restart it, no acknowledged data is lost. If it panics again, keep \
+         the work directory and the panic message above for a bug report"
     );
     std::process::abort();
 }
@@ -30,7 +30,7 @@ mod tests {
 
     use super::*;
 
-    /// Says when it is dropped.
+    /// Records when it is dropped.
     struct Says<'a>(&'a RefCell<Vec<&'static str>>);
 
     impl Drop for Says<'_> {
@@ -57,7 +57,7 @@ mod tests {
     fn without_a_panic_nothing_happens() {
         let said = RefCell::default();
         scope(&said, || {
-            // A panic that is caught inside, as sled's are, is none.
+            // A panic that is caught inside the scope, like sled's, does not count.
             assert!(catch_unwind(|| panic!("as the test wants")).is_err());
         });
         assert_eq!(*said.borrow(), ["dropped"]);

@@ -1,54 +1,54 @@
-//! The places at which tests make a master fail; see `proffer_faults`.
+//! The master's failpoints; see `proffer_faults`.
 
 proffer_faults::places! {
-    /// A frame of the log is about to be written.
+    /// Before a log frame is written.
     LOG_BEFORE_WRITE = "log-before-write";
-    /// A frame is written and not synced.
+    /// After a frame is written, before it is synced.
     LOG_WRITTEN = "log-written";
-    /// A frame is durable, and nobody was told.
+    /// After a frame is synced, before that is reported.
     LOG_SYNCED = "log-synced";
-    /// A vote, or a new term, is about to be written.
+    /// Before a vote or a new term is written.
     VOTE_BEFORE_WRITE = "vote-before-write";
-    /// The log has given up what a snapshot covers, and older snapshots are still there.
+    /// After log compaction, before older snapshots are removed.
     LOG_COMPACTED = "log-compacted";
-    /// A snapshot is written under its temporary name.
+    /// After a snapshot is written under its temporary name.
     SNAPSHOT_BEFORE_RENAME = "snapshot-before-rename";
-    /// A snapshot has its name, and the log does not name it.
+    /// After a snapshot is renamed, before the log references it.
     SNAPSHOT_RENAMED = "snapshot-renamed";
-    /// A change is committed and the core has not heard of it.
+    /// After a change is committed, before the core applies it.
     COMMITTED = "committed";
-    /// The core has applied a change, and its answer is not given.
+    /// After the core applies a change, before the reply.
     BEFORE_ANSWER = "before-answer";
-    /// Changes are about to be written to the applied registry.
+    /// Before a batch is written to the registry cache.
     KEEPER_BEFORE_BATCH = "keeper-before-batch";
-    /// Changes are written to the applied registry and not flushed.
+    /// Before the registry cache is flushed.
     KEEPER_BEFORE_FLUSH = "keeper-before-flush";
-    /// The applied registry is flushed.
+    /// After the registry cache is flushed.
     KEEPER_FLUSHED = "keeper-flushed";
-    /// A master has an id, and nobody has heard of it.
+    /// After a master generates its id, before it announces it.
     MEMBER_NAMED = "member-named";
-    /// The first snapshot of a new group is durable, and its log is not made.
+    /// After a new group's first snapshot is synced, before its log is created.
     BEGIN_BEFORE_LOG = "begin-before-log";
-    /// The log of a new group is made, and the master is not said to be of the group.
+    /// After a new group's log is created, before the identity file records the group.
     BEGIN_BEFORE_IDENTITY = "begin-before-identity";
-    /// A master is of a group for good, and has told nobody.
+    /// After the identity file records the group, before that is announced.
     BEGUN = "begun";
-    /// A newcomer is in the registry, and not in raft's group.
+    /// After a new member is recorded in the registry, before it is added to raft.
     JOIN_RECORDED = "join-recorded";
-    /// A newcomer is in raft's group, and does not know it.
+    /// After a new member is added to raft, before it gets the response.
     JOIN_BEFORE_ANSWER = "join-before-answer";
-    /// A voter is to be added, and raft's change is about to be proposed.
+    /// Before the raft change that adds a voter is proposed.
     ADD_BEFORE_CHANGE = "add-before-change";
-    /// Raft's group is of two configurations.
+    /// While raft is in a joint configuration.
     GROUP_JOINT = "group-joint";
-    /// A voter was replaced in raft's group, and its record is there.
+    /// After a voter is replaced in raft, before its record is removed.
     REPLACED_BEFORE_FORGOTTEN = "replaced-before-forgotten";
-    /// A member has left raft's group, and its record is there.
+    /// After a member is removed from raft, before its record is removed.
     REMOVED_BEFORE_FORGOTTEN = "removed-before-forgotten";
-    /// A master keeps the next key of the cluster, and has told nobody.
+    /// After the next cluster key is staged, before that is acknowledged.
     KEY_STAGED = "key-staged";
-    /// A master is to take the next key, and still runs with the present one.
+    /// After the next key is committed, before the restart.
     KEY_DECIDED = "key-decided";
-    /// `cluster.key` is the new key, and the master's identity names the earlier one.
+    /// After `cluster.key` is replaced, before the identity file is updated.
     KEY_REPLACED = "key-replaced";
 }

@@ -1,14 +1,14 @@
 //! The master: transport, raft driver and storage around the core.
 //!
-//! | module | job |
+//! | module | purpose |
 //! |---|---|
-//! | `program`, [`server`], [`config`] | put everything together, as the settings say |
-//! | [`transport`] | decodes calls, hands them to the driver, encodes answers |
-//! | [`driver`] | the loop that owns the core and the raft member |
-//! | [`log`], [`log::snapshots`] | what a master may not forget |
-//! | [`applied`] | what saves work at the next start |
-//! | [`peers`], [`formation`] | the other masters, and how a group begins |
-//! | [`view`] | answers those who read |
+//! | `program`, [`server`], [`config`] | settings and startup |
+//! | [`transport`] | gRPC and HTTP handlers, and the web UI |
+//! | [`driver`] | the event loop that owns the core and the raft member |
+//! | [`log`], [`log::snapshots`] | the write-ahead log and snapshots |
+//! | [`applied`] | the registry cache, which speeds up startup |
+//! | [`peers`], [`formation`] | connections to other masters, and group bootstrap |
+//! | [`view`] | streamed responses to read requests |
 //!
 //! `master/ARCHITECTURE.md` explains how they work together.
 

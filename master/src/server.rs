@@ -31,7 +31,7 @@ use crate::access::login_codes::LoginCodes;
 use crate::access::{administrator, keys, welcome};
 use crate::config::{self, Bootstrap, Config};
 use crate::driver::{self, Request, Settings};
-use crate::formation::{self, Exchange, Forming};
+use crate::formation::{self, Formation, Forming};
 use crate::peers::Dial;
 use crate::transport;
 use crate::work_directory::{CLOSED_FROM_LEVEL, Home, Standing, Way, WorkDirectory, begins_closed, new_cluster_id};
@@ -237,7 +237,7 @@ impl Plan {
             _ => Vec::new(),
         };
         let pin = self.authority.as_ref().map(|authority| authority.pin().to_string());
-        let exchange = Exchange::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
+        let exchange = Formation::new(me.clone(), self.config.cluster.clone(), new_cluster_id(), peers).with_key(pin);
         let forming = Forming {
             introduction: exchange.introduction(),
             asked: (way == Way::Peers).then_some(asked),
@@ -413,7 +413,7 @@ impl Plan {
             directory.found(&cluster_id, &cluster, &[Member { id, ..unnamed }])?;
             let access = match begins_closed(level) {
                 true => "closed: every caller needs a credential",
-                false => "open: callers need no credential until `proffer access close`",
+                false => "open: callers need no credential until `proffer access require-auth`",
             };
             tracing::info!(
                 cluster_id,
@@ -612,7 +612,7 @@ fn start(
         agent_reregister_timeout: config.agent_reregister_timeout,
         framework_resubscribe_timeout: config.framework_resubscribe_timeout,
         offer_timeout: config.offer_timeout,
-        contended_offer_timeout: config.offer_patience,
+        contended_offer_timeout: config.contended_offer_timeout,
         gang_wait_max: config.gang_wait_max,
         idle_after: config.idle_after,
         revocable_grace: config.revocable_grace,

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::driver::DriverLog;
+use crate::driver::AuditSink;
 use crate::driver::audit_events::{AuditEvent, Recorder};
 
 /// The size at which the file is rotated to `FILE.1`, replacing the previous one.
@@ -111,9 +111,9 @@ impl Audit {
 
     /// Returns the sink for the driver's events, which have no client address. Launches are logged only to an audit
     /// file.
-    pub fn for_driver(&self) -> DriverLog {
+    pub fn for_driver(&self) -> AuditSink {
         let (audit, has_file) = (self.clone(), self.0.lock().file.is_some());
-        DriverLog::new(has_file, move |name, action, answer| {
+        AuditSink::new(has_file, move |name, action, answer| {
             audit.write(name, String::new(), &action.call, Some(&action.object), answer);
         })
     }

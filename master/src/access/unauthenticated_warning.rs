@@ -50,7 +50,7 @@ async fn warn_once(handle: &Handle, strangers: &UnauthenticatedCallers) {
         tracing::warn!(
             caller = caller.name,
             address,
-            "caller is unauthenticated and would be rejected after `proffer access close`"
+            "caller is unauthenticated and would be rejected after `proffer access require-auth`"
         );
     }
 }

@@ -48,7 +48,7 @@ pub fn text(authority: &Authority, cluster: &Cluster<'_>, now: SystemTime) -> St
             cluster.name
         ),
         false => format!(
-            "cluster {} is new and open: callers need no credential until `proffer access close`\n",
+            "cluster {} is new and open: callers need no credential until `proffer access require-auth`\n",
             cluster.name
         ),
     };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use proffer_master_core::{Answer, ConnectionId, Effect, Input, ProposalId, RequestId, StreamId};
 use proffer_proto::{link, state, v1};
 
-use super::{Driver, Stream, Waiting, log_entry};
-use crate::encoded_event::Encoded;
+use super::{Driver, PendingReply, Stream, log_entry};
+use crate::encoded_event::EncodedEvent;
 use crate::faults;
 use crate::secrets;
 use crate::stream_queue::{Gone, Sent};
@@ -25,7 +25,7 @@ impl Driver {
             Effect::SendEvent { stream, event } => self.send_event(stream, event),
             Effect::Continue { stream } => self.resume_when_drained(stream),
             Effect::CloseStream { stream } => {
-                self.forget_stream(stream);
+                self.remove_stream(stream);
             }
             Effect::SendState { stream, event } => self.send_state(stream, event),
             Effect::SendOperator { stream, event } => self.send_operator(stream, event),
@@ -64,28 +64,28 @@ impl Driver {
         };
         faults::BEFORE_ANSWER.pass();
         let reply = match waiting {
-            Waiting::Batched(ticket) => {
+            PendingReply::Batched(ticket) => {
                 self.flushers.extend(ticket.answer(answer));
                 return;
             }
-            Waiting::Alone(reply) => reply,
-            Waiting::ForEvents(reply, stream) => {
+            PendingReply::Single(reply) => reply,
+            PendingReply::ForEvents(reply, stream) => {
                 let view = self.master.view().filter(|_| answer == Answer::Accepted);
                 match view {
-                    Some(_) => self.notice_early_end(stream),
+                    Some(_) => self.handle_early_close(stream),
                     None => {
-                        self.forget_stream(stream);
+                        self.remove_stream(stream);
                     }
                 }
                 // The caller may have disconnected.
                 let _ = reply.send(view.map(Arc::new).ok_or(answer));
                 return;
             }
-            Waiting::ForStream(reply, stream) => {
+            PendingReply::ForStream(reply, stream) => {
                 if answer == Answer::Accepted {
-                    self.notice_early_end(stream);
+                    self.handle_early_close(stream);
                 } else {
-                    self.forget_stream(stream);
+                    self.remove_stream(stream);
                 }
                 reply
             }
@@ -142,7 +142,7 @@ impl Driver {
                 if gone == Gone::TooSlow {
                     tracing::warn!(%stream, "disconnecting a scheduler that reads its stream too slowly");
                 }
-                self.forget_stream(stream);
+                self.remove_stream(stream);
                 self.inputs.push_back(Input::SchedulerDisconnected { stream });
             }
         }
@@ -157,7 +157,7 @@ impl Driver {
             if gone == Gone::TooSlow {
                 tracing::warn!(%stream, "disconnecting a state watch that reads its stream too slowly");
             }
-            self.forget_stream(stream);
+            self.remove_stream(stream);
             self.inputs.push_back(Input::WatchEnded { stream });
         }
     }
@@ -166,12 +166,12 @@ impl Driver {
         let Some(Stream::Operator(outbox)) = self.streams.get(&stream) else {
             return;
         };
-        let sent = outbox.send(Encoded::new(&*event));
+        let sent = outbox.send(EncodedEvent::new(&*event));
         if let Err(gone) = self.wake_later(sent) {
             if gone == Gone::TooSlow {
                 tracing::warn!(%stream, "disconnecting an operator that reads events too slowly");
             }
-            self.forget_stream(stream);
+            self.remove_stream(stream);
             self.inputs.push_back(Input::OperatorLeft { stream });
         }
     }

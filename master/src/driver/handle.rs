@@ -10,10 +10,10 @@ use proffer_master_core::{Access, Answer, Caller, ConnectionId, Dialect, Registr
 use proffer_proto::{access, link, masters, raft, registry, state, v1};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
-use super::join_tokens::NotCounted;
+use super::join_tokens::SpendError;
 use super::subscriber::Subscriber;
-use super::{Figures, audit_events};
-use crate::encoded_event::Encoded;
+use super::{MasterMetrics, audit_events};
+use crate::encoded_event::EncodedEvent;
 use crate::log::{Position, Totals, Written};
 use crate::reply_queue::Ticket;
 use crate::stream_queue::Outbox;
@@ -78,7 +78,7 @@ pub enum Request {
         /// The stream's number.
         stream: StreamId,
         /// The event queue.
-        outbox: Outbox<Encoded>,
+        outbox: Outbox<EncodedEvent>,
         /// Receives the state before the first event, or the rejection.
         reply: ViewReply,
     },
@@ -164,9 +164,9 @@ pub enum Request {
         reply: oneshot::Sender<Result<masters::MastersList, MastersError>>,
     },
     /// A request for metrics.
-    Figures {
+    Metrics {
         /// The reply channel.
-        reply: oneshot::Sender<Figures<PendingMetrics>>,
+        reply: oneshot::Sender<MasterMetrics<PendingMetrics>>,
     },
     /// A request for a backup of the registry.
     Backup {
@@ -192,7 +192,7 @@ pub enum Request {
         /// The token and its use limit.
         spend: registry::SpendToken,
         /// Receives true if the token had a use left.
-        reply: oneshot::Sender<Result<bool, NotCounted>>,
+        reply: oneshot::Sender<Result<bool, SpendError>>,
     },
     /// Sends a message to all connected agents, bypassing the core.
     BroadcastToAgents(Box<link::MasterMessage>),

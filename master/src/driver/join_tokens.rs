@@ -1,4 +1,4 @@
-//! Join tokens that only so many machines may use: the registry counts them.
+//! Limited-use join tokens, whose uses the registry counts.
 
 use std::collections::HashMap;
 
@@ -8,64 +8,64 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 
-/// The level that introduced them.
+/// The registry level that introduced them.
 const LEVEL: u32 = 4;
 
-/// Nobody counts.
+/// The use of a token could not be recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotCounted {
-    /// Only the leader can.
-    #[error("this master does not lead")]
+pub enum SpendError {
+    /// Only the leader records uses.
+    #[error("this master is not the leader")]
     NotLeading,
-    /// The registry cannot yet.
+    /// The registry's level is too low.
     #[error(
-        "tokens for a number of machines can be used when the registry is at level {LEVEL}: until then, copy `cluster.key` to the work \
-         directory of a master, and use a token for any number of agents"
+        "limited-use join tokens need registry level {LEVEL}: until then, copy `cluster.key` to a new master's \
+         work directory, and use an unlimited token for agents"
     )]
     Level,
 }
 
-/// Whether the token was valid once more.
-type Reply = oneshot::Sender<Result<bool, NotCounted>>;
+/// Receives true if the token had a use left.
+type Reply = oneshot::Sender<Result<bool, SpendError>>;
 
-/// Those who wait, by the numbers of the proposals.
+/// The pending replies, by proposal number.
 #[derive(Debug, Default)]
-pub(super) struct Spending(HashMap<u64, Reply>);
+pub(super) struct PendingSpends(HashMap<u64, Reply>);
 
 impl Driver {
-    /// A machine wants to use a token.
+    /// Proposes one use of a token.
     pub(super) fn spend_token(&mut self, spend: SpendToken, reply: Reply) {
-        // Whoever did not wait does not need the answer; so everywhere here.
+        // The caller may have disconnected, here and below.
         if !self.master.is_leader() {
-            let _ = reply.send(Err(NotCounted::NotLeading));
+            let _ = reply.send(Err(SpendError::NotLeading));
             return;
         }
         if self.master.level() < LEVEL {
-            let _ = reply.send(Err(NotCounted::Level));
+            let _ = reply.send(Err(SpendError::Level));
             return;
         }
         match self.propose_own(Body::SpendToken(spend)) {
-            Some(number) => drop(self.spending.0.insert(number, reply)),
-            None => drop(reply.send(Err(NotCounted::NotLeading))),
+            Some(number) => drop(self.pending_spends.0.insert(number, reply)),
+            None => drop(reply.send(Err(SpendError::NotLeading))),
         }
     }
 
-    /// How often a token was used.
+    /// Returns the number of recorded uses of a token.
     pub(super) fn uses_of_token(&self, id: &[u8]) -> u32 {
         self.master.access().spent(id).map_or(0, |token| token.uses)
     }
 
-    /// The registry has decided: a token that is not valid is not counted.
+    /// Replies to a committed use. An exhausted token is not counted.
     pub(super) fn token_spent(&mut self, number: u64, is_counted: bool) {
-        if let Some(reply) = self.spending.0.remove(&number) {
+        if let Some(reply) = self.pending_spends.0.remove(&number) {
             let _ = reply.send(Ok(is_counted));
         }
     }
 
-    /// The token may be used or not; the machine may try again with it.
-    pub(super) fn token_in_doubt(&mut self, number: u64) {
-        if let Some(reply) = self.spending.0.remove(&number) {
-            let _ = reply.send(Err(NotCounted::NotLeading));
+    /// Fails a use whose outcome is unknown. The machine may retry with the same token.
+    pub(super) fn token_proposal_dropped(&mut self, number: u64) {
+        if let Some(reply) = self.pending_spends.0.remove(&number) {
+            let _ = reply.send(Err(SpendError::NotLeading));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is in an entry of the raft log: a kind, and a change of the registry.
+//! The encoding of raft log entries: a type byte, then a registry change.
 
 use bytes::Bytes;
 use proffer_proto::registry::{Change, Registry};
@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::Error;
 
-/// The first byte of an entry's data says what the rest is.
+/// The type byte of a registry change.
 const ENTRY_CHANGE: u8 = 1;
 
 pub(super) fn encode(change: &Change) -> Vec<u8> {
@@ -16,11 +16,11 @@ pub(super) fn encode(change: &Change) -> Vec<u8> {
     data
 }
 
-/// The change in an entry. What it holds shares the entry's bytes.
+/// Decodes an entry without copying its values.
 pub(crate) fn decode(index: u64, data: &Bytes) -> Result<Change, Error> {
     let change = match data.first() {
         Some(&ENTRY_CHANGE) => Change::decode(data.slice(1..)).map_err(|source| Error::Undecodable {
-            what: "an entry of the raft log",
+            what: "a raft log entry",
             source,
         })?,
         kind => {

@@ -1,26 +1,26 @@
-//! The loop around the core and the raft member: receive, step, carry out.
+//! The event loop around the core and the raft member: receive inputs, step, execute effects.
 //!
-//! One thread owns both. It takes all inputs that wait together, so the proposals of many callers share one sync of the
-//! log. It never waits. Messages to agents, schedulers, callers and other masters go into bounded queues, and the log
-//! and the applied registry have threads of their own.
+//! One thread owns both. It handles all queued inputs as a batch, so the proposals of many callers share one log sync.
+//! It never blocks: outbound messages go into bounded queues, and the log and the registry cache have their own
+//! threads.
 
 pub mod audit_events;
 mod backpressure;
 mod effects;
-mod figures;
 mod group;
 mod handle;
 mod join_tokens;
-mod launches;
+mod launch_audit;
 pub(crate) mod log_entry;
+mod metrics;
+mod overload;
 mod probe;
 mod raft_outcomes;
 mod raft_ticks;
 mod registry_writer;
 mod requests;
 mod run;
-mod runtime_load;
-mod secret_writes;
+mod secret_audit;
 mod slow_steps;
 pub(crate) mod snapshots;
 mod start;
@@ -41,51 +41,51 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use backpressure::DrainedStreams;
-pub use figures::{Figures, Waiting as WaitingMessages};
 use group::Group;
 pub use handle::{
     ClosedStream, EventCursor, Handle, MastersCall, MastersError, QUEUED_PER_AGENT_MAX, RegistryBackup, Request,
 };
 use handle::{QUEUE_LENGTH, Reply, ViewReply};
-pub use join_tokens::NotCounted;
-use join_tokens::Spending;
-pub use launches::DriverLog;
-use launches::Launches;
+use join_tokens::PendingSpends;
+pub use join_tokens::SpendError;
+pub use launch_audit::AuditSink;
+use launch_audit::LaunchAudit;
+pub use metrics::{MasterMetrics, PendingReply as QueueLengths};
+use overload::OverloadDetector;
 use probe::Prober;
 use raft_ticks::Ticks;
-use registry_writer::Keeper;
-use runtime_load::Turns;
-use secret_writes::SecretWrites;
+use registry_writer::RegistryWriter;
+use secret_audit::SecretWrites;
 use snapshots::SnapshotPolicy;
 pub use start::{Running, start};
 pub use subscriber::Subscriber;
 
 use crate::clock::Clock;
-use crate::encoded_event::Encoded;
+use crate::encoded_event::EncodedEvent;
 use crate::log::{ADVICE, Failure, Writer};
 use crate::peers::{Dial, Me, Peers};
 use crate::reply_queue::{Flusher, Ticket};
 use crate::stream_queue::Outbox;
 
-/// The driver must stop.
+/// A fatal error of the driver.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Replication failed.
-    #[error("the replication of the registry failed")]
+    #[error("registry replication failed")]
     Replication(#[source] proffer_replication::Error),
-    /// Nothing more can be made durable.
+    /// A write to the log failed.
     #[error(transparent)]
     Write(#[from] Failure),
-    /// What the log or a snapshot holds was not written by this version.
-    #[error("{what} cannot be decoded; it may have been written by a newer version")]
+    /// A log entry or snapshot cannot be decoded.
+    #[error("failed to decode {what}; a newer version may have written it")]
     Undecodable {
-        /// What is not understood.
+        /// The kind of data.
         what: &'static str,
-        /// Why not.
+        /// The cause.
         source: prost::DecodeError,
     },
     /// An entry is of an unknown kind.
-    #[error("entry {index} of the raft log is of kind {kind}, which this version does not know")]
+    #[error("raft log entry {index} has unknown type {kind}")]
     UnknownEntry {
         /// Its index.
         index: u64,
@@ -94,43 +94,43 @@ pub enum Error {
     },
     /// A change is of an unknown kind.
     #[error(
-        "entry {index} of the raft log is a change that this version does not know: a newer version wrote it. \
-         Start that version with this work directory"
+        "raft log entry {index} was written by a newer version and contains an unknown change; start that \
+         version with this work directory"
     )]
     UnknownChange {
         /// The entry's index.
         index: u64,
     },
-    /// The registry's level is beyond this master's.
+    /// The registry's level is higher than this master supports.
     #[error(
-        "the registry is at level {level}, and this master takes part up to level {understood}: start a newer version, or this one \
-         with a higher --compatibility or, from level 4 on, with the `cluster.key` of its cluster"
+        "the registry is at level {level}, but this master supports only level {understood}: upgrade it, raise \
+         --compatibility or, from level 4 on, provide the cluster's `cluster.key`"
     )]
     Level {
         /// The registry's level.
         level: u32,
-        /// This master's.
+        /// The highest level that this master supports.
         understood: u32,
     },
-    /// What was acknowledged is not in the log.
-    #[error("the raft log ends with entry {last}, but entry {known} was there before: its end is lost. {ADVICE}")]
+    /// The log has lost acknowledged entries.
+    #[error("the raft log ends at entry {last}, but previously reached entry {known}: its end is lost. {ADVICE}")]
     LogTooShort {
         /// The last entry.
         last: u64,
-        /// What was applied or acknowledged.
+        /// The last entry that was applied or acknowledged.
         known: u64,
     },
-    /// This master is not in the group any more.
+    /// This master was removed from the group.
     #[error(
-        "this master (member {member}) was removed from the group. Remove its work directory to let it join anew as \
-         another member"
+        "this master (member {member}) was removed from the group; delete its work directory to rejoin as a \
+         new member"
     )]
     Removed {
         /// Its id.
         member: u64,
     },
-    /// No thread could be started.
-    #[error("cannot start the driver's threads")]
+    /// A thread could not be spawned.
+    #[error("failed to start the driver's threads")]
     Thread(#[source] std::io::Error),
 }
 
@@ -143,57 +143,57 @@ impl From<proffer_replication::Error> for Error {
     }
 }
 
-/// What the driver needs to know beside the core's settings.
+/// The driver's own settings.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// A snapshot is taken after so many entries, if not before.
+    /// The number of entries after which a snapshot is taken.
     pub snapshot_entries: u64,
-    /// Where this master is reached, `host:port`; told to the other masters and to those who look for the leader.
+    /// The `host:port` advertised to other masters and to clients that look for the leader.
     pub advertise: String,
-    /// The newest level of the registry that this master takes part in.
+    /// The highest registry level that this master supports.
     pub level: u32,
-    /// How the other masters are reached.
+    /// The connector for other masters.
     pub dial: Dial,
-    /// The keys with which secrets are read: that of the cluster, and the one before it.
+    /// The keys that decrypt secrets: the current cluster key and the previous one.
     pub authorities: Vec<Arc<Authority>>,
     /// The audit log, for launches and changes of secrets.
-    pub audit_log: Option<DriverLog>,
-    /// Told whether this master leads, and anew whenever the leader is heard.
+    pub audit_log: Option<AuditSink>,
+    /// Publishes whether this master is the leader. It is also updated on each message from the leader.
     pub leads: watch::Sender<bool>,
 }
 
-/// A caller who waits.
-enum Waiting {
-    /// For an answer.
-    Alone(Reply),
-    /// For the answer that opens a stream: SUBSCRIBE, or a watch.
+/// A caller that waits for the core's reply.
+enum PendingReply {
+    /// A single call.
+    Single(Reply),
+    /// A call that opens a stream: SUBSCRIBE or a watch.
     ForStream(Reply, StreamId),
-    /// For the view with which an operator's stream begins.
+    /// An operator subscription, which starts with a view.
     ForEvents(ViewReply, StreamId),
-    /// On a stream of calls.
+    /// A call on a batched stream.
     Batched(Ticket),
 }
 
 /// A stream of events.
 enum Stream {
-    /// A scheduler's, with its text.
+    /// A scheduler's stream, with its stream id.
     Scheduler(Box<dyn Subscriber>, String),
-    /// A watch of the frameworks' state.
+    /// A state watch.
     Watch(Outbox<state::Event>),
-    /// An operator's.
-    Operator(Outbox<Encoded>),
+    /// An operator's stream.
+    Operator(Outbox<EncodedEvent>),
 }
 
-/// A stop that is under way.
+/// A graceful shutdown in progress.
 struct Stopping {
-    /// Another master is to lead first.
-    hands_over: bool,
-    /// When it stops in any case.
+    /// True if leadership is transferred first.
+    transfers_leadership: bool,
+    /// The deadline.
     at: Instant,
 }
 
-/// What the transport hears without asking.
-struct Told {
+/// The watch channels through which the driver publishes its state.
+struct Publishers {
     leader: watch::Sender<Option<String>>,
     latest: watch::Sender<EventCursor>,
     access: watch::Sender<Arc<Access>>,
@@ -203,58 +203,59 @@ struct Driver {
     master: Master,
     member: Member,
     writer: Writer,
-    /// The highest write that the member was told to be durable.
+    /// The highest write reported to the raft member as durable.
     written: u64,
-    registry_writer: Keeper,
+    registry_writer: RegistryWriter,
     peers: Peers,
     me: Me,
     group: Group,
-    /// Who leads, as far as the member knows.
+    /// The leader, as far as the raft member knows.
     leader: Option<u64>,
     leader_address: watch::Sender<Option<String>>,
     leads: watch::Sender<bool>,
-    /// For those who wait for the next event.
+    /// Wakes callers that wait for the next cluster event.
     latest: watch::Sender<EventCursor>,
-    /// Who waits for a view; all get the same at the end of the turn.
+    /// The pending view requests. All get the same view at the end of the loop iteration.
     views: Vec<oneshot::Sender<Option<Arc<View>>>>,
-    /// For the transport, which asks at every request who may call.
+    /// The access rules, which the transport checks on every request.
     access: watch::Sender<Arc<Access>>,
-    /// Reads the secrets that tasks name.
+    /// The keys that decrypt task secrets.
     authorities: Vec<Arc<Authority>>,
-    spending: Spending,
-    launches: Launches,
+    pending_spends: PendingSpends,
+    launches: LaunchAudit,
     secret_writes: SecretWrites,
     snapshots: SnapshotPolicy,
     ticks: Ticks,
-    turns: Turns,
+    overload: OverloadDetector,
     /// None without a transport.
     prober: Option<Prober>,
-    /// Changes up to here were restored and are not told to the core again.
+    /// Changes up to this index were restored, and are not applied again.
     restored: u64,
     clock: Clock,
     inputs: VecDeque<Input>,
     effects: Effects,
     outcomes: Vec<Outcome>,
-    /// What the core wants to be in the log, encoded; proposed before the member is driven.
+    /// The core's encoded proposals, submitted before the raft member is driven.
     proposals: Vec<(u64, Vec<u8>)>,
     wake: Option<Timestamp>,
     next_request: u64,
-    waiting: HashMap<RequestId, Waiting>,
-    /// Of the streams of calls that have answers.
+    waiting: HashMap<RequestId, PendingReply>,
+    /// The batched streams that have replies to flush.
     flushers: Vec<Flusher>,
-    /// Of streams that have messages; woken all together, so that what is sent in one turn leaves together.
+    /// The readers of streams with new messages. They are woken together, so that the output of one iteration is
+    /// batched.
     readers: Vec<Waker>,
     agents: HashMap<ConnectionId, Outbox<link::MasterMessage>>,
     streams: HashMap<StreamId, Stream>,
-    /// With who subscribed: no other calls on the stream.
+    /// Each stream id with its subscriber, who alone may make calls on the stream.
     stream_ids: HashMap<String, (StreamId, Caller)>,
-    /// Rung by the threads that write.
+    /// Notified by the background threads.
     notify: Arc<Notify>,
     drained: DrainedStreams,
-    /// Streams of schedulers that do not keep up.
+    /// The streams of schedulers that have fallen behind.
     behind: HashSet<StreamId>,
-    /// While it stops.
+    /// Set during shutdown.
     stopping: Option<Stopping>,
-    /// Held as long as the work directory is used; the last to be dropped.
+    /// The work directory's lock, dropped last.
     _lock: std::fs::File,
 }

@@ -1,5 +1,5 @@
-//! Probes that advance the core's offer clock. A probe waits wherever a scheduler's answer waits: for a turn of the transport's
-//! runtime, and in the request queue.
+//! Probes that advance the core's offer clock. A probe is delayed like a scheduler's response: by the transport's
+//! runtime and by the request queue.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) struct Prober {
 }
 
 impl Prober {
-    /// A prober on the caller's runtime, if there is one.
+    /// Creates a prober on the current runtime, if there is one.
     pub(super) fn new(requests: &mpsc::Sender<Request>) -> Option<Self> {
         Some(Self {
             runtime: Handle::try_current().ok()?,
@@ -36,7 +36,7 @@ impl Prober {
         self.runtime.spawn(async move {
             tokio::time::sleep(pause).await;
             if let Some(requests) = requests.upgrade() {
-                // A driver that has stopped has no offers.
+                // A stopped driver has no offers.
                 let _ = requests.send(Request::Probe).await;
             }
         });

@@ -20,7 +20,7 @@ impl Driver {
             Outcome::Committed { index, proposal, data } => self.committed(index, proposal, data)?,
             Outcome::Dropped { proposal } => match group::own(proposal) {
                 Some(number) => {
-                    self.token_in_doubt(number);
+                    self.token_proposal_dropped(number);
                     self.group_proposal_dropped(number);
                 }
                 None => {

@@ -1,13 +1,13 @@
-//! When raft's clock ticks.
+//! The raft tick timer.
 //!
-//! A leader's heartbeats hang on it, so it ticks in time however much there is to do: between two steps, not only when all that
-//! waits is done. Ticks that were missed are left out: time that was lost in a pause must not look like a silent leader.
+//! Heartbeats depend on ticks, so the driver ticks between steps even under load. Missed ticks are skipped: a local
+//! pause must not look like a silent leader.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An election timeout is ten to twenty of these.
+/// The election timeout is 10 to 20 ticks.
 const PERIOD: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -20,7 +20,7 @@ impl Ticks {
         Ticks { next: Instant::now() }
     }
 
-    /// When the next one is due.
+    /// Returns the time of the next tick.
     pub(super) fn next(&self) -> Instant {
         self.next
     }
@@ -29,7 +29,7 @@ impl Ticks {
         Instant::now() >= self.next
     }
 
-    /// Takes the tick that is due, if one is.
+    /// Consumes a tick if one is due.
     pub(super) fn take(&mut self) -> bool {
         let now = Instant::now();
         if now < self.next {

@@ -1,9 +1,9 @@
-//! The thread that keeps the applied registry up with the log.
+//! The background thread that writes committed changes to the registry cache.
 //!
-//! Nothing waits for it: committed changes are gathered and written together, the longer the more there are, so that it takes a
-//! small part of a processor however much is written. It never gets ahead of what is durable in the log, because only what is
-//! committed and durable is told; what it lacks when the master stops is replayed from the log. What fails is made anew from
-//! the whole registry; so is, after a while, what cannot keep up; where that does not help, the next start does it.
+//! Nothing waits for it. Changes are batched, for longer under load, so the thread uses a small share of a CPU. It
+//! receives only committed and durable changes, so it never gets ahead of the log; anything missing at shutdown is
+//! replayed from the log. A cache that fails is rebuilt from the whole registry, and so, after a delay, is one that
+//! falls behind. If that does not help, it is rebuilt at the next start.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,33 +20,33 @@ use super::log_entry;
 use crate::applied::{self, AppliedRegistry};
 use crate::{fatal, faults};
 
-/// How long changes are gathered at least and at most.
-const GATHERED_MIN: Duration = Duration::from_millis(100);
-const GATHERED_MAX: Duration = Duration::from_secs(10);
-/// How much longer they are gathered than it took to write the last ones.
-const GATHERED_RATIO: u32 = 10;
+/// The bounds of the batching delay.
+const BATCH_DELAY_MIN: Duration = Duration::from_millis(100);
+const BATCH_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The batching delay as a multiple of the last batch's write time.
+const BATCH_DELAY_FACTOR: u32 = 10;
 const FLUSH_AFTER: Duration = Duration::from_secs(1);
-/// Beyond so many bytes of changes that wait, all are dropped.
+/// If more bytes are queued, the cache is discarded.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// After so long, what could not keep up is made anew at the next snapshot.
-const BEHIND_MIN: Duration = Duration::from_secs(60);
-/// How often a failed applied registry is made anew while running. Each costs what sled held in memory.
-const REBUILDS: u32 = 3;
+/// A cache that fell behind is rebuilt at the first snapshot after this delay.
+const REBUILD_DELAY: Duration = Duration::from_secs(60);
+/// The maximum number of rebuilds after failures. Each leaks the memory of the failed sled handle.
+const REBUILDS_MAX: u32 = 3;
 
 #[cfg(test)]
 type Look = Box<dyn FnOnce(Option<&mut AppliedRegistry>) + Send>;
 
 enum Job {
-    /// Changes by their indexes, as they are in the log.
+    /// Encoded changes with their log indexes.
     Apply(Vec<(u64, Bytes)>),
-    /// What there is, is thrown away; the registry as of the index takes its place.
+    /// Replaces the cache with the registry as of `index`.
     Rebuild {
         index: u64,
         registry: Box<RegistrySnapshot>,
     },
-    /// What there is, is thrown away.
+    /// Discards the cache.
     Discard,
-    /// Runs something on the thread.
+    /// Runs a closure on the thread.
     #[cfg(test)]
     Look(Look),
     Stop,
@@ -56,39 +56,39 @@ enum Job {
 struct Shared {
     waiting_bytes: AtomicUsize,
     failed: AtomicBool,
-    /// Rung when it has failed.
+    /// Notified on failure.
     notify: Arc<Notify>,
 }
 
-/// The driver's end. Ends the thread when dropped, after everything that was handed over.
-pub(super) struct Keeper {
+/// The driver's handle to the thread. Dropping it writes all queued changes and stops the thread.
+pub(super) struct RegistryWriter {
     jobs: Sender<Job>,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
-    /// Not handed over yet.
-    gathered: Vec<(u64, Bytes)>,
-    gathered_bytes: usize,
+    /// Changes not yet sent to the thread.
+    batch: Vec<(u64, Bytes)>,
+    batch_bytes: usize,
     rebuilds_left: u32,
-    /// Since when it does not keep up.
+    /// When the cache fell behind and was discarded.
     behind_since: Option<Instant>,
 }
 
-impl Keeper {
-    /// Starts the thread. What is there stands at `index`.
+impl RegistryWriter {
+    /// Starts the thread, with a cache that is applied up to `index`.
     pub(super) fn start(
         path: PathBuf,
         registry: Option<AppliedRegistry>,
         index: u64,
         notify: Arc<Notify>,
     ) -> std::io::Result<Self> {
-        let (jobs, jobs_of_thread) = channel();
+        let (jobs, receiver) = channel();
         let shared = Arc::new(Shared {
             waiting_bytes: AtomicUsize::new(0),
             failed: AtomicBool::new(false),
             notify,
         });
         let mut worker = Worker {
-            jobs: jobs_of_thread,
+            jobs: receiver,
             path,
             registry,
             index,
@@ -96,41 +96,39 @@ impl Keeper {
             shared: shared.clone(),
         };
         let thread = thread::Builder::new().name("registry".to_owned()).spawn(move || {
-            let _fatal = fatal::OnPanic(fatal::end_process);
+            let _fatal = fatal::OnPanic(fatal::abort);
             worker.run();
         })?;
         Ok(Self {
             jobs,
             shared,
             thread: Some(thread),
-            gathered: Vec::new(),
-            gathered_bytes: 0,
-            rebuilds_left: REBUILDS,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            rebuilds_left: REBUILDS_MAX,
             behind_since: None,
         })
     }
 
-    /// Takes a committed change.
+    /// Queues a committed change.
     pub(super) fn apply(&mut self, index: u64, data: Bytes) {
         if self.behind_since.is_some() {
             return;
         }
-        self.gathered_bytes += data.len();
-        self.gathered.push((index, data));
+        self.batch_bytes += data.len();
+        self.batch.push((index, data));
     }
 
-    /// Hands over what was gathered.
-    pub(super) fn hand_over(&mut self) {
-        if self.gathered.is_empty() {
+    /// Sends the queued changes to the thread.
+    pub(super) fn submit(&mut self) {
+        if self.batch.is_empty() {
             return;
         }
-        let changes = std::mem::take(&mut self.gathered);
-        let bytes = std::mem::take(&mut self.gathered_bytes);
+        let changes = std::mem::take(&mut self.batch);
+        let bytes = std::mem::take(&mut self.batch_bytes);
         let waiting = self.shared.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         if waiting > WAITING_BYTES_MAX {
-            tracing::info!(
-                "the applied registry does not keep up with the log and is thrown away; it is made anew later"
-            );
+            tracing::info!("registry cache fell behind the log; discarding it, to be rebuilt later");
             self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.behind_since = Some(Instant::now());
             self.send(Job::Discard);
@@ -139,47 +137,47 @@ impl Keeper {
         self.send(Job::Apply(changes));
     }
 
-    /// True, once, where the whole registry is needed to make a failed one anew.
+    /// Returns true, once for each failure, if the cache needs a rebuild.
     pub(super) fn has_failed(&mut self) -> bool {
         if !self.shared.failed.load(Ordering::Relaxed) {
             return false;
         }
         self.shared.failed.store(false, Ordering::Relaxed);
         if self.rebuilds_left == 0 {
-            tracing::warn!("the applied registry fails again and again; the next start makes it anew");
+            tracing::warn!("registry cache keeps failing; it is rebuilt at the next start");
             return false;
         }
         self.rebuilds_left -= 1;
         true
     }
 
-    /// Makes the registry anew.
+    /// Rebuilds the cache.
     pub(super) fn rebuild(&mut self, index: u64, registry: RegistrySnapshot) {
         let registry = Box::new(registry);
-        self.gathered.clear();
-        self.gathered_bytes = 0;
+        self.batch.clear();
+        self.batch_bytes = 0;
         self.behind_since = None;
         self.send(Job::Rebuild { index, registry });
     }
 
-    /// True where it could not keep up, and is to be made anew by now.
+    /// Returns true if the cache fell behind and its rebuild is due.
     pub(super) fn is_behind(&self) -> bool {
-        self.behind_since.is_some_and(|since| since.elapsed() >= BEHIND_MIN)
+        self.behind_since.is_some_and(|since| since.elapsed() >= REBUILD_DELAY)
     }
 
-    /// Waits until everything that was handed over is written back, and ends the thread.
+    /// Flushes all queued changes and stops the thread.
     pub(super) fn stop(&mut self) {
-        self.hand_over();
+        self.submit();
         self.send(Job::Stop);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // A panic there has ended the process.
+            // A panic on that thread aborts the process.
             let _ = thread.join();
         }
     }
 
     fn send(&self, job: Job) {
-        // After a stop there is nobody to hear it.
+        // The thread may have stopped.
         let _ = self.jobs.send(job);
     }
 
@@ -188,7 +186,7 @@ impl Keeper {
         &mut self,
         look: impl FnOnce(Option<&mut AppliedRegistry>) -> T + Send + 'static,
     ) -> T {
-        self.hand_over();
+        self.submit();
         let (answer, answered) = channel();
         self.send(Job::Look(Box::new(move |registry| {
             answer.send(look(registry)).unwrap()
@@ -200,7 +198,7 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for RegistryWriter {
     fn drop(&mut self) {
         self.stop();
     }
@@ -209,11 +207,11 @@ impl Drop for Keeper {
 struct Worker {
     jobs: Receiver<Job>,
     path: PathBuf,
-    /// None while it has failed.
+    /// `None` after a failure.
     registry: Option<AppliedRegistry>,
-    /// Where it stands.
+    /// The applied index.
     index: u64,
-    /// Since when something is not written back.
+    /// The time of the oldest unflushed write.
     unflushed: Option<Instant>,
     shared: Arc<Shared>,
 }
@@ -221,10 +219,10 @@ struct Worker {
 impl Worker {
     fn run(&mut self) {
         let mut changes = Vec::new();
-        let mut gathered = GATHERED_MIN;
+        let mut batch = BATCH_DELAY_MIN;
         while let Some(first) = self.receive() {
             if matches!(first, Job::Apply(_)) {
-                thread::park_timeout(gathered);
+                thread::park_timeout(batch);
             }
             let began = Instant::now();
             let mut next = Some(first);
@@ -256,11 +254,11 @@ impl Worker {
             if self.unflushed.is_some_and(|since| since.elapsed() >= FLUSH_AFTER) {
                 self.flush();
             }
-            gathered = (began.elapsed() * GATHERED_RATIO).clamp(GATHERED_MIN, GATHERED_MAX);
+            batch = (began.elapsed() * BATCH_DELAY_FACTOR).clamp(BATCH_DELAY_MIN, BATCH_DELAY_MAX);
         }
     }
 
-    /// The next job; flushes if there is none for a while.
+    /// Waits for the next job, and flushes when idle.
     fn receive(&mut self) -> Option<Job> {
         if let Some(since) = self.unflushed {
             match self.jobs.recv_timeout(FLUSH_AFTER.saturating_sub(since.elapsed())) {
@@ -277,7 +275,7 @@ impl Worker {
         let decoded: Vec<_> = changes
             .drain(..)
             .filter(|(at, _)| *at > index)
-            // The driver has decoded them before.
+            // The driver has already decoded them successfully.
             .filter_map(|(at, data)| Some((at, log_entry::decode(at, &data).ok()?)))
             .collect();
         self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -300,16 +298,16 @@ impl Worker {
     }
 
     fn rebuild(&mut self, index: u64, registry: &RegistrySnapshot) {
-        // sled must have let go of the files before they are opened again.
+        // sled must release the files before they are reopened.
         self.registry = None;
         self.unflushed = Some(Instant::now());
         self.index = index;
         match AppliedRegistry::rebuild(&self.path, &registry.to_wire(), index) {
             Ok(rebuilt) => {
                 self.registry = Some(rebuilt);
-                tracing::info!(index, "the applied registry is made anew");
+                tracing::info!(index, "rebuilt the registry cache");
             }
-            Err(error) => tracing::warn!(%error, "the applied registry cannot be written; the master runs without"),
+            Err(error) => tracing::warn!(%error, "failed to rebuild the registry cache; continuing without it"),
         }
     }
 
@@ -324,7 +322,7 @@ impl Worker {
     }
 
     fn failed(&mut self, error: &applied::Error) {
-        tracing::warn!(%error, "the applied registry failed and is thrown away");
+        tracing::warn!(%error, "registry cache failed; discarding it");
         self.discard();
         self.shared.failed.store(true, Ordering::Relaxed);
         self.shared.notify.notify_one();
@@ -335,7 +333,7 @@ impl Worker {
             registry.abandon();
         }
         if let Err(error) = applied::remove(&self.path) {
-            tracing::warn!(%error, "the applied registry cannot be removed");
+            tracing::warn!(%error, "failed to remove the registry cache");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Requests of the transport become inputs.
+//! Translation of transport requests into core inputs.
 
 use proffer_master_core::{Caller, Input, RequestId, StreamId};
 
-use super::{ClosedStream, Driver, Prober, Request, Stream, Waiting};
+use super::{ClosedStream, Driver, PendingReply, Prober, Request, Stream};
 
 impl Driver {
-    /// Takes a request over. Where the master stops, the request is dropped, and its caller hears that.
+    /// Handles a request. During shutdown it is dropped, which the caller sees as an error.
     pub(super) fn accept(&mut self, request: Request) {
         if self.stopping.is_some() {
             return;
@@ -20,7 +20,7 @@ impl Driver {
                 subscriber,
                 reply,
             } => {
-                let request = self.wait(Waiting::ForStream(reply, stream));
+                let request = self.wait(PendingReply::ForStream(reply, stream));
                 self.stream_ids.insert(text.clone(), (stream, caller.clone()));
                 self.streams.insert(stream, Stream::Scheduler(subscriber, text));
                 self.inputs.push_back(Input::Subscribe {
@@ -30,7 +30,7 @@ impl Driver {
                     caller,
                     call,
                 });
-                self.notice_early_end(stream);
+                self.handle_early_close(stream);
             }
             Request::SchedulerCall {
                 caller,
@@ -38,14 +38,14 @@ impl Driver {
                 call,
                 reply,
             } => {
-                let request = self.wait(Waiting::Alone(reply));
+                let request = self.wait(PendingReply::Single(reply));
                 let stream = self.stream_of(stream, &caller);
                 self.inputs.push_back(Input::SchedulerCall { request, stream, call });
             }
             Request::SchedulerCalls { caller, stream, calls } => {
                 let stream = self.stream_of(stream, &caller);
                 for (ticket, call) in calls {
-                    let request = self.wait(Waiting::Batched(ticket));
+                    let request = self.wait(PendingReply::Batched(ticket));
                     self.inputs.push_back(Input::SchedulerCall { request, stream, call });
                 }
             }
@@ -55,17 +55,17 @@ impl Driver {
                 outbox,
                 reply,
             } => {
-                let request = self.wait(Waiting::ForEvents(reply, stream));
+                let request = self.wait(PendingReply::ForEvents(reply, stream));
                 self.streams.insert(stream, Stream::Operator(outbox));
                 self.inputs.push_back(Input::OperatorSubscribe {
                     request,
                     caller,
                     stream,
                 });
-                self.notice_early_end(stream);
+                self.handle_early_close(stream);
             }
             Request::Operator { caller, call, reply } => {
-                let request = self.wait(Waiting::Alone(reply));
+                let request = self.wait(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Operator { request, caller, call });
             }
             Request::AgentRegister {
@@ -82,7 +82,7 @@ impl Driver {
                     address,
                     credential,
                 });
-                // Its end may have been told before its beginning.
+                // The close may have been reported before the registration.
                 if has_left {
                     self.inputs.push_back(Input::AgentDisconnected { connection });
                 } else {
@@ -97,17 +97,17 @@ impl Driver {
                 }
             }
             Request::Access { caller, call, reply } => {
-                let request = self.wait(Waiting::Alone(reply));
+                let request = self.wait(PendingReply::Single(reply));
                 self.inputs.push_back(Input::Access { request, caller, call });
             }
             Request::State { caller, call, reply } => {
-                let request = self.wait(Waiting::Alone(reply));
+                let request = self.wait(PendingReply::Single(reply));
                 self.secret_writes.note(request, &caller, &call);
                 self.inputs.push_back(Input::State { request, caller, call });
             }
             Request::StateCalls { caller, calls } => {
                 for (ticket, call) in calls {
-                    let request = self.wait(Waiting::Batched(ticket));
+                    let request = self.wait(PendingReply::Batched(ticket));
                     self.secret_writes.note(request, &caller, &call);
                     let (caller, call) = (caller.clone(), Box::new(call));
                     self.inputs.push_back(Input::State { request, caller, call });
@@ -120,7 +120,7 @@ impl Driver {
                 outbox,
                 reply,
             } => {
-                let request = self.wait(Waiting::ForStream(reply, stream));
+                let request = self.wait(PendingReply::ForStream(reply, stream));
                 self.streams.insert(stream, Stream::Watch(outbox));
                 self.inputs.push_back(Input::Watch {
                     request,
@@ -128,20 +128,20 @@ impl Driver {
                     stream,
                     watch,
                 });
-                self.notice_early_end(stream);
+                self.handle_early_close(stream);
             }
             Request::View { reply } => self.views.push(reply),
             Request::Masters { call, reply } => self.masters_call(call, reply),
-            Request::Figures { reply } => {
-                // A reader who did not wait does not need the answer.
-                let _ = reply.send(self.figures());
+            Request::Metrics { reply } => {
+                // The caller may have disconnected.
+                let _ = reply.send(self.metrics());
             }
             Request::Backup { reply } => {
-                // An operator who did not wait does not need the answer.
-                let _ = reply.send(self.kept());
+                // The caller may have disconnected.
+                let _ = reply.send(self.backup());
             }
             Request::Introduce { who, reply } => {
-                // A master who did not wait does not need the answer.
+                // The caller may have disconnected.
                 let _ = reply.send(self.introduced(who));
             }
             Request::Join { newcomer, reply } => self.join(newcomer, reply),
@@ -151,11 +151,11 @@ impl Driver {
                 self.prober.iter_mut().for_each(Prober::arrived);
                 self.inputs.push_back(Input::Probe);
             }
-            Request::Stop => self.begin_to_stop(),
+            Request::Stop => self.begin_shutdown(),
         }
     }
 
-    /// The peer of a stream ended it.
+    /// Handles a stream that its peer closed.
     pub(super) fn ended(&mut self, end: ClosedStream) {
         match end {
             ClosedStream::Agent(connection) => {
@@ -164,30 +164,30 @@ impl Driver {
                 }
             }
             ClosedStream::Scheduler(stream) => {
-                if self.forget_stream(stream) {
+                if self.remove_stream(stream) {
                     self.inputs.push_back(Input::SchedulerDisconnected { stream });
                 }
             }
             ClosedStream::Watch(stream) => {
-                if self.forget_stream(stream) {
+                if self.remove_stream(stream) {
                     self.inputs.push_back(Input::WatchEnded { stream });
                 }
             }
             ClosedStream::Operator(stream) => {
-                if self.forget_stream(stream) {
+                if self.remove_stream(stream) {
                     self.inputs.push_back(Input::OperatorLeft { stream });
                 }
             }
         }
     }
 
-    /// The stream that a scheduler names, if it is the caller's own.
+    /// Resolves a scheduler's stream id, if the stream belongs to the caller.
     fn stream_of(&self, text: Option<String>, caller: &Caller) -> Option<StreamId> {
         let (stream, owner) = self.stream_ids.get(&text?)?;
         owner.is_same(caller).then_some(*stream)
     }
 
-    pub(super) fn forget_stream(&mut self, stream: StreamId) -> bool {
+    pub(super) fn remove_stream(&mut self, stream: StreamId) -> bool {
         let forgotten = self.streams.remove(&stream);
         self.behind.remove(&stream);
         if let Some(Stream::Scheduler(_, text)) = &forgotten {
@@ -196,8 +196,8 @@ impl Driver {
         forgotten.is_some()
     }
 
-    /// A stream whose end was told before the core knew of it is ended again.
-    pub(super) fn notice_early_end(&mut self, stream: StreamId) {
+    /// Repeats the close of a stream that was closed before the core knew it.
+    pub(super) fn handle_early_close(&mut self, stream: StreamId) {
         let (has_left, ended) = match self.streams.get(&stream) {
             Some(Stream::Scheduler(subscriber, _)) => (subscriber.has_left(), Input::SchedulerDisconnected { stream }),
             Some(Stream::Watch(outbox)) => (outbox.reader_left(), Input::WatchEnded { stream }),
@@ -205,12 +205,12 @@ impl Driver {
             None => return,
         };
         if has_left {
-            self.forget_stream(stream);
+            self.remove_stream(stream);
             self.inputs.push_back(ended);
         }
     }
 
-    fn wait(&mut self, waiting: Waiting) -> RequestId {
+    fn wait(&mut self, waiting: PendingReply) -> RequestId {
         let request = RequestId(self.next_request);
         self.next_request += 1;
         self.waiting.insert(request, waiting);

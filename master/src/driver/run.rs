@@ -1,4 +1,4 @@
-//! The loop itself.
+//! The driver's main loop.
 
 use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;
@@ -8,21 +8,21 @@ use proffer_replication::Role;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::slow_steps::Watched;
+use super::slow_steps::StepTimer;
 use super::{ClosedStream, Driver, Error, EventCursor, Request, Stopping};
 use crate::fatal;
 use crate::peers::Event;
 
-/// How many requests, and how many events of other masters, are taken together.
-const TAKEN_AT_ONCE: usize = 512;
-/// What so many steps send leaves together; of more, the first would wait too long.
-const STEPS_TOGETHER: u32 = 128;
-/// How long a leader that stops waits for another to lead, or for what was proposed.
-const STOP_MAX: Duration = Duration::from_secs(2);
-/// A timer that is so late shows that this master was paused.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// The maximum number of requests, and of peer events, in a batch.
+const BATCH_MAX: usize = 512;
+/// Readers are woken after this many steps, which bounds the latency that batching adds.
+const STEPS_PER_WAKE: u32 = 128;
+/// How long a stopping leader waits for a successor, or for its proposals to commit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// A timer that fires this late indicates that the process was paused.
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// Where everything comes from.
+/// The driver's input channels.
 pub(super) struct Inbox {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) ended: mpsc::UnboundedReceiver<ClosedStream>,
@@ -30,14 +30,14 @@ pub(super) struct Inbox {
 }
 
 impl Driver {
-    /// Runs until it is told to stop or cannot go on. `ready` hears when the registry is restored and, in a group of one,
-    /// when this master leads.
+    /// Runs until stopped or a fatal error occurs. Signals `ready` once the registry is restored and, in a group of
+    /// one, this master is the leader.
     pub(super) async fn run(mut self, mut inbox: Inbox, ready: blocking::Sender<()>) -> Result<(), Error> {
-        let mut taken = Vec::with_capacity(TAKEN_AT_ONCE);
-        let mut events = Vec::with_capacity(TAKEN_AT_ONCE);
+        let mut taken = Vec::with_capacity(BATCH_MAX);
+        let mut events = Vec::with_capacity(BATCH_MAX);
         let mut ends = Vec::new();
-        // The last, and so the first to be dropped: nobody sees a stream end, and nothing is written, after a panic.
-        let _fatal = fatal::OnPanic(fatal::end_process);
+        // Declared last and so dropped first: after a panic, no stream is closed and nothing is written.
+        let _fatal = fatal::OnPanic(fatal::abort);
         self.begin().await?;
         // The caller may have given up.
         let _ = ready.send(());
@@ -45,7 +45,7 @@ impl Driver {
             let wake = self.wake.map(|at| self.clock.until(at));
             let (must_tick, next_tick) = (self.must_tick(), self.ticks.next());
             tokio::select! {
-                count = inbox.requests.recv_many(&mut taken, TAKEN_AT_ONCE) => {
+                count = inbox.requests.recv_many(&mut taken, BATCH_MAX) => {
                     if count == 0 {
                         break;
                     }
@@ -56,12 +56,12 @@ impl Driver {
                 () = sleep(wake.unwrap_or_default()), if wake.is_some() => {}
                 () = sleep_until(next_tick), if must_tick => {}
             }
-            while events.len() < TAKEN_AT_ONCE
+            while events.len() < BATCH_MAX
                 && let Ok(event) = inbox.peers.try_recv()
             {
                 events.push(event);
             }
-            while taken.len() < TAKEN_AT_ONCE
+            while taken.len() < BATCH_MAX
                 && let Ok(request) = inbox.requests.try_recv()
             {
                 taken.push(request);
@@ -70,18 +70,21 @@ impl Driver {
                 ends.push(end);
             }
             if !ends.is_empty() {
-                // What a stream said before it ended is heard first; what comes meanwhile is not.
+                // Handle the messages that were queued before the stream closed, but none that arrive meanwhile.
                 let waiting = inbox.requests.len();
                 inbox.requests.recv_many(&mut taken, waiting).await;
             }
-            self.hear_writer()?;
+            self.poll_writer()?;
             self.resume_drained_streams();
             for event in events.drain(..) {
-                self.hear_peer(event)?;
+                self.handle_peer_event(event)?;
             }
             self.tick();
             self.follow_clock();
-            if self.wake.is_some_and(|at| self.clock.now().since(at) >= PAUSE_MIN) {
+            if self
+                .wake
+                .is_some_and(|at| self.clock.now().since(at) >= PAUSE_THRESHOLD)
+            {
                 self.inputs.push_back(Input::Resumed);
             }
             for request in taken.drain(..) {
@@ -94,7 +97,7 @@ impl Driver {
                 self.wake = None;
                 self.inputs.push_back(Input::Tick);
             }
-            self.settle()?;
+            self.run_until_idle()?;
             if self.may_stop() {
                 break;
             }
@@ -102,23 +105,23 @@ impl Driver {
         self.stop()
     }
 
-    /// Settles until a group of one has its leader, and in the registry what belongs there.
+    /// Runs until a single-master group has elected itself and reconciled the registry.
     pub(super) async fn begin(&mut self) -> Result<(), Error> {
         self.check_level()?;
         self.publish_access();
         self.peers.leader(None);
         self.group_changed();
-        self.settle()?;
+        self.run_until_idle()?;
         while self.member.is_alone() && (!self.master.is_leader() || self.group.is_reconciling()) {
             self.notify.notified().await;
-            self.hear_writer()?;
-            self.settle()?;
+            self.poll_writer()?;
+            self.run_until_idle()?;
         }
         Ok(())
     }
 
-    /// Tells the member what is durable.
-    pub(super) fn hear_writer(&mut self) -> Result<(), Error> {
+    /// Reports durable writes to the raft member.
+    pub(super) fn poll_writer(&mut self) -> Result<(), Error> {
         let number = self.writer.written().number()?;
         if number > self.written {
             self.written = number;
@@ -127,7 +130,7 @@ impl Driver {
         Ok(())
     }
 
-    fn hear_peer(&mut self, event: Event) -> Result<(), Error> {
+    fn handle_peer_event(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::Message(message) => {
                 let from = message.from;
@@ -135,7 +138,7 @@ impl Driver {
                     self.leads.send_replace(false);
                 }
                 if let Err(refusal) = self.member.receive(*message) {
-                    tracing::debug!(from, %refusal, "a message of another master is not taken");
+                    tracing::debug!(from, %refusal, "ignoring a message from another master");
                 }
             }
             Event::Unreachable(id) => self.member.unreachable(id),
@@ -148,12 +151,12 @@ impl Driver {
         !self.member.is_alone() || self.group.is_busy() || self.stopping.is_some()
     }
 
-    /// Raft's clock ticks if it is time.
+    /// Ticks raft if a tick is due.
     fn tick(&mut self) {
         if !self.must_tick() || !self.ticks.take() {
             return;
         }
-        if self.turns.take() {
+        if self.overload.take() {
             self.member.tick();
             self.tick_group();
         } else {
@@ -161,27 +164,27 @@ impl Driver {
         }
     }
 
-    /// Follows the time of day.
+    /// Adjusts the clock towards wall-clock time.
     fn follow_clock(&mut self) {
         if !self.clock.follow() {
             return;
         }
         self.wake = None;
         if self.master.is_leader() {
-            tracing::warn!("the time of day has jumped: agents and frameworks subscribe anew");
+            tracing::warn!("system clock jumped; agents and frameworks must resubscribe");
             self.step(Input::ClockSet);
         }
     }
 
-    /// Steps until nothing is left to do but wait.
-    pub(super) fn settle(&mut self) -> Result<(), Error> {
+    /// Processes inputs and raft outcomes until none are left.
+    pub(super) fn run_until_idle(&mut self) -> Result<(), Error> {
         loop {
             let must_tick = self.must_tick();
             let mut steps = 0;
             while let Some(input) = self.inputs.pop_front() {
                 self.step(input);
                 steps += 1;
-                if steps % STEPS_TOGETHER == 0 {
+                if steps % STEPS_PER_WAKE == 0 {
                     self.wake_readers();
                 }
                 if must_tick && self.ticks.is_due() {
@@ -205,10 +208,10 @@ impl Driver {
             let index = self.member.applied();
             self.registry_writer.rebuild(index, self.master.image());
         }
-        self.registry_writer.hand_over();
-        self.show();
-        for notify in self.flushers.drain(..) {
-            notify.flush();
+        self.registry_writer.submit();
+        self.publish_views();
+        for flusher in self.flushers.drain(..) {
+            flusher.flush();
         }
         self.wake_readers();
         if let (Some(prober), Some(pause)) = (&mut self.prober, self.master.next_probe()) {
@@ -217,8 +220,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Gives a view to all who wait for one, and tells those who wait for events.
-    fn show(&mut self) {
+    /// Replies to pending view requests, and wakes callers that wait for events.
+    fn publish_views(&mut self) {
         let latest = EventCursor {
             event: self.master.last_event(),
             leads: self.master.is_leader(),
@@ -230,7 +233,7 @@ impl Driver {
         }
         let view = self.master.view().map(Arc::new);
         for reply in self.views.drain(..) {
-            // A reader who did not wait does not need it.
+            // The caller may have disconnected.
             let _ = reply.send(view.clone());
         }
     }
@@ -238,11 +241,11 @@ impl Driver {
     pub(super) fn step(&mut self, input: Input) {
         let now = self.clock.now();
         let mut effects = std::mem::take(&mut self.effects);
-        let watched = Watched::begin(&input);
+        let timer = StepTimer::begin(&input);
         {
             let _span = tracing::trace_span!("step", now = now.0).entered();
-            // What an input holds may be secret.
-            tracing::trace!(input = watched.kind);
+            // Inputs may contain secrets.
+            tracing::trace!(input = timer.kind);
             self.master.step(now, input, &mut effects);
         }
         let count = effects.len();
@@ -250,25 +253,25 @@ impl Driver {
             self.execute_effect(effect);
         }
         self.launches.write();
-        watched.end(count);
+        timer.end(count);
         self.effects = effects;
     }
 
-    /// Begins to stop: another master leads first, if there is one; else what was proposed is committed first.
-    pub(super) fn begin_to_stop(&mut self) {
-        let hands_over = self.member.transfer_leadership(None);
-        if hands_over {
-            tracing::info!("the leadership is handed over before the master stops");
+    /// Starts a graceful shutdown: transfers leadership if possible, or else waits for proposals to commit.
+    pub(super) fn begin_shutdown(&mut self) {
+        let transfers_leadership = self.member.transfer_leadership(None);
+        if transfers_leadership {
+            tracing::info!("transferring leadership before shutdown");
         }
         self.stopping = Some(Stopping {
-            hands_over,
-            at: Instant::now() + STOP_MAX,
+            transfers_leadership,
+            at: Instant::now() + SHUTDOWN_TIMEOUT,
         });
     }
 
     fn may_stop(&self) -> bool {
         let Some(stopping) = &self.stopping else { return false };
-        let is_over = if stopping.hands_over {
+        let is_over = if stopping.transfers_leadership {
             self.leader.is_some_and(|leader| leader != self.me.member)
         } else {
             let status = self.member.status();
@@ -283,7 +286,7 @@ impl Driver {
         self.streams.clear();
         self.registry_writer.stop();
         self.writer.stop()?;
-        tracing::info!(applied = self.member.applied(), "the driver has stopped");
+        tracing::info!(applied = self.member.applied(), "driver stopped");
         Ok(())
     }
 }

@@ -1,22 +1,22 @@
-//! Steps that take so long that heartbeats of the group are late: each is named in the log.
+//! Logging of steps that are slow enough to delay raft heartbeats.
 
 use std::time::{Duration, Instant};
 
 use proffer_master_core::Input;
 
-/// A leader whose steps take longer than this is soon taken for silent.
+/// Slower steps put the leader at risk of an election timeout.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// One step, from before the core has the input until all is carried out.
+/// Times one step, including its effects.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct StepTimer {
     pub(super) kind: &'static str,
     began: Instant,
 }
 
-impl Watched {
+impl StepTimer {
     pub(super) fn begin(input: &Input) -> Self {
-        Watched {
+        StepTimer {
             kind: kind(input),
             began: Instant::now(),
         }
@@ -26,7 +26,7 @@ impl Watched {
         let spent = self.began.elapsed();
         if spent >= SLOW {
             let (input, spent_ms) = (self.kind, spent.as_millis() as u64);
-            tracing::warn!(input, spent_ms, effects, "a step took long");
+            tracing::warn!(input, spent_ms, effects, "slow step");
         }
     }
 }

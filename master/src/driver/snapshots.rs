@@ -1,5 +1,4 @@
-//! When a snapshot of the registry is taken, and how: the driver only takes an image of the registry, which costs next to
-//! nothing; a thread encodes it, and the driver hears of it when that is done.
+//! Registry snapshots. The driver takes a cheap copy-on-write image, and a background thread encodes it.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -10,28 +9,28 @@ use proffer_proto::compiled::Compiled as _;
 use proffer_replication::Mark;
 use tokio::sync::Notify;
 
-use super::{Driver, Kept, MastersError};
+use super::{Driver, MastersError, RegistryBackup};
 use crate::fatal;
 use crate::log::Position;
 
-/// A snapshot is not due before so many bytes of changes, however small the registry is.
+/// The minimum size of changes that triggers a snapshot by size.
 const BYTES_MIN: u64 = 4 << 20;
 
-/// What decides when the next snapshot is due.
+/// The state that decides when the next snapshot is due.
 #[derive(Debug)]
 pub(super) struct SnapshotPolicy {
-    /// After so many entries, unless the registry is much larger than they are.
+    /// The entry count that triggers a snapshot, unless the entries are small relative to the registry.
     pub(super) entries: u64,
     /// The size of the last snapshot.
     pub(super) last_bytes: u64,
-    /// The group waits for one.
+    /// True if raft has requested a snapshot.
     pub(super) is_wanted: bool,
-    /// One that is being encoded.
-    under_way: Option<UnderWay>,
+    /// The snapshot being encoded.
+    pending: Option<PendingSnapshot>,
 }
 
 #[derive(Debug)]
-struct UnderWay {
+struct PendingSnapshot {
     mark: Mark,
     encoded: Receiver<Vec<u8>>,
 }
@@ -42,17 +41,17 @@ impl SnapshotPolicy {
             entries,
             last_bytes,
             is_wanted: false,
-            under_way: None,
+            pending: None,
         }
     }
 
     #[cfg(test)]
-    pub(super) fn is_under_way(&self) -> bool {
-        self.under_way.is_some()
+    pub(super) fn is_pending(&self) -> bool {
+        self.pending.is_some()
     }
 
-    /// The log may grow to half of what the registry has. While a snapshot replaces another there are two of them, and all
-    /// together stays below three times the registry; writing snapshots costs about twice what is written to the log.
+    /// Lets the log grow to half the registry's size. Two snapshots exist during replacement, so disk use stays below
+    /// three times the registry, and snapshots write about twice as much as the log.
     fn is_due(&self, entries: u64, bytes: u64) -> bool {
         let by_bytes = bytes >= BYTES_MIN.max(self.last_bytes / 2);
         let by_entries = entries >= self.entries && bytes >= self.last_bytes / 4;
@@ -61,24 +60,24 @@ impl SnapshotPolicy {
 }
 
 impl Driver {
-    /// Begins a snapshot if it is time, and hands over one that is encoded; says whether it did the latter. The core must have
-    /// heard of everything that was told.
+    /// Starts a snapshot if one is due, and compacts the log if one has been encoded. Returns true in the latter case.
+    /// The core must have applied all committed entries.
     pub(super) fn take_snapshot(&mut self) -> bool {
         let is_done = self.finish_snapshot();
         let (entries, bytes) = self.member.since_snapshot();
         let is_time = self.snapshots.is_due(entries, bytes) || self.snapshots.is_wanted;
-        if is_time && self.snapshots.under_way.is_none() {
+        if is_time && self.snapshots.pending.is_none() {
             self.begin_snapshot();
         }
         is_done
     }
 
-    /// Everything that the masters keep, for a backup.
-    pub(super) fn kept(&self) -> Result<Kept, MastersError> {
+    /// Returns the registry and its log position for a backup.
+    pub(super) fn backup(&self) -> Result<RegistryBackup, MastersError> {
         if !self.master.is_leader() {
             return Err(MastersError::NotLeader);
         }
-        Ok(Kept {
+        Ok(RegistryBackup {
             position: Position {
                 index: self.member.applied(),
                 term: self.member.status().term,
@@ -94,39 +93,39 @@ impl Driver {
         if self.registry_writer.is_behind() {
             self.registry_writer.rebuild(self.member.applied(), image.clone());
         }
-        match encode_apart(image, self.notify.clone()) {
-            Ok(encoded) => self.snapshots.under_way = Some(UnderWay { mark, encoded }),
-            // The next one may fare better; until then the log is longer.
-            Err(error) => tracing::warn!(%error, "no thread can be started to encode a snapshot"),
+        match encode_in_background(image, self.notify.clone()) {
+            Ok(encoded) => self.snapshots.pending = Some(PendingSnapshot { mark, encoded }),
+            // The log keeps growing until the next attempt.
+            Err(error) => tracing::warn!(%error, "failed to spawn a thread to encode a snapshot"),
         }
     }
 
     fn finish_snapshot(&mut self) -> bool {
-        let Some(under_way) = self.snapshots.under_way.take() else {
+        let Some(pending) = self.snapshots.pending.take() else {
             return false;
         };
-        match under_way.encoded.try_recv() {
+        match pending.encoded.try_recv() {
             Ok(data) => {
-                tracing::info!(bytes = data.len(), "a snapshot of the registry is taken");
+                tracing::info!(bytes = data.len(), "took a registry snapshot");
                 self.snapshots.last_bytes = data.len() as u64;
-                self.member.compact_to(under_way.mark, data);
+                self.member.compact_to(pending.mark, data);
                 true
             }
             Err(TryRecvError::Empty) => {
-                self.snapshots.under_way = Some(under_way);
+                self.snapshots.pending = Some(pending);
                 false
             }
-            // A panic there ends the process.
+            // A panic on that thread aborts the process.
             Err(TryRecvError::Disconnected) => false,
         }
     }
 }
 
-/// Encodes an image on a thread of its own, and rings when it is done.
-fn encode_apart(image: RegistrySnapshot, notify: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
+/// Encodes a snapshot on a new thread, and notifies the driver when done.
+fn encode_in_background(image: RegistrySnapshot, notify: Arc<Notify>) -> io::Result<Receiver<Vec<u8>>> {
     let (sender, encoded) = channel();
     thread::Builder::new().name("encode".to_owned()).spawn(move || {
-        let _fatal = fatal::OnPanic(fatal::end_process);
+        let _fatal = fatal::OnPanic(fatal::abort);
         let data = encode(&image);
         drop(image);
         // The driver may have stopped.
@@ -136,7 +135,7 @@ fn encode_apart(image: RegistrySnapshot, notify: Arc<Notify>) -> io::Result<Rece
     Ok(encoded)
 }
 
-/// The registry as it stands in a snapshot.
+/// Encodes the registry in the snapshot format.
 pub(crate) fn encode(image: &RegistrySnapshot) -> Vec<u8> {
     let mut data = Vec::with_capacity(image.state_bytes() as usize);
     for piece in image.pieces() {

@@ -1,4 +1,4 @@
-//! From a work directory to a running driver.
+//! Driver startup: restores the registry from the work directory and spawns the thread.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, mpsc as blocking};
@@ -9,15 +9,15 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::backpressure::DrainedStreams;
 use super::handle::PEER_EVENTS_LENGTH;
-use super::join_tokens::Spending;
-use super::launches::Launches;
+use super::join_tokens::PendingSpends;
+use super::launch_audit::LaunchAudit;
+use super::overload::OverloadDetector;
 use super::probe::Prober;
 use super::raft_ticks::Ticks;
 use super::run::Inbox;
-use super::runtime_load::Turns;
-use super::secret_writes::SecretWrites;
+use super::secret_audit::SecretWrites;
 use super::snapshots::SnapshotPolicy;
-use super::{Driver, Error, EventCursor, Group, Handle, Keeper, QUEUE_LENGTH, Settings, Told, log_entry};
+use super::{Driver, Error, EventCursor, Group, Handle, Publishers, QUEUE_LENGTH, RegistryWriter, Settings, log_entry};
 use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
@@ -27,27 +27,27 @@ use crate::work_directory::Home;
 /// A started driver.
 #[derive(Debug)]
 pub struct Running {
-    /// For the transport.
+    /// The handle for the transport.
     pub handle: Handle,
-    /// Where the transport hands over what comes from other masters.
+    /// The receiver for messages from other masters.
     pub incoming: Incoming,
-    /// How it ended.
+    /// The driver's exit result.
     pub ended: oneshot::Receiver<Result<(), Error>>,
 }
 
-/// Starts the driver's thread. When this returns, the registry is restored; and the master leads if it is alone. To be called
-/// within the tokio runtime that serves.
+/// Starts the driver's thread. On return the registry is restored, and a single master is the leader. Call this from
+/// the transport's tokio runtime.
 ///
 /// # Errors
-/// What is in the work directory cannot be used.
+/// The contents of the work directory cannot be used.
 pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settings) -> Result<Running, Error> {
-    let (requests, requests_of_driver) = mpsc::channel(QUEUE_LENGTH);
-    let (ended_streams, ended_streams_of_driver) = mpsc::unbounded_channel();
-    let (peer_events, peer_events_of_driver) = mpsc::channel(PEER_EVENTS_LENGTH);
-    let (leader, leader_of_handle) = watch::channel(None);
-    let (access, access_of_handle) = watch::channel(Arc::default());
-    let (latest, latest_of_handle) = watch::channel(EventCursor::default());
-    let (ended, ended_of_caller) = oneshot::channel();
+    let (requests, request_receiver) = mpsc::channel(QUEUE_LENGTH);
+    let (ended_streams, ended_stream_receiver) = mpsc::unbounded_channel();
+    let (peer_events, peer_event_receiver) = mpsc::channel(PEER_EVENTS_LENGTH);
+    let (leader, leader_receiver) = watch::channel(None);
+    let (access, access_receiver) = watch::channel(Arc::default());
+    let (latest, latest_receiver) = watch::channel(EventCursor::default());
+    let (ended, ended_receiver) = oneshot::channel();
     let me = Me {
         cluster_id: home.identity.cluster_id.clone(),
         cluster: home.identity.cluster.clone(),
@@ -58,27 +58,27 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
     };
     let peers = Peers::start(me.clone(), peer_events, settings.dial.clone()).map_err(Error::Thread)?;
     let incoming = peers.incoming();
-    let told = Told { leader, latest, access };
+    let publishers = Publishers { leader, latest, access };
     let prober = Prober::new(&requests);
     core.probes = prober.is_some();
-    let mut driver = Driver::new(home, core, settings, me, peers, told)?;
+    let mut driver = Driver::new(home, core, settings, me, peers, publishers)?;
     driver.prober = prober;
     let written = driver.writer.written().clone();
     let inbox = Inbox {
-        requests: requests_of_driver,
-        ended: ended_streams_of_driver,
-        peers: peer_events_of_driver,
+        requests: request_receiver,
+        ended: ended_stream_receiver,
+        peers: peer_event_receiver,
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()
         .map_err(Error::Thread)?;
-    let (ready, ready_of_caller) = blocking::channel();
+    let (ready, ready_receiver) = blocking::channel();
     std::thread::Builder::new()
         .name("driver".to_owned())
         .spawn(move || {
             let result = runtime.block_on(driver.run(inbox, ready));
-            // Nobody may be left to hear it.
+            // The receiver may be gone.
             let _ = ended.send(result);
         })
         .map_err(Error::Thread)?;
@@ -86,15 +86,15 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
         handle: Handle::new(
             requests,
             ended_streams,
-            leader_of_handle,
-            latest_of_handle,
-            access_of_handle,
+            leader_receiver,
+            latest_receiver,
+            access_receiver,
             written,
         ),
         incoming,
-        ended: ended_of_caller,
+        ended: ended_receiver,
     };
-    if ready_of_caller.recv().is_err()
+    if ready_receiver.recv().is_err()
         && let Ok(result) = running.ended.try_recv()
     {
         result?;
@@ -109,7 +109,7 @@ impl Driver {
         settings: Settings,
         me: Me,
         peers: Peers,
-        told: Told,
+        publishers: Publishers,
     ) -> Result<Self, Error> {
         let mut master = Master::new(core);
         let snapshot_index = home.recovered.snapshot.index;
@@ -118,7 +118,11 @@ impl Driver {
             Ok((_, _, index)) if index > last => return Err(Error::LogTooShort { last, known: index }),
             Ok((applied, registry, index)) if index >= snapshot_index => (Some(applied), registry, index),
             Ok((_, _, index)) => {
-                tracing::info!(index, snapshot_index, "the applied registry is older than the snapshot");
+                tracing::info!(
+                    index,
+                    snapshot_index,
+                    "registry cache is older than the snapshot; rebuilding it"
+                );
                 (
                     None,
                     log_entry::decode_registry(home.snapshot.data.clone())?,
@@ -126,7 +130,7 @@ impl Driver {
                 )
             }
             Err(error) => {
-                tracing::info!(reason = %error, "the applied registry is made anew from snapshot and log");
+                tracing::info!(reason = %error, "rebuilding the registry cache from the snapshot and the log");
                 (
                     None,
                     log_entry::decode_registry(home.snapshot.data.clone())?,
@@ -150,7 +154,7 @@ impl Driver {
             Writer::start(Box::new(home.wal), home.snapshots, newest, notify.clone()).map_err(Error::Thread)?;
         let is_missing = applied.is_none();
         let mut registry_writer =
-            Keeper::start(home.registry, applied, restored, notify.clone()).map_err(Error::Thread)?;
+            RegistryWriter::start(home.registry, applied, restored, notify.clone()).map_err(Error::Thread)?;
         if is_missing {
             registry_writer.rebuild(restored, master.image());
         }
@@ -164,18 +168,18 @@ impl Driver {
             me,
             group: Group::default(),
             leader: None,
-            leader_address: told.leader,
+            leader_address: publishers.leader,
             leads: settings.leads,
-            latest: told.latest,
+            latest: publishers.latest,
             views: Vec::new(),
-            access: told.access,
+            access: publishers.access,
             authorities: settings.authorities,
-            spending: Spending::default(),
-            launches: Launches::new(settings.audit_log.clone()),
+            pending_spends: PendingSpends::default(),
+            launches: LaunchAudit::new(settings.audit_log.clone()),
             secret_writes: SecretWrites::new(settings.audit_log),
             snapshots,
             ticks: Ticks::start(),
-            turns: Turns::of_current(),
+            overload: OverloadDetector::for_current_runtime(),
             prober: None,
             restored,
             clock: Clock::start(),

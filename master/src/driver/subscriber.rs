@@ -1,4 +1,4 @@
-//! Where the events of a scheduler go: each transport keeps them in a form of its own until they are read.
+//! The sink for a scheduler's events. Each transport queues them in its own representation.
 
 use std::fmt;
 
@@ -6,21 +6,21 @@ use proffer_proto::v1::scheduler::Event;
 
 use crate::stream_queue::{Gone, Outbox, Sent};
 
-/// The driver's end of a scheduler's stream, which ends when this is dropped.
+/// The sending end of a scheduler's stream. Dropping it closes the stream.
 pub trait Subscriber: fmt::Debug + Send {
     /// Queues an event.
     ///
     /// # Errors
-    /// The reader left or was too slow.
+    /// The reader disconnected or was too slow.
     fn send(&self, event: Box<Event>) -> Result<Sent, Gone>;
 
-    /// Calls `then` once no more than `low` events wait for the reader; never where the stream ends before.
+    /// Calls `then` once at most `low` events are queued, unless the stream closes first.
     fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>);
 
-    /// How many events wait for the reader.
+    /// Returns the queue length.
     fn waiting(&self) -> usize;
 
-    /// True once there is no reader any more.
+    /// Returns true if the reader has disconnected.
     fn has_left(&self) -> bool;
 }
 

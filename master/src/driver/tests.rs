@@ -57,7 +57,7 @@ async fn driver(directory: &std::path::Path, level: u32) -> Result<Driver, Error
 /// A driver that may have others in its group, and waits for none of them.
 async fn driver_of_several(directory: &std::path::Path) -> Result<Driver, Error> {
     let mut driver = unsettled(directory, 2)?;
-    driver.settle()?;
+    driver.run_until_idle()?;
     Ok(driver)
 }
 
@@ -75,7 +75,7 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
         version: "1.2.3".to_owned(),
     };
     let peers = Peers::start(me.clone(), events, Dial::default()).map_err(Error::Thread)?;
-    let told = Told {
+    let told = Publishers {
         leader,
         latest: watch::Sender::default(),
         access,
@@ -85,11 +85,11 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
 
 /// Settles until nothing is on its way to the disk.
 async fn settled(driver: &mut Driver) -> Result<(), Error> {
-    driver.settle()?;
+    driver.run_until_idle()?;
     while driver.member.status().committed < driver.member.status().last {
         driver.notify.notified().await;
-        driver.hear_writer()?;
-        driver.settle()?;
+        driver.poll_writer()?;
+        driver.run_until_idle()?;
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     driver.ended(ClosedStream::Scheduler(stream));
     settled(&mut driver).await.unwrap();
     assert!(driver.registry_writer.look(|registry| registry.is_none()));
-    driver.settle().unwrap();
+    driver.run_until_idle().unwrap();
     assert!(driver.registry_writer.look(|registry| registry.is_some()));
     let (applied, registry) = (driver.member.applied(), driver.master.registry());
     assert!(registry.frameworks[0].failover_deadline_ms.is_some());
@@ -197,7 +197,7 @@ async fn p13_a_snapshot_that_is_wanted_is_taken_and_has_the_newcomer() {
     assert!(entries > 0);
     driver.handle_raft_outcome(Outcome::SnapshotWanted).unwrap();
     settled(&mut driver).await.unwrap();
-    while driver.snapshots.is_under_way() {
+    while driver.snapshots.is_pending() {
         driver.notify.notified().await;
         settled(&mut driver).await.unwrap();
     }
@@ -371,7 +371,7 @@ async fn who_must_not_join_is_told_why() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
     let old = join(&mut driver, newcomer(1)).await;
-    assert!(refusal_of(old).contains("it is of an older version, or lacks the cluster's key"));
+    assert!(refusal_of(old).contains("upgrade it, or give it the cluster key"));
     let foreign = Introduction {
         cluster_id: Some("another".to_owned()),
         ..newcomer(2)

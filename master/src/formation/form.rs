@@ -1,4 +1,4 @@
-//! Carries out an [`Exchange`]: asks the other masters, hears them, writes.
+//! The I/O loop of a [`Formation`]: polls the other masters, handles their calls and writes the result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,69 +7,70 @@ use proffer_proto::raft::{Founded, Founding, Introduction};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::{Effect, Exchange, Input};
+use super::{Effect, Formation, Input};
 use crate::peers::{Dial, reason_of};
 use crate::work_directory::{self, WorkDirectory};
 
-/// How often a master asks the others who they are.
-const ASK_EVERY: Duration = Duration::from_millis(200);
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How often people are reminded of what is waited for.
-const REMIND_EVERY: Duration = Duration::from_secs(60);
+/// How often each peer is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often blockers are logged again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What other masters ask of one that waits for its group.
+/// A call from another master during formation.
 #[derive(Debug)]
-pub enum Asked {
-    /// One says who it is.
+pub enum PeerCall {
+    /// An introduction.
     Introduced(Introduction),
-    /// One says that the group is founded.
+    /// An announcement that the group is founded.
     Founded {
-        /// With what.
+        /// The initial configuration.
         founding: Founding,
-        /// Whether this master begins with it; dropped where it cannot.
+        /// Receives the verdict. Dropped if the configuration cannot be written.
         reply: oneshot::Sender<Founded>,
     },
 }
 
-/// How other masters, and pages, reach a master that waits.
+/// The transport's handle to a master that has no group yet.
 #[derive(Debug, Clone)]
 pub struct Forming {
-    /// What it says of itself.
+    /// This master's introduction.
     pub introduction: Introduction,
-    /// To the master, where it forms a group of `--peers`.
-    pub asked: Option<mpsc::Sender<Asked>>,
-    /// What it waits for, for people.
+    /// The channel for peer calls, if the master forms a group with `--peers`.
+    pub asked: Option<mpsc::Sender<PeerCall>>,
+    /// The current blockers, for display.
     pub waits_for: watch::Receiver<Vec<String>>,
 }
 
-/// Waits until the group is formed and durable here. Whether this master founded it, and with what, is returned.
+/// Waits until the group is formed and durable on this master. Returns the initial configuration, and true if this
+/// master founded the group.
 ///
 /// # Errors
 /// The work directory cannot be written.
 pub async fn form(
     mut directory: WorkDirectory,
-    mut exchange: Exchange,
+    mut exchange: Formation,
     dial: Dial,
-    mut asked: mpsc::Receiver<Asked>,
+    mut asked: mpsc::Receiver<PeerCall>,
     waits_for: watch::Sender<Vec<String>>,
 ) -> Result<(WorkDirectory, Founding, bool), work_directory::Error> {
     let (heard, mut inputs) = mpsc::channel(64);
     let mut asking = JoinSet::new();
     for peer in exchange.others() {
-        let ask = ask(dial.clone(), peer.clone(), exchange.introduction(), heard.clone());
-        asking.spawn(ask);
+        let poll_peer = poll_peer(dial.clone(), peer.clone(), exchange.introduction(), heard.clone());
+        asking.spawn(poll_peer);
     }
     let mut replies = BTreeMap::new();
     let mut tickets = 0;
-    let mut warn_periodically = tokio::time::interval(REMIND_EVERY);
+    let mut reminder = tokio::time::interval(REMINDER_INTERVAL);
     loop {
         let input = tokio::select! {
             biased;
-            _ = warn_periodically.tick() => Input::Remind,
+            _ = reminder.tick() => Input::Remind,
             Some(input) = inputs.recv() => input,
             Some(asked) = asked.recv() => match asked {
-                Asked::Introduced(introduction) => Input::Heard { asked: None, introduction },
-                Asked::Founded { founding, reply } => {
+                PeerCall::Introduced(introduction) => Input::Introduced { asked: None, introduction },
+                PeerCall::Founded { founding, reply } => {
                     tickets += 1;
                     replies.insert(tickets, reply);
                     Input::Founding { founding, ticket: tickets }
@@ -87,18 +88,18 @@ pub async fn form(
                         exchange.step(Input::Written, &mut effects);
                     }
                     Effect::Answer { ticket, refusal } => answer(replies.remove(&ticket), refusal),
-                    Effect::Tell(obstacle) if obstacle.is_error() => tracing::error!("{obstacle}"),
-                    Effect::Tell(obstacle) => tracing::info!("{obstacle}"),
+                    Effect::Report(blocker) if blocker.is_error() => tracing::error!("{blocker}"),
+                    Effect::Report(blocker) => tracing::info!("{blocker}"),
                     Effect::Formed { founding, founder } => formed = Some((founding, founder)),
                 }
             }
         }
         if let Some((founding, founder)) = formed {
             let (cluster_id, members) = (&founding.cluster_id, founding.members.len());
-            tracing::info!(cluster_id, members, founder, "the group of masters is formed");
+            tracing::info!(cluster_id, members, founder, "formed the group of masters");
             return Ok((directory, founding, founder));
         }
-        let texts = exchange.obstacles().iter().map(ToString::to_string).collect();
+        let texts = exchange.blockers().iter().map(ToString::to_string).collect();
         waits_for.send_if_modified(|now| {
             let changed = *now != texts;
             *now = texts;
@@ -120,30 +121,30 @@ async fn write(mut directory: WorkDirectory, founding: Founding) -> Result<WorkD
 
 fn answer(reply: Option<oneshot::Sender<Founded>>, refusal: Option<String>) {
     if let Some(refusal) = &refusal {
-        tracing::error!(refusal, "another master's founding of the group is refused");
+        tracing::error!(refusal, "rejected another master's initial group configuration");
     }
     if let Some(reply) = reply {
-        // Whoever asked asks again.
+        // The caller retries.
         let _ = reply.send(Founded { refusal });
     }
 }
 
-/// Asks one master who it is, again and again.
-async fn ask(dial: Dial, peer: String, introduction: Introduction, heard: mpsc::Sender<Input>) {
+/// Polls one peer for its introduction.
+async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, heard: mpsc::Sender<Input>) {
     let mut client = None;
     loop {
         if client.is_none() {
             client = match dial.connect(&peer).await {
-                // Masters with different keys could not say to each other over TLS that they have them.
+                // Masters with different keys fail the TLS handshake, so only plaintext can reveal the mismatch.
                 Err(_) => dial.plainly().connect(&peer).await.ok(),
                 connected => connected.ok(),
             };
         }
         let asked = Some(peer.clone());
         let input = match &mut client {
-            None => Input::Silent { peer: peer.clone() },
-            Some(open) => match tokio::time::timeout(ANSWER_WITHIN, open.introduce(introduction.clone())).await {
-                Ok(Ok(answer)) => Input::Heard {
+            None => Input::Unreachable { peer: peer.clone() },
+            Some(open) => match tokio::time::timeout(REQUEST_TIMEOUT, open.introduce(introduction.clone())).await {
+                Ok(Ok(answer)) => Input::Introduced {
                     asked,
                     introduction: answer.into_inner(),
                 },
@@ -154,29 +155,29 @@ async fn ask(dial: Dial, peer: String, introduction: Introduction, heard: mpsc::
                 failed => {
                     let problem = match failed {
                         Ok(Err(status)) => reason_of(&status),
-                        _ => "it does not answer".to_owned(),
+                        _ => "request timed out".to_owned(),
                     };
-                    tracing::debug!(peer, problem, "a master cannot be asked who it is");
+                    tracing::debug!(peer, problem, "failed to get a peer's introduction");
                     client = None;
-                    Input::Silent { peer: peer.clone() }
+                    Input::Unreachable { peer: peer.clone() }
                 }
             },
         };
         if heard.send(input).await.is_err() {
             return;
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Tells one master that the group is founded; once, because it asks again as long as it has not heard.
+/// Announces the founded group to one master. There is no retry, because that master keeps polling until it knows.
 ///
 /// # Errors
-/// It cannot be reached, or refuses.
-pub async fn tell(dial: &Dial, address: &str, founding: Founding) -> Result<(), String> {
+/// The master is unreachable or rejects the announcement.
+pub async fn announce(dial: &Dial, address: &str, founding: Founding) -> Result<(), String> {
     let mut client = dial.connect(address).await?;
-    let call = tokio::time::timeout(2 * ANSWER_WITHIN, client.found(founding));
-    let answer = call.await.map_err(|_| "it does not answer".to_owned())?;
+    let call = tokio::time::timeout(2 * REQUEST_TIMEOUT, client.found(founding));
+    let answer = call.await.map_err(|_| "request timed out".to_owned())?;
     let answer = answer.map_err(|status| reason_of(&status))?.into_inner();
     answer.refusal.map_or(Ok(()), Err)
 }

@@ -1,4 +1,4 @@
-//! What a group is founded with.
+//! Validation of a new group's initial configuration.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,10 @@ use proffer_proto::raft::Founding;
 
 use crate::peers::PROTOCOL;
 
-/// Whether a master can begin with this.
+/// Checks that this member can start with the configuration.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The reason why it cannot.
 pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
     let Founding {
         protocol,
@@ -19,21 +19,21 @@ pub fn check(founding: &Founding, member: u64) -> Result<(), String> {
     } = founding;
     if *protocol != PROTOCOL {
         return Err(format!(
-            "the protocol is {protocol}, and this master speaks {}",
+            "protocol version is {protocol}, but this master uses {}",
             PROTOCOL
         ));
     }
     if cluster_id.is_empty() {
-        return Err("there is no cluster id".to_owned());
+        return Err("the cluster id is missing".to_owned());
     }
     let ids: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
     if ids.len() != members.len() || ids.contains(&0) {
-        return Err("two members have the same id, or one has the id 0".to_owned());
+        return Err("member ids must be unique and not 0".to_owned());
     }
     if !ids.contains(&member) {
         return Err(format!(
-            "this master has the id {member}, which is not among the initial members of cluster {cluster_id}: its work directory \
-             was made after they had found each other"
+            "this master's id {member} is not among the initial members of cluster {cluster_id}: its work \
+             directory was created after the group formed"
         ));
     }
     Ok(())

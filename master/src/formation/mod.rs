@@ -1,30 +1,29 @@
-//! How a group of masters begins, and how a master joins one.
+//! Bootstrap: forming a new group of masters, or joining an existing one.
 //!
-//! [`Exchange`] decides, without I/O, which masters are there, whether they mean the same group, and which of them
-//! founds it. [`form`] and [`join`] carry this out before the driver runs. What they decide is durable
-//! ([`crate::work_directory`]) before another master hears of it. Each step may be repeated, so a master may stop at
-//! any point and continue after its restart:
+//! [`Formation`] checks, without I/O, that all initial masters are present and agree, and picks the founder. [`form`]
+//! and [`join`] do the I/O before the driver starts. Each decision is durable ([`crate::work_directory`]) before it is
+//! announced, and each step is idempotent, so a master can crash at any point and resume:
 //!
 //! ```text
-//! every master    makes its id, syncs it, then introduces itself to the others again and again
-//! the first       hears that all are there, and mean the same: makes the cluster, syncs it, tells the others
+//! every master    generates and syncs its id, then keeps introducing itself to the others
+//! the first       once all are present and agree: creates the cluster, syncs it, announces it
 //! another         is told, syncs it, answers
 //! whoever formed  tells it again to every initial member that still introduces itself as one without a cluster
 //! ```
 
-mod exchange;
+mod blocker;
 mod fetch_key;
 mod form;
 mod founding;
 mod join;
-mod obstacle;
+mod state_machine;
 #[cfg(test)]
 mod tests;
 
-pub use exchange::{Effect, Exchange, Input};
+pub use blocker::Blocker;
 pub use fetch_key::{Refused, fetch_key};
-pub use form::{Asked, Forming, form, tell};
+pub use form::{Forming, PeerCall, announce, form};
 pub use founding::check;
 pub(crate) use join::introduction;
 pub use join::join;
-pub use obstacle::Obstacle;
+pub use state_machine::{Effect, Formation, Input};

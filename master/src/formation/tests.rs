@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proffer_proto::raft::{Founding, Introduction};
 use proffer_proto::registry::Member;
 
-use super::{Effect, Exchange, Input, founding};
+use super::{Effect, Formation, Input, founding};
 use crate::work_directory::first_registry as registry;
 
 fn member(id: u64, address: &str) -> Member {
@@ -21,8 +21,8 @@ fn list(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn exchange(id: u64, address: &str, peers: &[&str]) -> Exchange {
-    Exchange::new(
+fn exchange(id: u64, address: &str, peers: &[&str]) -> Formation {
+    Formation::new(
         member(id, address),
         "blue".to_owned(),
         format!("made-by-{id}"),
@@ -31,14 +31,14 @@ fn exchange(id: u64, address: &str, peers: &[&str]) -> Exchange {
 }
 
 fn heard(introduction: Introduction) -> Input {
-    Input::Heard {
+    Input::Introduced {
         asked: Some(introduction.address.clone()),
         introduction,
     }
 }
 
 /// Gives a master its inputs and tells what it does about each, a line an effect.
-fn check(mut exchange: Exchange, inputs: Vec<Input>, expected: &[&str]) {
+fn check(mut exchange: Formation, inputs: Vec<Input>, expected: &[&str]) {
     let mut lines = Vec::new();
     for input in inputs {
         let mut effects = Vec::new();
@@ -56,7 +56,7 @@ fn line(effect: &Effect) -> String {
     match effect {
         Effect::Write(founding) => format!("write {}", ids(founding)),
         Effect::Answer { ticket, refusal } => format!("answer {ticket} {}", refusal.as_deref().unwrap_or("yes")),
-        Effect::Tell(obstacle) => format!("tell {obstacle}"),
+        Effect::Report(blocker) => format!("tell {blocker}"),
         Effect::Formed { founding, founder } => {
             format!(
                 "formed {} {}",
@@ -79,7 +79,7 @@ fn masters_with_different_keys_form_no_group() {
         vec![others_key(None), others_key(Some("other")), others_key(Some("one"))],
         &[
             "tell the master at b:1 has no `cluster.key`, and this one has: copy the same file to the work directory of each",
-            "tell the master at b:1 has another `cluster.key` than this one: copy the same file to the work directory of each",
+            "tell the master at b:1 has a different `cluster.key` from this one: copy the same file to the work directory of each",
             "write made-by-1 [1, 2]",
         ],
     );
@@ -102,7 +102,7 @@ fn the_first_founds_once_all_are_there_and_others_wait_to_be_told() {
     let inputs = vec![
         heard(b.introduction()),
         heard(c.introduction()),
-        Input::Silent { peer: "b:1".to_owned() },
+        Input::Unreachable { peer: "b:1".to_owned() },
         Input::Written,
     ];
     check(
@@ -151,7 +151,7 @@ fn a_master_that_stopped_answering_is_not_founded_with() {
     let (b, c) = (exchange(2, "b:1", ABC), exchange(3, "c:1", ABC));
     let inputs = vec![
         heard(b.introduction()),
-        Input::Silent { peer: "b:1".to_owned() },
+        Input::Unreachable { peer: "b:1".to_owned() },
         heard(c.introduction()),
         // Its disk was wiped meanwhile.
         heard(exchange(22, "b:1", ABC).introduction()),
@@ -210,7 +210,7 @@ fn a_master_that_is_not_among_the_founded_refuses() {
 fn differing_lists_are_told_with_both() {
     let b = exchange(2, "b:1", &["a:1", "b:1", "d:1"]);
     let d = exchange(4, "d:1", &["a:1", "b:1", "d:1"]);
-    let asked_us = Input::Heard {
+    let asked_us = Input::Introduced {
         asked: None,
         introduction: d.introduction(),
     };
@@ -239,7 +239,7 @@ fn a_wrong_name_a_copied_directory_and_another_protocol_are_told() {
     other_name.cluster = Some("red".to_owned());
     let mut other_protocol = exchange(2, "b:1", pair).introduction();
     other_protocol.protocol = 9;
-    let alias = Input::Heard {
+    let alias = Input::Introduced {
         asked: Some("b:1".to_owned()),
         introduction: exchange(2, "10.0.0.1:1", pair).introduction(),
     };
@@ -314,7 +314,7 @@ struct Place {
     id: u64,
     formed: Option<Founding>,
     /// None while it is down.
-    running: Option<Exchange>,
+    running: Option<Formation>,
     /// What it was told to write and has not synced.
     unsynced: Option<Founding>,
 }
@@ -376,7 +376,7 @@ impl Group {
         self.next_id += 1;
         let place = &mut self.places[index];
         let me = member(place.id, &place.address);
-        place.running = Some(Exchange::new(me, "blue".to_owned(), cluster_id, peers));
+        place.running = Some(Formation::new(me, "blue".to_owned(), cluster_id, peers));
         self.give(index, Input::Remind);
     }
 
@@ -398,7 +398,7 @@ impl Group {
                     let durable = place.formed.is_some();
                     assert_eq!(refusal.is_none(), durable, "answered {ticket} with {refusal:?}");
                 }
-                Effect::Tell(_) => {}
+                Effect::Report(_) => {}
             }
         }
     }
@@ -425,18 +425,18 @@ impl Group {
         if from == to || !waits(&self.places[from]) {
             return;
         }
-        let Some(asker) = self.places[from].running.as_ref().map(Exchange::introduction) else {
+        let Some(asker) = self.places[from].running.as_ref().map(Formation::introduction) else {
             return;
         };
-        let Some(mut answer) = self.places[to].running.as_ref().map(Exchange::introduction) else {
-            self.give(from, Input::Silent { peer });
+        let Some(mut answer) = self.places[to].running.as_ref().map(Formation::introduction) else {
+            self.give(from, Input::Unreachable { peer });
             return;
         };
         let Some(founding) = self.places[to].formed.clone() else {
             let introduction = asker;
             self.give(
                 to,
-                Input::Heard {
+                Input::Introduced {
                     asked: None,
                     introduction,
                 },

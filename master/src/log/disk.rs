@@ -1,4 +1,4 @@
-//! What the write-ahead log asks of a file system; tests record it and replay crashes.
+//! The file system interface of the write-ahead log. Tests implement it to simulate crashes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
@@ -13,40 +13,40 @@ const CHUNK: usize = 16 << 10;
 pub trait Disk: Send {
     /// An open file.
     type File: Send;
-    /// The names of the files.
+    /// Lists the file names.
     ///
     /// # Errors
-    /// As the file system says; so for every method.
+    /// Every method returns the file system's errors.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// The content of a file; zeros at its end may be left out.
+    /// Reads a file. Trailing zeros may be omitted.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
-    /// Creates a file that must not exist; its first `reserve` bytes are to be reserved where that is possible.
+    /// Creates a new file, and preallocates `reserve` bytes if possible.
     fn create(&self, name: &str, reserve: u64) -> io::Result<Self::File>;
     /// Opens an existing file for writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Writes at a place.
+    /// Writes at an offset.
     fn write_at(&self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Cuts or extends; an extension reads as zeros.
+    /// Truncates a file, or extends it with zeros.
     fn set_length(&self, file: &Self::File, length: u64) -> io::Result<()>;
-    /// Returns once the content is on the medium.
+    /// Makes a file's content durable.
     fn sync(&self, file: &Self::File) -> io::Result<()>;
-    /// Returns once creations and removals are on the medium.
+    /// Makes file creations and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
-/// A directory of the file system.
+/// A [`Disk`] backed by a real directory.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
 }
 
 impl Directory {
-    /// Uses the directory, and makes it where it is missing.
+    /// Opens the directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The directory cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
             modes::create_directory(path, modes::PRIVATE_DIRECTORY)?;
@@ -81,7 +81,7 @@ impl Disk for Directory {
             if length == 0 {
                 return Ok(content);
             }
-            // Most of a new segment is reserved and empty: it should cost no memory.
+            // A new segment is mostly preallocated zeros, which should not be held in memory.
             if chunk[..length].iter().all(|byte| *byte == 0) {
                 zeros += length;
             } else {
@@ -98,7 +98,7 @@ impl Disk for Directory {
             .create_new(true)
             .mode(modes::PRIVATE_FILE)
             .open(self.path.join(name))?;
-        // Reserved space makes the later syncs cheaper; without it the file grows as it is written.
+        // Preallocation makes syncs cheaper, but is optional.
         let _ = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, reserve);
         Ok(file)
     }

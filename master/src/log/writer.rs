@@ -159,7 +159,7 @@ impl Writer {
             written: written.clone(),
         };
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
-            let _fatal = fatal::OnPanic(fatal::end_process);
+            let _fatal = fatal::OnPanic(fatal::abort);
             if let Err(failure) = worker.run() {
                 worker.written.fail(failure);
             }
@@ -325,7 +325,7 @@ impl Worker {
         let (snapshots, saved) = (self.snapshots.clone(), self.saved.clone());
         let (place, bytes) = (position(&snapshot), snapshot.data.len() as u64);
         let thread = thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
-            let _fatal = fatal::OnPanic(fatal::end_process);
+            let _fatal = fatal::OnPanic(fatal::abort);
             let result = snapshots.save(&snapshot);
             // The writer may have ended.
             let _ = saved.send(Job::Saved(place));

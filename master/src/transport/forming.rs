@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::operator_http::health;
 use super::{About, caller, raft};
 use crate::driver::Handle;
-use crate::formation::{Asked, Forming};
+use crate::formation::{Forming, PeerCall};
 
 const WAITS: &str = "this master waits for its group to form, or to be taken into one; try again";
 
@@ -97,7 +97,7 @@ impl Raft for Service {
             ));
         };
         // Whether it is heard does not change the answer.
-        let _ = asked.try_send(Asked::Introduced(who));
+        let _ = asked.try_send(PeerCall::Introduced(who));
         Ok(Response::new(self.0.introduction.clone()))
     }
 
@@ -109,7 +109,7 @@ impl Raft for Service {
         let (reply, answered) = oneshot::channel();
         let founding = request.into_inner();
         let unavailable = |()| Status::unavailable(WAITS);
-        let founded = asked.send(Asked::Founded { founding, reply }).await;
+        let founded = asked.send(PeerCall::Founded { founding, reply }).await;
         founded.map_err(|_| unavailable(()))?;
         let answer = answered.await.map_err(|_| unavailable(()))?;
         Ok(Response::new(answer))

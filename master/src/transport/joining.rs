@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::caller::Caller;
 use super::status;
 use crate::access::join::{JoinError, admit};
-use crate::driver::{self, Handle, NotCounted};
+use crate::driver::{self, Handle, SpendError};
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -47,8 +47,8 @@ impl Joining for Service {
                 let (reply, answered) = oneshot::channel();
                 let spent = status::send(&self.handle, answered, driver::Request::SpendToken { spend, reply }).await?;
                 spent.map_err(|problem| match problem {
-                    NotCounted::NotLeading => status::not_leader(self.handle.leader()),
-                    NotCounted::Level => Status::failed_precondition(problem.to_string()),
+                    SpendError::NotLeading => status::not_leader(self.handle.leader()),
+                    SpendError::Level => Status::failed_precondition(problem.to_string()),
                 })?
             }
             None => self.handle.access().spent(&admission.token).is_none(),

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::operator_http::{Context, events, own};
 use super::{identify, status};
 use crate::driver;
-use crate::encoded_event::Encoded;
+use crate::encoded_event::EncodedEvent;
 use crate::view::place;
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl Operator for Service {
         let begin = move || events::beginning(&view);
         let first = place().await.work(begin).await;
         let first = first.map_err(|refusal| status::of_refusal(&refusal))?;
-        let decoded = |event: Result<Encoded, Status>| {
+        let decoded = |event: Result<EncodedEvent, Status>| {
             let event = Event::decode_from(&event?.0);
             event.map_err(|error| Status::internal(error.to_string()))
         };

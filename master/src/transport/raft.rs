@@ -54,7 +54,7 @@ impl Founders {
         };
         let all = self.clone();
         tokio::spawn(async move {
-            match formation::tell(&all.dial, &address, founding).await {
+            match formation::announce(&all.dial, &address, founding).await {
                 Ok(()) => tracing::info!(member = id, address, "a master knows that the group is formed"),
                 // It asks again.
                 Err(reason) => tracing::warn!(

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use proffer_master::config::Begin;
+use proffer_master::config::Bootstrap;
 use proffer_master::work_directory::{Standing, Way, WorkDirectory};
 use proffer_master::{Config, Server};
 use proffer_proto::api::agent_link_client::AgentLinkClient;
@@ -45,7 +45,7 @@ impl Place {
         self.directory.path().join("work")
     }
 
-    pub(crate) async fn start(&mut self, begin: Begin) -> anyhow::Result<()> {
+    pub(crate) async fn start(&mut self, begin: Bootstrap) -> anyhow::Result<()> {
         let config = Config {
             listen: self.address,
             begin,
@@ -176,12 +176,12 @@ impl Group {
         Ok(Self(places))
     }
 
-    pub(crate) fn peers(&self) -> Begin {
-        Begin::Peers(self.0.iter().map(|place| place.address.to_string()).collect())
+    pub(crate) fn peers(&self) -> Bootstrap {
+        Bootstrap::Peers(self.0.iter().map(|place| place.address.to_string()).collect())
     }
 
-    pub(crate) fn join(&self) -> Begin {
-        Begin::Join(self.0.iter().map(|place| place.address.to_string()).collect())
+    pub(crate) fn join(&self) -> Bootstrap {
+        Bootstrap::Join(self.0.iter().map(|place| place.address.to_string()).collect())
     }
 
     /// Starts all of them and waits until every one knows the leader.
@@ -276,7 +276,7 @@ async fn three_masters_form_a_group_that_outlives_its_leader() -> anyhow::Result
     assert_eq!(subscribed(&mut client, info).await?.id, framework.id);
 
     // It comes back as the member that it was; where it was told to find its group matters no more.
-    group.0[first].start(Begin::Alone).await?;
+    group.0[first].start(Bootstrap::Alone).await?;
     let back = group.0[second].wait_for("whole again", |list| {
         voters(list)
             .iter()
@@ -377,7 +377,7 @@ async fn a_group_of_one_grows_by_masters_that_join() -> anyhow::Result<()> {
     let mut second = Place::new()?;
     // The first address is nobody's: the next one is asked.
     let nobody = Place::new()?;
-    let join = Begin::Join(vec![nobody.address.to_string(), first.0[0].address.to_string()]);
+    let join = Bootstrap::Join(vec![nobody.address.to_string(), first.0[0].address.to_string()]);
     second.start(join).await?;
     let address = second.address;
     let learns = |list: &MastersList| role(list, address) == [Role::Learner];
@@ -421,7 +421,7 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     assert_eq!(status, 503);
 
     // Another that means another group is named, with both lists.
-    let pair = Begin::Peers(vec![group.0[0].address.to_string(), group.0[1].address.to_string()]);
+    let pair = Bootstrap::Peers(vec![group.0[0].address.to_string(), group.0[1].address.to_string()]);
     group.0[0].start(pair).await?;
     group.0[1].waits_for("was started with --peers").await?;
     group.0[0].waits_for("was started with --peers").await?;
@@ -433,12 +433,12 @@ async fn a_master_that_waits_says_so_and_stops_at_once() -> anyhow::Result<()> {
     group.0[1].stop().await?;
     let waited = id(&group.0[1])?;
     // It keeps its id, and does not begin alone what it was to begin with others.
-    let refused = group.0[1].start(Begin::Alone).await.unwrap_err().to_string();
+    let refused = group.0[1].start(Bootstrap::Alone).await.unwrap_err().to_string();
     assert!(
         refused.contains("start it with the same --peers or --join as before"),
         "{refused}"
     );
-    let alone = Begin::Peers(vec![group.0[0].address.to_string()]);
+    let alone = Bootstrap::Peers(vec![group.0[0].address.to_string()]);
     let refused = group.0[1].start(alone).await.unwrap_err().to_string();
     assert!(
         refused.contains(&format!("this master's own address {}", group.0[1].address)),
@@ -455,7 +455,7 @@ async fn masters_that_moved_find_each_other() -> anyhow::Result<()> {
     // One alone is heard by the others, who are where it knows them.
     group.0[moved].stop().await?;
     group.0[moved].move_away()?;
-    group.0[moved].start(Begin::Alone).await?;
+    group.0[moved].start(Bootstrap::Alone).await?;
     group.registered(moved).await?;
     // All of them: where to look is told by the flag.
     for place in &mut group.0 {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use proffer_master::applied::AppliedRegistry;
-use proffer_master::config::Begin;
+use proffer_master::config::Bootstrap;
 use proffer_proto::api::scheduler_client::SchedulerClient;
 use proffer_proto::masters::master::Role;
 use proffer_proto::masters::{AddMaster, RemoveMaster, TransferLeadership};
@@ -76,7 +76,7 @@ async fn a_group_that_was_stopped_goes_on_with_what_it_knew() -> anyhow::Result<
         assert_eq!(place.applied()?.members.len(), 3);
     }
     for place in &mut group.0 {
-        place.start(Begin::Alone).await?;
+        place.start(Bootstrap::Alone).await?;
     }
     assert_eq!(group.subscribe("lasting", Some(&id)).await?, id);
     group.stop().await
@@ -116,7 +116,7 @@ async fn a_removed_master_stops_and_comes_back_as_another() -> anyhow::Result<()
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
 
     // With its work directory it does not come back, without it does.
-    let reason = match group.0[leaving].start(Begin::Alone).await {
+    let reason = match group.0[leaving].start(Bootstrap::Alone).await {
         Err(error) if group.0[leaving].server.is_none() => format!("{error:#}"),
         _ => group.0[leaving].failure().await?,
     };
@@ -205,7 +205,7 @@ async fn a_member_whose_log_lost_its_end_stops_and_says_how_to_rejoin() -> anyho
     let log = group.0[damaged].work_dir().join("log");
     let before = group.0[damaged].directory.path().join("log-before");
     copy(&log, &before)?;
-    group.0[damaged].start(Begin::Alone).await?;
+    group.0[damaged].start(Bootstrap::Alone).await?;
     group.subscribe("acknowledged", None).await?;
     group.even().await?;
     group.0[damaged].stop().await?;
@@ -213,7 +213,7 @@ async fn a_member_whose_log_lost_its_end_stops_and_says_how_to_rejoin() -> anyho
     std::fs::rename(&before, &log)?;
     // The applied registry would tell at once; without it only the leader can.
     std::fs::remove_dir_all(group.0[damaged].work_dir().join("registry"))?;
-    group.0[damaged].start(Begin::Alone).await?;
+    group.0[damaged].start(Bootstrap::Alone).await?;
     let reason = group.0[damaged].failure().await?;
     assert!(
         reason.contains("its end is lost") && reason.contains("join again as a new one"),

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use super::subscriptions::HEARTBEAT;
-use crate::encoded_event::Encoded;
+use crate::encoded_event::EncodedEvent;
 use crate::stream_queue::Reader;
 
 /// So long after the last event of several a heartbeat follows: some clients see the end of an event only when the next begins.
@@ -23,7 +23,7 @@ const FLUSHES_AFTER: Duration = Duration::from_millis(100);
 /// The events of a subscription, and heartbeats.
 #[derive(Debug)]
 pub(super) struct Records {
-    reader: Reader<Encoded>,
+    reader: Reader<EncodedEvent>,
     encoding: Encoding,
     heartbeats: Interval,
     /// An event was sent after the last heartbeat.
@@ -31,7 +31,7 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn new(reader: Reader<Encoded>, encoding: Encoding) -> Self {
+    pub(super) fn new(reader: Reader<EncodedEvent>, encoding: Encoding) -> Self {
         let mut heartbeats = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
@@ -60,7 +60,7 @@ impl Stream for Records {
                 return Poll::Ready(Some(Ok(of(&heartbeat(), encoding))));
             }
         }
-        next.map_ok(|Encoded(event)| record(&event, encoding))
+        next.map_ok(|EncodedEvent(event)| record(&event, encoding))
     }
 }
 

@@ -10,7 +10,7 @@ use proffer_proto::v1::scheduler::{Event, event};
 
 use super::older::Forms;
 use crate::driver::Subscriber;
-use crate::encoded_event::{Encoded, WAITING_BYTES_MAX};
+use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
 use crate::stream_queue::{Bounds, Gone, Outbox, Sent};
 
 /// How often a scheduler hears that the master is there. It does not depend on other events.
@@ -62,7 +62,7 @@ fn as_wait_tells(status: i32) -> Option<i32> {
 /// The driver's end of a subscription.
 #[derive(Debug)]
 pub(super) struct Subscription {
-    pub(super) outbox: Outbox<Encoded>,
+    pub(super) outbox: Outbox<EncodedEvent>,
     pub(super) forms: Forms,
 }
 
@@ -88,7 +88,7 @@ impl Subscriber for Subscription {
             }
             _ => self.forms.apply(&mut event),
         }
-        self.outbox.send(Encoded::new(&*event))
+        self.outbox.send(EncodedEvent::new(&*event))
     }
 
     fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>) {

@@ -26,7 +26,7 @@ use tonic::Status;
 
 use super::{Context, ask, rendering};
 use crate::driver::{ClosedStream, Request};
-use crate::encoded_event::{Encoded, WAITING_BYTES_MAX};
+use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
 use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
 use crate::transport::http::Cut;
 use crate::view::{SharedResponse, place, subscribed};
@@ -43,14 +43,14 @@ const WHOLE_BYTES_MAX: usize = 1 << 20;
 
 /// Events with heartbeats among them, after those that the view tells of.
 pub(in crate::transport) struct Events {
-    reader: Reader<Encoded>,
+    reader: Reader<EncodedEvent>,
     beats: Interval,
 }
 
 /// Subscribes to the core's events. `prepare` gets the queue in which they wait.
 pub(in crate::transport) async fn subscribe(
     context: &Context,
-    prepare: impl FnOnce(&Outbox<Encoded>),
+    prepare: impl FnOnce(&Outbox<EncodedEvent>),
 ) -> Result<(Arc<View>, Events), Refusal> {
     let stream = context.handle.new_stream();
     let handle = context.handle.clone();
@@ -98,7 +98,7 @@ fn beats() -> Interval {
 
 impl Events {
     /// As a stream.
-    pub(in crate::transport) fn into_stream(self) -> impl Stream<Item = Result<Encoded, Status>> + Send {
+    pub(in crate::transport) fn into_stream(self) -> impl Stream<Item = Result<EncodedEvent, Status>> + Send {
         unfold(self, |mut events| async move {
             let event = events.next().await?;
             Some((event, events))
@@ -106,10 +106,10 @@ impl Events {
     }
 
     /// The next event; none where the master leads no more.
-    async fn next(&mut self) -> Option<Result<Encoded, Status>> {
+    async fn next(&mut self) -> Option<Result<EncodedEvent, Status>> {
         tokio::select! {
             event = self.reader.next() => event,
-            _ = self.beats.tick() => Some(Ok(Encoded::new(&Event {
+            _ = self.beats.tick() => Some(Ok(EncodedEvent::new(&Event {
                 r#type: Some(Type::Heartbeat as i32),
                 ..Event::default()
             }))),
@@ -143,7 +143,7 @@ fn state(view: Arc<View>, encoding: Encoding) -> BoxStream<'static, Result<Bytes
     once(ready(Ok(recordio::head(length)))).chain(pieces).boxed()
 }
 
-async fn record(encoding: Encoding, event: Encoded) -> Result<Bytes, String> {
+async fn record(encoding: Encoding, event: EncodedEvent) -> Result<Bytes, String> {
     if event.0.len() <= rendering::SMALL_BYTES {
         return Ok(framed(encoding, &event));
     }
@@ -151,7 +151,7 @@ async fn record(encoding: Encoding, event: Encoded) -> Result<Bytes, String> {
     written.await.map_err(|refusal| refusal.text)
 }
 
-fn framed(encoding: Encoding, Encoded(event): &Encoded) -> Bytes {
+fn framed(encoding: Encoding, EncodedEvent(event): &EncodedEvent) -> Bytes {
     match encoding {
         Encoding::Json => recordio::write(event.len() * json::GROWTH, |out| Form::of::<Event>().write(event, out)),
         Encoding::Protobuf => recordio::encode(event),
@@ -170,7 +170,7 @@ mod tests {
         let beats = beats();
         let mut events = Events { reader, beats };
         for _ in 0..2 {
-            let Encoded(event) = events.next().await.expect("a heartbeat").unwrap();
+            let EncodedEvent(event) = events.next().await.expect("a heartbeat").unwrap();
             let event = Event::decode(event.as_slice()).unwrap();
             assert_eq!(event.r#type(), Type::Heartbeat);
         }

@@ -96,7 +96,7 @@ async fn masters_form_a_group_only_with_the_same_key() -> anyhow::Result<()> {
         })
         .await
     };
-    says(&masters[0], "has another `cluster.key` than this one").await?;
+    says(&masters[0], "has a different `cluster.key` from this one").await?;
     let status = masters[2].wait(DEADLINE).await;
     let said = masters[2].log_tail();
     ensure!(

@@ -20,17 +20,17 @@ use proffer_proto::v1::Metric;
 use tokio::sync::{Mutex, oneshot};
 
 use super::{Context, ask, query, rendering};
-use crate::driver::{Figures, Request};
+use crate::driver::{MasterMetrics, Request};
 use crate::view::place;
 
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The figures that were added up last.
 #[derive(Debug, Default)]
-pub(super) struct Latest(Mutex<Option<(Instant, Arc<Figures>)>>);
+pub(super) struct Latest(Mutex<Option<(Instant, Arc<MasterMetrics>)>>);
 
 impl Context {
-    async fn figures(&self) -> Result<Arc<Figures>, Refusal> {
+    async fn figures(&self) -> Result<Arc<MasterMetrics>, Refusal> {
         let mut latest = self.figures.0.lock().await;
         if let Some((added, figures)) = &*latest
             && added.elapsed() < FRESH
@@ -38,7 +38,7 @@ impl Context {
             return Ok(figures.clone());
         }
         let (reply, answered) = oneshot::channel();
-        let figures = ask::send(&self.handle, Request::Figures { reply }, answered).await?;
+        let figures = ask::send(&self.handle, Request::Metrics { reply }, answered).await?;
         let figures = Arc::new(place().await.work(|| figures.count()).await?);
         *latest = Some((Instant::now(), figures.clone()));
         Ok(figures)

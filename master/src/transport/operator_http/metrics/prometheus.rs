@@ -8,7 +8,7 @@ use proffer_proto::masters::{Master, MastersList};
 use proffer_proto::v1::TaskState;
 
 use super::roles;
-use crate::driver::Figures;
+use crate::driver::MasterMetrics;
 use crate::transport::operator_http::Context;
 
 /// States in which a task is known, and those in which it can end.
@@ -30,7 +30,7 @@ const ENDED: [TaskState; 8] = [
     TaskState::TaskGoneByOperator,
 ];
 
-pub(super) fn page(context: &Context, figures: &Figures, visibility: &Visibility) -> Page {
+pub(super) fn page(context: &Context, figures: &MasterMetrics, visibility: &Visibility) -> Page {
     let mut page = Page::default();
     let text = &mut page;
     text.gauge(
@@ -96,7 +96,7 @@ fn spare(masters: &[Master]) -> usize {
     reachable.saturating_sub(voters.len() / 2 + 1)
 }
 
-fn queues(page: &mut Page, context: &Context, figures: &Figures) {
+fn queues(page: &mut Page, context: &Context, figures: &MasterMetrics) {
     page.gauge(
         "proffer_master_requests_waiting",
         "Number of requests that the master has not looked at",

@@ -6,7 +6,7 @@ use proffer_pages::reading::metric;
 use proffer_proto::v1::{FrameworkId, TaskState};
 use proffer_units::unix_time;
 
-use crate::driver::Figures;
+use crate::driver::MasterMetrics;
 use crate::transport::operator_http::Context;
 
 type Named = (String, f64);
@@ -14,7 +14,7 @@ type Named = (String, f64);
 /// All of them; those about the cluster are 0 on a master that does not lead, as there.
 pub(super) fn metrics(
     context: &Context,
-    figures: &Figures,
+    figures: &MasterMetrics,
     visibility: &Visibility,
     held_back: &[&FrameworkId],
 ) -> Vec<Named> {

@@ -1,6 +1,6 @@
-//! Audit lines for secrets that are stored or removed.
+//! Audit events for writes and deletions of secrets.
 //!
-//! These calls arrive in long-lived streams, so the driver logs them, and not the handler of a request.
+//! These calls arrive on long-lived streams, so the driver logs them instead of a request handler.
 
 use std::collections::HashMap;
 
@@ -11,27 +11,27 @@ use proffer_proto::state::{Call, answer, call};
 use serde_json::json;
 
 use super::audit_events::AuditAction;
-use super::launches::DriverLog;
+use super::launch_audit::AuditSink;
 
-/// The SDK reads a key before its first write, so a write that is not permitted is already denied as this call.
+/// The SDK reads a key before its first write, so an unauthorized write is denied as this call.
 const GET: &str = "GET_SECRET";
 
 /// The calls that the core has not answered yet.
 #[derive(Debug)]
 pub(super) struct SecretWrites {
-    log: Option<DriverLog>,
+    log: Option<AuditSink>,
     pending: HashMap<RequestId, (Caller, AuditAction)>,
 }
 
 impl SecretWrites {
-    pub(super) fn new(log: Option<DriverLog>) -> Self {
+    pub(super) fn new(log: Option<AuditSink>) -> Self {
         Self {
             log,
             pending: HashMap::new(),
         }
     }
 
-    /// Remembers a call that names a secret.
+    /// Records a call on a secret.
     pub(super) fn note(&mut self, request: RequestId, caller: &Caller, call: &Call) {
         let (name, key) = match &call.body {
             _ if call.namespace != NAMESPACE => return,
@@ -44,7 +44,7 @@ impl SecretWrites {
         self.pending.insert(request, (caller.clone(), action));
     }
 
-    /// Writes the line of a write, or of a denied read.
+    /// Logs a write or a denied read.
     pub(super) fn answered(&mut self, request: RequestId, answer: &Answer) {
         if self.pending.is_empty() {
             return;
@@ -57,11 +57,11 @@ impl SecretWrites {
         }
         let result = match answer {
             Answer::State(state) if matches!(state.body, Some(answer::Body::Done(_))) => "ok".to_owned(),
-            Answer::State(_) => "the secret has another version".to_owned(),
+            Answer::State(_) => "version conflict".to_owned(),
             Answer::Rejected(rejection) => rejection.to_string(),
             Answer::Forbidden(why) | Answer::Refused(why) | Answer::Exhausted(why) => why.clone(),
             Answer::Unidentified => WITHOUT_CREDENTIAL.to_owned(),
-            _ => "this master does not lead; the change may have been made".to_owned(),
+            _ => "this master is not the leader; the change may have been made".to_owned(),
         };
         log.write(caller.name(), &action, result);
     }

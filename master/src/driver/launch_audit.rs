@@ -1,7 +1,7 @@
-//! Who launched which tasks as whom, for the audit log.
+//! Audit events for task launches: the caller, the tasks and their users.
 //!
-//! The core decides both, so this is read from what goes to the agents. There is a line for each accepted offer, and for each agent of a
-//! gang. Where the audit log has no file, nothing is read.
+//! The core decides these, so they are read from the messages to agents. There is one event for each accepted offer,
+//! and for each agent of a gang. Launches are logged only to an audit file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,21 +15,21 @@ use serde_json::json;
 
 use super::audit_events::AuditAction;
 
-/// What is said of a task whose user is named by its image.
-const OF_IMAGE: &str = "the image's";
+/// The logged user of a task that runs as its image's user.
+const IMAGE_USER: &str = "the image's";
 
-/// Takes the name of a caller, the action and its result.
+/// A sink that takes the caller's name, the action and its result.
 type Write = dyn Fn(&str, &AuditAction, String) + Send + Sync;
 
-/// The audit log, for the lines that the driver writes.
+/// The audit log sink for the driver's events.
 #[derive(Clone)]
-pub struct DriverLog {
+pub struct AuditSink {
     write: Arc<Write>,
     takes_launches: bool,
 }
 
-impl DriverLog {
-    /// A log that calls this function for each line.
+impl AuditSink {
+    /// Creates a sink that calls `write` for each event.
     pub fn new(takes_launches: bool, write: impl Fn(&str, &AuditAction, String) + Send + Sync + 'static) -> Self {
         Self {
             write: Arc::new(write),
@@ -42,16 +42,16 @@ impl DriverLog {
     }
 }
 
-impl fmt::Debug for DriverLog {
+impl fmt::Debug for AuditSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DriverLog")
     }
 }
 
-/// What a step launches.
+/// The launches of the current step.
 #[derive(Debug)]
-pub(super) struct Launches {
-    log: Option<DriverLog>,
+pub(super) struct LaunchAudit {
+    log: Option<AuditSink>,
     launched: BTreeMap<(FrameworkId, AgentId), Launched>,
 }
 
@@ -64,15 +64,15 @@ struct Launched {
     tasks: BTreeMap<String, String>,
 }
 
-impl Launches {
-    pub(super) fn new(log: Option<DriverLog>) -> Self {
+impl LaunchAudit {
+    pub(super) fn new(log: Option<AuditSink>) -> Self {
         Self {
             log: log.filter(|log| log.takes_launches),
             launched: BTreeMap::new(),
         }
     }
 
-    /// Notes the tasks that a message to an agent launches.
+    /// Records the tasks that a message to an agent launches.
     pub(super) fn note(&mut self, master: &Master, message: &MasterMessage) {
         let Some(master_message::Body::Launch(launch)) = &message.body else {
             return;
@@ -81,19 +81,19 @@ impl Launches {
         let (true, Some(id), Some(first)) = (self.log.is_some(), &framework.id, launch.tasks.first()) else {
             return;
         };
-        // With executors there are several messages for one offer.
+        // With executors, one offer produces several messages.
         let launched = self.launched.entry((id.clone(), first.agent_id.clone()));
         let launched = launched.or_insert_with(|| Launched {
             caller: master.caller_of(id).cloned().unwrap_or_default(),
             framework: framework.name.clone(),
             tasks: BTreeMap::new(),
         });
-        let user = |task: &TaskInfo| user_of(framework, task).unwrap_or(OF_IMAGE).to_owned();
+        let user = |task: &TaskInfo| user_of(framework, task).unwrap_or(IMAGE_USER).to_owned();
         let tasks = launch.tasks.iter().map(|task| (task.task_id.value.clone(), user(task)));
         launched.tasks.extend(tasks);
     }
 
-    /// Writes down what a step has launched.
+    /// Logs the launches of the step.
     pub(super) fn write(&mut self) {
         let Some(log) = &self.log else { return };
         while let Some(((framework_id, agent), launched)) = self.launched.pop_first() {

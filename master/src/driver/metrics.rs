@@ -7,7 +7,7 @@ use super::{Driver, Stream};
 
 /// A snapshot of the metrics.
 #[derive(Debug, Clone)]
-pub struct Figures<C = Cluster> {
+pub struct MasterMetrics<C = Cluster> {
     /// The cluster metrics, on the leader only.
     pub cluster: Option<C>,
     /// The group of masters.
@@ -29,10 +29,10 @@ pub struct QueueLengths {
     pub operators: u64,
 }
 
-impl Figures<PendingMetrics> {
+impl MasterMetrics<PendingMetrics> {
     /// Counts agents and tasks. This is too slow for the driver thread.
-    pub fn count(self) -> Figures {
-        Figures {
+    pub fn count(self) -> MasterMetrics {
+        MasterMetrics {
             cluster: self.cluster.map(PendingMetrics::count),
             masters: self.masters,
             waiting: self.waiting,
@@ -41,7 +41,7 @@ impl Figures<PendingMetrics> {
 }
 
 impl Driver {
-    pub(super) fn figures(&self) -> Figures<PendingMetrics> {
+    pub(super) fn metrics(&self) -> MasterMetrics<PendingMetrics> {
         let mut waiting = QueueLengths::default();
         for outbox in self.agents.values() {
             waiting.agents += outbox.waiting() as u64;
@@ -53,7 +53,7 @@ impl Driver {
                 Stream::Operator(outbox) => waiting.operators += outbox.waiting() as u64,
             }
         }
-        Figures {
+        MasterMetrics {
             cluster: self.master.metrics(self.clock.now()),
             masters: self.masters_list(),
             waiting,

@@ -1,0 +1,138 @@
+//! The reasons why a group cannot form yet, with their messages.
+
+use std::fmt;
+
+use crate::peers::PROTOCOL;
+
+/// A reason why the group is not formed yet.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Blocker {
+    /// A peer is unreachable.
+    Missing {
+        /// Its address.
+        peer: String,
+    },
+    /// A master has a different peer list.
+    List {
+        /// Its address.
+        peer: String,
+        /// Its `--peers`.
+        theirs: Vec<String>,
+        /// This master's `--peers`.
+        ours: Vec<String>,
+    },
+    /// A master has a different cluster name.
+    Name {
+        /// Its address.
+        peer: String,
+        /// Its `--cluster`.
+        theirs: String,
+        /// This master's `--cluster`.
+        ours: String,
+    },
+    /// A master has a different `cluster.key`, or only one of the two has a key.
+    Key {
+        /// Its address.
+        peer: String,
+        /// True if it has a key.
+        theirs: bool,
+        /// True if this master has a key.
+        ours: bool,
+    },
+    /// A peer advertises an address other than the one in the peer list.
+    Misnamed {
+        /// The address in the list.
+        peer: String,
+        /// The address that it advertises.
+        says: String,
+    },
+    /// Two masters have the same id.
+    SameId {
+        /// The address of one master.
+        peer: String,
+        /// The address of the other.
+        other: String,
+        /// Their id.
+        member: u64,
+    },
+    /// A master uses a different protocol version.
+    Protocol {
+        /// Its address.
+        peer: String,
+        /// The version of the protocol.
+        theirs: u32,
+    },
+    /// A peer already has a cluster, and its announcement may still arrive.
+    Formed {
+        /// Its address.
+        peer: String,
+        /// Its cluster.
+        cluster_id: String,
+    },
+    /// A peer belongs to a different cluster.
+    Foreign {
+        /// Its address.
+        peer: String,
+        /// Its error message.
+        answer: String,
+    },
+}
+
+impl Blocker {
+    /// Returns true if an operator must intervene.
+    pub fn is_error(&self) -> bool {
+        !matches!(self, Self::Missing { .. } | Self::Formed { .. })
+    }
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Missing { peer } => write!(f, "waiting for the master at {peer}, which is not reachable yet"),
+            Self::List { peer, theirs, ours } => write!(
+                f,
+                "the master at {peer} was started with --peers {}, this one with --peers {}: all masters need \
+                 the same list",
+                theirs.join(","),
+                ours.join(",")
+            ),
+            Self::Name { peer, theirs, ours } => write!(
+                f,
+                "the master at {peer} was started with --cluster {theirs}, this one with --cluster {ours}: all \
+                 masters need the same name"
+            ),
+            Self::Key { peer, theirs, ours } => {
+                match (theirs, ours) {
+                    (true, false) => write!(f, "the master at {peer} has a `cluster.key`, and this one has none")?,
+                    (false, _) => write!(f, "the master at {peer} has no `cluster.key`, and this one has one")?,
+                    (true, true) => write!(f, "the master at {peer} has a different `cluster.key` from this one")?,
+                }
+                write!(f, ": copy the same file to the work directory of each")
+            }
+            Self::Misnamed { peer, says } => write!(
+                f,
+                "the master at {peer} advertises the address {says}: --peers must list each master by its \
+                 --advertise address"
+            ),
+            Self::SameId { peer, other, member } => write!(
+                f,
+                "the masters at {peer} and {other} have the same id {member}, so one has a copy of the other's \
+                 work directory: empty one of the two"
+            ),
+            Self::Protocol { peer, theirs } => write!(
+                f,
+                "the master at {peer} uses peer protocol version {theirs}, this one version {}: run the same \
+                 release on both",
+                PROTOCOL
+            ),
+            Self::Formed { peer, cluster_id } => {
+                write!(
+                    f,
+                    "the master at {peer} belongs to cluster {cluster_id}, and has not yet confirmed that this \
+                     one is a member"
+                )
+            }
+            Self::Foreign { peer, answer } => write!(f, "the master at {peer} rejected this one: {answer}"),
+        }
+    }
+}

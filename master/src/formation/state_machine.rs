@@ -1,0 +1,341 @@
+//! The bootstrap state machine, without I/O: it checks that all initial masters are present and agree, and picks the
+//! founder.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proffer_proto::raft::{Founding, Introduction};
+use proffer_proto::registry::Member;
+
+use super::{Blocker, founding};
+use crate::peers::PROTOCOL;
+
+/// Bounds the memory that masters outside the peer list can consume.
+const MISCONFIGURED_MAX: usize = 64;
+
+/// An input of the state machine.
+#[derive(Debug, Clone)]
+pub enum Input {
+    /// A master introduced itself.
+    Introduced {
+        /// The address that was dialled, if this master asked.
+        asked: Option<String>,
+        /// The introduction.
+        introduction: Introduction,
+    },
+    /// A peer is unreachable.
+    Unreachable {
+        /// Its address.
+        peer: String,
+    },
+    /// A peer belongs to a different cluster.
+    Foreign {
+        /// Its address.
+        peer: String,
+        /// Its error message.
+        answer: String,
+    },
+    /// A master announced that the group is founded.
+    Founding {
+        /// The initial configuration.
+        founding: Founding,
+        /// Identifies the reply.
+        ticket: u64,
+    },
+    /// The requested write is durable.
+    Written,
+    /// It is time to report the blockers again.
+    Remind,
+}
+
+/// An effect of the state machine. Effects are executed in order.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Effect {
+    /// Write the initial configuration durably, then feed back [`Input::Written`].
+    Write(Founding),
+    /// Reply to an announcement.
+    Answer {
+        /// The announcement's ticket.
+        ticket: u64,
+        /// The reason, if it is rejected.
+        refusal: Option<String>,
+    },
+    /// Log a blocker.
+    Report(Blocker),
+    /// The group is formed, and the state machine is done. The founder must notify the others.
+    Formed {
+        /// The initial configuration.
+        founding: Founding,
+        /// True if this master founded the group.
+        founder: bool,
+    },
+}
+
+#[derive(Debug)]
+enum State {
+    Waiting,
+    Writing {
+        founding: Founding,
+        founder: bool,
+        tickets: Vec<u64>,
+    },
+    Formed(Founding),
+}
+
+/// The bootstrap state of one master.
+#[derive(Debug)]
+pub struct Formation {
+    me: Member,
+    cluster: String,
+    /// The cluster id to use if this master is the founder.
+    cluster_id: String,
+    /// The sorted addresses of all initial members.
+    peers: Vec<String>,
+    /// The pin of `cluster.key`, if there is one.
+    pin: Option<String>,
+    /// The latest introduction of each reachable peer.
+    introductions: BTreeMap<String, Introduction>,
+    /// The misconfigurations found, by address.
+    misconfigured: BTreeMap<String, Blocker>,
+    told: BTreeSet<Blocker>,
+    state: State,
+}
+
+impl Formation {
+    /// Creates the initial state. `cluster_id` must be random.
+    pub fn new(me: Member, cluster: String, cluster_id: String, mut peers: Vec<String>) -> Self {
+        peers.sort();
+        Self {
+            me,
+            cluster,
+            cluster_id,
+            peers,
+            pin: None,
+            introductions: BTreeMap::new(),
+            misconfigured: BTreeMap::new(),
+            told: BTreeSet::new(),
+            state: State::Waiting,
+        }
+    }
+
+    /// Sets the cluster key's pin. Only masters with the same key form a group.
+    pub fn with_key(self, pin: Option<String>) -> Self {
+        Self { pin, ..self }
+    }
+
+    /// Returns this master's introduction.
+    pub fn introduction(&self) -> Introduction {
+        Introduction {
+            protocol: PROTOCOL,
+            member: self.me.id,
+            address: self.me.address.clone(),
+            level: self.me.level,
+            version: self.me.version.clone(),
+            cluster_id: None,
+            cluster: Some(self.cluster.clone()),
+            leader: None,
+            peers: self.peers.clone(),
+            pin: self.pin.clone(),
+        }
+    }
+
+    /// Returns the addresses of the other initial members.
+    pub fn others(&self) -> impl Iterator<Item = &String> {
+        self.peers.iter().filter(|peer| **peer != self.me.address)
+    }
+
+    /// Returns everything that blocks formation.
+    pub fn blockers(&self) -> BTreeSet<Blocker> {
+        let mut blockers: BTreeSet<Blocker> = self.misconfigured.values().cloned().collect();
+        for peer in self.others() {
+            match self.introductions.get(peer) {
+                Some(introductions) => blockers.extend(self.disagreement(peer, introductions)),
+                None if self.misconfigured.contains_key(peer) => {}
+                None => drop(blockers.insert(Blocker::Missing { peer: peer.clone() })),
+            }
+        }
+        blockers
+    }
+
+    /// Applies one input.
+    pub fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        match input {
+            Input::Introduced { asked, introduction } => self.handle_introduction(asked, introduction),
+            Input::Unreachable { peer } => {
+                self.introductions.remove(&peer);
+                self.misconfigured.remove(&peer);
+            }
+            Input::Foreign { peer, answer } => {
+                self.introductions.remove(&peer);
+                self.misconfigured
+                    .insert(peer.clone(), Blocker::Foreign { peer, answer });
+            }
+            Input::Founding { founding, ticket } => self.handle_founding(founding, ticket, effects),
+            Input::Written => self.written(effects),
+            Input::Remind => {
+                self.misconfigured.retain(|peer, _| self.peers.contains(peer));
+                self.told.clear();
+            }
+        }
+        if matches!(self.state, State::Waiting) {
+            self.decide(effects);
+        }
+    }
+
+    fn handle_introduction(&mut self, asked: Option<String>, introduction: Introduction) {
+        let peer = introduction.address.clone();
+        if introduction.member == self.me.id && peer == self.me.address {
+            return;
+        }
+        if let Some(asked) = asked.filter(|asked| *asked != peer) {
+            self.introductions.remove(&asked);
+            let misnamed = Blocker::Misnamed {
+                peer: asked.clone(),
+                says: peer,
+            };
+            self.misconfigured.insert(asked, misnamed);
+            return;
+        }
+        if self.peers.contains(&peer) {
+            self.misconfigured.remove(&peer);
+            self.introductions.insert(peer, introduction);
+        } else if !introduction.peers.is_empty() && self.misconfigured.len() < MISCONFIGURED_MAX {
+            // It lists this master as a peer. That blocks nothing, but is reported.
+            let list = self.list(&peer, &introduction);
+            self.misconfigured.insert(peer, list);
+        }
+    }
+
+    fn list(&self, peer: &str, introductions: &Introduction) -> Blocker {
+        Blocker::List {
+            peer: peer.to_owned(),
+            theirs: introductions.peers.clone(),
+            ours: self.peers.clone(),
+        }
+    }
+
+    /// Checks a peer's introduction against this master's configuration.
+    fn disagreement(&self, peer: &str, introductions: &Introduction) -> Option<Blocker> {
+        let peer = peer.to_owned();
+        if introductions.protocol != PROTOCOL {
+            let theirs = introductions.protocol;
+            return Some(Blocker::Protocol { peer, theirs });
+        }
+        if let Some(cluster_id) = introductions.cluster_id.clone() {
+            return Some(Blocker::Formed { peer, cluster_id });
+        }
+        if introductions.peers != self.peers {
+            return Some(self.list(&peer, introductions));
+        }
+        if introductions
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| *cluster != self.cluster)
+        {
+            return Some(Blocker::Name {
+                peer,
+                theirs: introductions.cluster.clone().unwrap_or_default(),
+                ours: self.cluster.clone(),
+            });
+        }
+        if introductions.pin != self.pin {
+            let (theirs, ours) = (introductions.pin.is_some(), self.pin.is_some());
+            return Some(Blocker::Key { peer, theirs, ours });
+        }
+        let mine = (self.me.id == introductions.member).then(|| self.me.address.clone());
+        let twin = mine.or_else(|| {
+            let earlier = self
+                .introductions
+                .iter()
+                .find(|(_, other)| other.member == introductions.member);
+            earlier.map(|(address, _)| address.clone())
+        });
+        twin.filter(|other| *other != peer).map(|other| Blocker::SameId {
+            peer,
+            other,
+            member: introductions.member,
+        })
+    }
+
+    fn decide(&mut self, effects: &mut Vec<Effect>) {
+        let blockers = self.blockers();
+        for blocker in &blockers {
+            if !self.told.contains(blocker) {
+                effects.push(Effect::Report(blocker.clone()));
+            }
+        }
+        // Masters outside the peer list do not block formation.
+        let clear = blockers
+            .iter()
+            .all(|blocker| matches!(blocker, Blocker::List { peer, .. } if !self.peers.contains(peer)));
+        self.told = blockers;
+        if !clear || self.peers.first() != Some(&self.me.address) {
+            return;
+        }
+        let founding = self.founding();
+        effects.push(Effect::Write(founding.clone()));
+        self.state = State::Writing {
+            founding,
+            founder: true,
+            tickets: Vec::new(),
+        };
+    }
+
+    fn founding(&self) -> Founding {
+        let others = self.introductions.values().map(|introductions| Member {
+            id: introductions.member,
+            address: introductions.address.clone(),
+            level: introductions.level,
+            version: introductions.version.clone(),
+        });
+        let mut members: Vec<Member> = others.chain([self.me.clone()]).collect();
+        members.sort_by_key(|member| member.id);
+        Founding {
+            protocol: PROTOCOL,
+            cluster_id: self.cluster_id.clone(),
+            cluster: self.cluster.clone(),
+            members,
+        }
+    }
+
+    fn handle_founding(&mut self, told: Founding, ticket: u64, effects: &mut Vec<Effect>) {
+        let refuse = |refusal| Effect::Answer {
+            ticket,
+            refusal: Some(refusal),
+        };
+        if let Err(problem) = founding::check(&told, self.me.id) {
+            effects.push(refuse(problem));
+            return;
+        }
+        let other = |cluster_id: &str| refuse(format!("this master belongs to cluster {cluster_id}"));
+        match &mut self.state {
+            State::Waiting => {
+                effects.push(Effect::Write(told.clone()));
+                self.state = State::Writing {
+                    founding: told,
+                    founder: false,
+                    tickets: vec![ticket],
+                };
+            }
+            State::Writing { founding, tickets, .. } if *founding == told => tickets.push(ticket),
+            State::Writing { founding, .. } => effects.push(other(&founding.cluster_id)),
+            State::Formed(founding) if *founding == told => effects.push(Effect::Answer { ticket, refusal: None }),
+            State::Formed(founding) => effects.push(other(&founding.cluster_id)),
+        }
+    }
+
+    fn written(&mut self, effects: &mut Vec<Effect>) {
+        let State::Writing {
+            founding,
+            founder,
+            tickets,
+        } = &self.state
+        else {
+            return;
+        };
+        let (founding, founder) = (founding.clone(), *founder);
+        let answers = tickets.iter().map(|&ticket| Effect::Answer { ticket, refusal: None });
+        effects.extend(answers);
+        self.state = State::Formed(founding.clone());
+        effects.push(Effect::Formed { founding, founder });
+    }
+}
