@@ -1,7 +1,7 @@
-//! Groups of real masters and real agents among model frameworks, clients and operators, under seeded faults.
+//! Simulator tests: all invariants hold under seeded faults, and the checkers detect injected bugs.
 //!
-//! Longer campaigns: `cargo run --release -p proffer-tests --bin proffer-sim -- --forever`. One seed with its whole history:
-//! `cargo run -p proffer-tests --bin proffer-sim -- --seed 17 --trace`.
+//! For longer campaigns, run `cargo run --release -p proffer-tests --bin proffer-sim -- --forever`. To trace one seed,
+//! run `cargo run -p proffer-tests --bin proffer-sim -- --seed 17 --trace`.
 
 use std::sync::Mutex;
 
@@ -9,7 +9,7 @@ use proffer_master_core::PlantedBug as CoreBug;
 use proffer_replication::PlantedBug;
 use proffer_tests::sim::{Campaign, Options, Planted, SimFailure, run};
 
-/// How many seeds the test command runs; campaigns run more.
+/// The number of seeds in the test suite.
 const SEEDS: u64 = 800;
 
 fn threads() -> usize {
@@ -29,7 +29,7 @@ fn every_invariant_holds_under_seeded_faults() {
         panic!("{} of {SEEDS} seeds failed, the first:\n{failure}", campaign.violations);
     }
     eprintln!("{}violations 0", campaign.report);
-    // A simulator in which little happens finds little.
+    // Guards against a simulation that exercises too little.
     let report = campaign.report;
     assert!(report.leader_kills > SEEDS, "{report}");
     assert!(report.terms > 2 * SEEDS, "{report}");
@@ -62,7 +62,7 @@ fn a_seed_replays_the_same_history() {
     }
 }
 
-/// The runs that fail with a bug, planted.
+/// The runs that fail with an injected bug.
 fn failures(planted: Planted, options: &Options) -> impl Iterator<Item = Box<SimFailure>> {
     const SEEDS_MAX: u64 = 300;
     let with = Options {
@@ -79,7 +79,7 @@ fn failures(planted: Planted, options: &Options) -> impl Iterator<Item = Box<Sim
     })
 }
 
-/// Shows that the first run that fails with a bug does so by one of the checkers, and that up to there nothing is seen without it.
+/// Checks that one of `checkers` reports the first failing run, and that the runs up to it pass without the bug.
 fn is_found(planted: Planted, checkers: &[&str], options: &Options) {
     let Some(failure) = failures(planted, options).next() else {
         panic!("no seed shows {planted:?}");
@@ -92,7 +92,7 @@ fn is_found(planted: Planted, checkers: &[&str], options: &Options) {
     }
 }
 
-/// Little beside the masters.
+/// Options with little load besides the masters.
 fn bare() -> Options {
     Options {
         agents: 1,
@@ -102,15 +102,15 @@ fn bare() -> Options {
     }
 }
 
-/// Its own guard sees it when it is started again: from a snapshot of a group that it is not in.
+/// The member's own check also detects this at a restart, from a snapshot of a group that excludes it.
 #[test]
 fn a_removed_leader_that_stays_is_found() {
     let planted = Planted::Member(PlantedBug::RemovedLeaderStays);
     is_found(planted, &["no_removed_leader", "no_panic", "masters_run"], &bare());
 }
 
-/// The member's own guard sees it too: it stops when a leader knows that it held what its log lacks; and raft-rs finds its own
-/// log wrong and panics.
+/// The member's own check also detects this when a leader knows of entries that its log lacks. raft-rs may panic on its
+/// inconsistent log.
 #[test]
 fn votes_and_acknowledgements_before_they_are_durable_are_found() {
     let planted = Planted::Member(PlantedBug::VoteBeforeDurable);
@@ -124,7 +124,7 @@ fn votes_and_acknowledgements_before_they_are_durable_are_found() {
     is_found(planted, &checkers, &bare());
 }
 
-/// The receiver's own guard refuses the snapshot; without it, the newcomer would never catch up.
+/// The receiver's own check rejects the snapshot. Otherwise the new member would never catch up.
 #[test]
 fn a_snapshot_that_its_receiver_ignores_is_found() {
     let planted = Planted::Member(PlantedBug::SnapshotIgnored);
@@ -146,7 +146,7 @@ fn stale_reads_are_found() {
     );
 }
 
-/// The master's own guard sees it too: it does not start with a log that is shorter than what it applied.
+/// The master's own check also detects this: it refuses to start with a log that is shorter than its applied index.
 #[test]
 fn a_disk_that_lies_about_its_syncs_is_found() {
     let checkers = [
@@ -164,8 +164,8 @@ fn a_lost_acknowledgement_is_found() {
     is_found(Planted::LostAcknowledgement, &["updates_not_lost"], &Options::default());
 }
 
-/// A run ends with the first promise that is broken. Some bugs break several, so there must be a run that the checker ends. Without
-/// the bugs nothing is seen: these seeds are among those of the first test.
+/// A run stops at its first violation, and some bugs violate several invariants. So it is enough that some run is
+/// stopped by the expected checker. The first test shows that these seeds pass without the bugs.
 #[test]
 fn each_promise_of_the_core_has_a_checker_that_sees_it_broken() {
     for (bug, checker) in [

@@ -1,4 +1,4 @@
-//! The example framework in Python, which has no library of ours, runs a command on a real cluster.
+//! The Python example framework, which uses only the standard library, runs a command on a real cluster.
 
 use proffer_tests::{Cluster, DEADLINE, credential, require_isolation};
 use tokio::process::Command;
@@ -9,7 +9,7 @@ const FRAMEWORK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python
 async fn a_framework_of_pythons_standard_library_runs_a_command() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("python").masters(3).start().await?;
-    // Whichever leads: the others know the way.
+    // It works through any master, because followers redirect.
     for (number, master) in cluster.masters().addresses().iter().enumerate() {
         for (command, state, code) in [("sleep 0.1", "TASK_FINISHED", 0), ("exit 3", "TASK_FAILED", 1)] {
             let token = credential::token(master).unwrap_or_default();

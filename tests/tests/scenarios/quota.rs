@@ -1,4 +1,4 @@
-//! Quotas and weights of roles, as operators set and see them.
+//! Setting and listing the quotas and weights of roles.
 
 use anyhow::{Context as _, ensure};
 use proffer_proto::resources::Resources;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{administer, proffer, proffer_as_administrator, shell, succeed, until};
 
-/// What a command that succeeds prints as JSON.
+/// Runs a command and parses its JSON output.
 async fn rows(master: &str, args: &[&str]) -> anyhow::Result<Value> {
     let (rows, _) = succeed(master, &[args, &["-o", "json"]].concat()).await?;
     Ok(serde_json::from_str(&rows)?)
@@ -36,7 +36,7 @@ async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
     .await?;
     administer(&masters, &["quota", "set", "ads", "--limit", "cpus:2;ports:3"]).await?;
 
-    // There is no agent that could keep the promise.
+    // No agent could satisfy the guarantee.
     let more = ["quota", "set", "ads", "--guarantee", "cpus:1.5"];
     let refused = proffer_as_administrator(&masters, &more).await?;
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -72,7 +72,7 @@ async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
         "{roles}"
     );
 
-    // What is listed can be put back.
+    // The listed JSON can be applied again.
     let file = std::env::temp_dir().join(format!("proffer-quota-{}.json", std::process::id()));
     std::fs::write(&file, serde_json::to_vec(&set)?)?;
     administer(&masters, &["quota", "rm", "ads"]).await?;
@@ -87,7 +87,7 @@ async fn what_is_set_of_roles_outlives_the_leader() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// How many agents a reason is about.
+/// The number of agents for which `proffer why` gives this reason.
 async fn agents_for(masters: &str, target: &str, reason: &str) -> anyhow::Result<u64> {
     let told = rows(masters, &["why", target]).await?;
     let list = told.as_array().context("a list")?;
@@ -128,7 +128,7 @@ async fn a_limit_holds_over_a_killed_leader_and_is_told_as_the_reason() -> anyho
 
     let killed = cluster.kill_leader().await?;
     let mut framework = framework.fail_over().await?;
-    // The agent brings its task, and only what the limit leaves is offered.
+    // The agent re-registers with its task, and only the rest of the limit is offered.
     let offer = framework.next_offer().await?;
     let offered = Resources::from_wire(&offer.resources)?;
     ensure!(offered.cpus().as_f64() <= 0.1 && offered.mem().is_zero(), "{offered}");

@@ -1,4 +1,4 @@
-//! What a framework is told of tasks that it asks for.
+//! Explicit and implicit task reconciliation.
 
 use proffer_proto::v1::TaskState;
 use proffer_tests::{Cluster, require_isolation};

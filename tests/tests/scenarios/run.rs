@@ -1,4 +1,4 @@
-//! `proffer run` as a person and a script use it.
+//! `proffer run`, used interactively and from scripts.
 
 mod output;
 mod placement;
@@ -17,7 +17,7 @@ use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
 use crate::{proffer, until};
 
-/// For how long a command may outlive the process that asked for it.
+/// How long a command may outlive its `proffer run` process.
 const OUTLIVES_MAX: Duration = Duration::from_secs(10);
 
 /// A `proffer run` whose output is read line by line.
@@ -90,7 +90,7 @@ async fn a_command_is_as_if_it_ran_here() -> anyhow::Result<()> {
         "{output:?}"
     );
 
-    // No shell reads the arguments; flags after them are the command's.
+    // No shell interprets the arguments, and later flags belong to the command.
     let arguments = [
         "--env",
         "COLOUR=green",
@@ -111,7 +111,7 @@ async fn a_command_is_as_if_it_ran_here() -> anyhow::Result<()> {
     .await?;
     ensure!(output.stdout == b"green\n", "{output:?}");
 
-    // More than fits into any pipe arrives whole.
+    // Output larger than any pipe buffer arrives complete.
     let output = proffer(&master, &[&small[..], &["--", "seq", "200000"]].concat()).await?;
     ensure!(output.stdout.len() == 1_288_895, "{}", output.stdout.len());
 
@@ -150,7 +150,7 @@ async fn standard_input_is_forwarded_where_it_is_asked_for() -> anyhow::Result<(
             .kill_on_drop(true)
             .spawn()?;
         let mut input = child.stdin.take().expect("piped");
-        // Without the flag the command may have ended before.
+        // Without the flag, the command may have exited already.
         let _ = input.write_all(b"typed\n").await;
         drop(input);
         let output = tokio::time::timeout(DEADLINE, child.wait_with_output()).await??;
@@ -188,7 +188,7 @@ async fn a_command_ends_soon_after_the_process_that_asked_for_it() -> anyhow::Re
     require_isolation!();
     let mut cluster = Cluster::builder("run_killed").start().await?;
     let master = cluster.masters().to_string();
-    // Deaf to polite requests, which takes longest.
+    // It ignores SIGTERM, which is the slowest case.
     let script = "trap '' TERM; echo ready; while :; do sleep 0.0543; done";
     let mut running = Running::start(&master, "0.1", &["sh", "-c", script])?;
     ensure!(running.line().await? == "ready");

@@ -1,4 +1,4 @@
-//! Services go on, and stay as many as wanted, whatever is killed.
+//! The services scheduler keeps the desired instances running despite crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use crate::until;
 
 mod chaos;
-mod leaving;
+mod maintenance;
 mod sidecars;
 mod standby;
 mod updates;
@@ -115,7 +115,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
     require_isolation!();
     let mut cluster = Cluster::builder("service-command").start().await?;
     let services = Services::start(&mut cluster).await?;
-    // The command asks the masters where it is.
+    // The command discovers the scheduler through the masters.
     until("the scheduler to be subscribed", async || {
         Ok(request(&services.control, "GET", "/health", "").await?.0 == 200)
     })
@@ -221,7 +221,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
     cluster.stop().await
 }
 
-/// Follows the logs of all instances while there is one more.
+/// Follows the logs of all instances while one is added.
 async fn follows_new_instances(services: &Services, master: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
     command.envs(environment(master)).arg("service").args(arguments);
@@ -245,7 +245,7 @@ async fn follows_new_instances(services: &Services, master: &str, arguments: &[&
 /// The task of each running instance.
 pub(crate) type Tasks = BTreeMap<u64, String>;
 
-/// The scheduler of services as a process of its own.
+/// The services scheduler as a separate process.
 pub(crate) struct Services {
     process: LocalProcess,
     control: String,
@@ -257,12 +257,12 @@ impl Services {
         Self::start_as(cluster, "services").await
     }
 
-    /// The same with its files in a directory of that name.
+    /// Starts it with its files in a directory of this name.
     async fn start_as(cluster: &mut Cluster, name: &str) -> anyhow::Result<Self> {
         Self::start_with(cluster, name, &[]).await
     }
 
-    /// The same with more arguments.
+    /// Starts it with extra arguments.
     pub(crate) async fn start_with(cluster: &mut Cluster, name: &str, more: &[&str]) -> anyhow::Result<Self> {
         let directory = cluster.local().directory().join(name);
         let master = cluster.local().master_address().to_owned();
@@ -283,7 +283,7 @@ impl Services {
         })
     }
 
-    /// Kills it as `kill -9` does and starts it again.
+    /// Kills it with SIGKILL and restarts it.
     async fn restart(&mut self) -> anyhow::Result<()> {
         self.process.kill();
         self.process.restart()?;
@@ -315,7 +315,7 @@ impl Services {
         self.put("web", &spec).await
     }
 
-    /// Creates or changes a service, without an observation of the new version.
+    /// Creates or updates a service, without a minimum ready time.
     pub(crate) async fn put(&self, id: &str, spec: &Value) -> anyhow::Result<()> {
         let mut spec = spec.clone();
         spec["update"]["min_ready_seconds"] = 0.into();
@@ -325,12 +325,12 @@ impl Services {
         Ok(())
     }
 
-    /// The service's tasks once exactly this many run and the scheduler is subscribed.
+    /// Waits until exactly this many instances run and the scheduler is subscribed. Returns their tasks.
     pub(crate) async fn running(&self, instances: usize) -> anyhow::Result<Tasks> {
         self.running_without(instances, "").await
     }
 
-    /// The same, once this task is none of them.
+    /// Like [`Self::running`], but also waits until `task` is gone.
     pub(crate) async fn running_without(&self, instances: usize, task: &str) -> anyhow::Result<Tasks> {
         let mut tasks = Tasks::new();
         until(&format!("{instances} instances without `{task}`"), async || {
@@ -375,7 +375,7 @@ impl Services {
     }
 }
 
-/// The tasks that have a container at any agent, whatever master and scheduler think.
+/// The tasks that have a container on any agent, regardless of what master and scheduler report.
 async fn containers(cluster: &mut Cluster) -> anyhow::Result<BTreeSet<String>> {
     Ok(pids(cluster).await?.into_iter().map(|(task, _)| task).collect())
 }

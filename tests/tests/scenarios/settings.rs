@@ -1,4 +1,4 @@
-//! Agents that are set up by a file, and that reserve resources for a role.
+//! Agents that are configured by a settings file, and static reservations.
 
 use anyhow::{Context, ensure};
 use proffer_proto::resources::Resources;

@@ -1,4 +1,4 @@
-//! The frameworks' replicated state, through real masters that are killed.
+//! The framework state store across master failovers.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use proffer_tests::Cluster;
 use crate::until;
 
 /// Longer than any election.
-const PATIENT: Duration = Duration::from_secs(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_outlives_the_leader_and_the_scheduler() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("state").masters(3).agents(0).start().await?;
     let framework = cluster.framework("state").await?;
-    let state = State::for_framework(cluster.masters(), framework.id()).timeout(PATIENT);
+    let state = State::for_framework(cluster.masters(), framework.id()).timeout(CALL_TIMEOUT);
     let version = state.put("target", "3").await?;
     ensure!(
         state.create("target", "4").await?
@@ -33,13 +33,13 @@ async fn state_outlives_the_leader_and_the_scheduler() -> anyhow::Result<()> {
     ensure!(second > version);
     cluster.local().restart_master(killed).await?;
 
-    // Another process of the framework, which knows nothing but the id.
+    // A new scheduler process that knows only the framework id.
     let framework = framework.fail_over().await?;
-    let state = State::for_framework(cluster.masters(), framework.id()).timeout(PATIENT);
+    let state = State::for_framework(cluster.masters(), framework.id()).timeout(CALL_TIMEOUT);
     ensure!(state.get("target").await?.is_some_and(|entry| entry.value == "5"));
     ensure!(state.keys("").await?.len() == 1);
 
-    // It goes with its framework.
+    // The state is deleted with its framework.
     framework.calls().teardown().await?;
     until("the state to go with its framework", async || {
         Ok(matches!(
@@ -58,7 +58,7 @@ async fn of_writers_that_race_each_counts_once_while_leaders_are_killed() -> any
     const WRITERS: usize = 2;
     const TURNS: usize = 40;
     let mut cluster = Cluster::builder("race").masters(3).agents(0).start().await?;
-    let state = State::of(cluster.masters(), "race").timeout(PATIENT);
+    let state = State::of(cluster.masters(), "race").timeout(CALL_TIMEOUT);
     ensure!(
         state
             .create("turns", serde_json::to_vec(&[0; WRITERS])?)
@@ -67,7 +67,7 @@ async fn of_writers_that_race_each_counts_once_while_leaders_are_killed() -> any
     );
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..WRITERS {
-        let state = State::of(cluster.masters(), "race").timeout(PATIENT);
+        let state = State::of(cluster.masters(), "race").timeout(CALL_TIMEOUT);
         writers.spawn(async move {
             for turn in 0..TURNS {
                 take_turn(&state, writer, turn).await?;
@@ -90,13 +90,13 @@ async fn of_writers_that_race_each_counts_once_while_leaders_are_killed() -> any
     cluster.stop().await
 }
 
-/// Counts one turn of a writer among those of all, whatever the others do.
+/// Increments the shared counter exactly once for this writer and turn, by compare-and-set.
 async fn take_turn(state: &State, writer: usize, turn: usize) -> anyhow::Result<()> {
     loop {
         let entry = state.get("turns").await?.expect("never deleted");
         let mut turns: Vec<usize> = serde_json::from_slice(&entry.value)?;
         if turns[writer] == turn + 1 {
-            // A write whose answer was lost was done.
+            // A write whose response was lost has taken effect.
             return Ok(());
         }
         ensure!(
@@ -121,7 +121,7 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
         .master_arg("--state-bytes-max=4MiB")
         .start()
         .await?;
-    let state = State::of(cluster.masters(), "limits").timeout(PATIENT);
+    let state = State::of(cluster.masters(), "limits").timeout(CALL_TIMEOUT);
     let mib = vec![7; 1 << 20];
     state.put("a", mib.clone()).await?;
     let too_large = state.put("a", vec![7; (1 << 20) + 1]).await;
@@ -130,7 +130,7 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
     state.put("c", mib.clone()).await?;
     let full = state.put("d", mib.clone()).await;
     ensure!(matches!(full, Err(StateError::Full(_))), "{full:?}");
-    // What replaces is no more than what was there, and what is deleted makes room.
+    // An overwrite needs no extra space, and a deletion frees some.
     state.put("a", mib.clone()).await?;
     state.delete("b").await?;
     state.put("d", mib).await?;
@@ -144,7 +144,7 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
     let nobody = State::of(cluster.masters(), "framework/nobody").put("a", "").await;
     ensure!(matches!(nobody, Err(StateError::Rejected(_))), "{nobody:?}");
 
-    // The limits and the contents are the new leader's too.
+    // The new leader has the same limits and contents.
     let killed = cluster.kill_leader().await?;
     let keys: Vec<_> = state.keys("").await?.into_iter().map(|key| key.name).collect();
     ensure!(keys == ["a", "c", "d"], "{keys:?}");
@@ -157,7 +157,7 @@ async fn what_is_too_much_is_refused_and_what_was_there_stays() -> anyhow::Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_sees_what_is_there_after_the_leader_is_killed() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("watch").masters(3).agents(0).start().await?;
-    let state = State::of(cluster.masters(), "watch").timeout(PATIENT);
+    let state = State::of(cluster.masters(), "watch").timeout(CALL_TIMEOUT);
     state.put("seen/a", "1").await?;
     state.put("unseen/a", "1").await?;
     let mut watch = state.watch("seen/");

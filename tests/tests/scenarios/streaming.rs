@@ -1,4 +1,4 @@
-//! Streaming jobs lose nothing and double nothing, whatever is killed and changed, and are back soon.
+//! Streaming jobs are exactly-once across crashes, rescaling and script updates, and recover quickly.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -17,10 +17,10 @@ use tokio::process::Command;
 
 use crate::{proffer, until};
 
-/// The numbers of the source are dealt to so many splits.
+/// The number of splits of the source.
 const SPLITS: u64 = 4;
 
-/// The scheduler of the jobs, and the commands that ask it.
+/// The streaming scheduler, and helpers that run commands against it.
 pub(crate) struct Jobs {
     process: LocalProcess,
     master: String,
@@ -69,7 +69,7 @@ impl Jobs {
         proffer(&self.master, &[&["stream"], args].concat()).await
     }
 
-    /// What a command prints that does not fail.
+    /// Runs a command that must succeed, and returns its output.
     pub(crate) async fn ask(&self, args: &[&str]) -> anyhow::Result<String> {
         let output = self.command(args).await?;
         let said = String::from_utf8_lossy(&output.stderr);
@@ -83,7 +83,7 @@ impl Jobs {
         )?)
     }
 
-    /// The job, once it runs in a later attempt than that.
+    /// Waits until the job runs in an attempt after `attempt`.
     async fn running_after(&self, attempt: u64) -> anyhow::Result<Value> {
         let mut job = Value::Null;
         until(&format!("the job to run after attempt {attempt}"), async || {
@@ -95,7 +95,7 @@ impl Jobs {
         Ok(job)
     }
 
-    /// Waits until more is visible than is now.
+    /// Waits until more output is committed.
     async fn until_more_is_there(&self) -> anyhow::Result<()> {
         let before = numbers(&self.directory.join("out"))?.len();
         let grows = async || Ok(numbers(&self.directory.join("out"))?.len() > before);
@@ -115,12 +115,12 @@ impl Jobs {
     }
 }
 
-/// The numbers in all files that can be seen, with repetitions.
+/// The numbers in all committed files, including duplicates.
 fn numbers(directory: &Path) -> anyhow::Result<Vec<u64>> {
     column(directory, "n")
 }
 
-/// The numbers that a column has in all files that can be seen.
+/// The values of a column in all committed files.
 fn column(directory: &Path, name: &str) -> anyhow::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten() {
@@ -217,7 +217,7 @@ async fn a_program_of_ones_own_runs_as_a_service_beside_the_one_whose_log_it_rea
     let jobs = Jobs::start(&mut cluster).await?;
     let [log, clicks, specification] =
         ["access.log", "clicks", "clicks.yaml"].map(|name| jobs.directory.join(name).display().to_string());
-    // The program says itself how it is run.
+    // The program provides its own launch command.
     let program = cluster::built("proffer-clicks")?;
     let said = Command::new(program).args([&log, &clicks]).output().await?;
     std::fs::write(&specification, said.stdout)?;
@@ -272,7 +272,7 @@ async fn workers_run_from_an_image() -> anyhow::Result<()> {
     std::fs::write(&script, text)?;
     let [script, out_text] = [&script, &out].map(|path| path.display().to_string());
     let run = ["run", &script, "--workers", "2", "--image", "worker"];
-    // What is written into an image goes with it.
+    // Output inside an image would be lost with its container.
     let lost = jobs.command(&run).await?;
     let said = String::from_utf8_lossy(&[lost.stdout, lost.stderr].concat()).into_owned();
     ensure!(

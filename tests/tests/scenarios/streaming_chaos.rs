@@ -1,4 +1,4 @@
-//! A small campaign of the bench `streaming-chaos`.
+//! A short run of the `streaming-chaos` benchmark.
 
 use anyhow::ensure;
 use proffer_tests::streams::chaos::{self, Campaign, Query};

@@ -1,4 +1,4 @@
-//! The units of `docs/systemd`: systemd reads them without a complaint, and the programs know what they say.
+//! The unit files in `docs/systemd` pass `systemd-analyze verify`, and use only commands and settings that exist.
 
 mod page;
 mod procedures;
@@ -15,7 +15,7 @@ const BINARY: &str = "/usr/local/bin/proffer";
 /// The programs that have a unit and a file of settings.
 const PROGRAMS: [&str; 4] = ["agent", "master", "services", "streaming"];
 
-/// A file below `docs`.
+/// Reads a file under `docs`.
 fn doc(path: &str) -> anyhow::Result<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path);
     std::fs::read_to_string(&path).with_context(|| path.display().to_string())
@@ -69,7 +69,7 @@ fn the_programs_know_the_commands_and_settings_of_the_units() -> anyhow::Result<
             values(&unit, "EnvironmentFile"),
             [format!("-/etc/proffer/{program}.env")]
         );
-        // The examples in its comments are to be right, too.
+        // The examples in its comments must be valid too.
         let text = doc(&format!("systemd/{program}.toml"))?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("settings.toml");
@@ -103,7 +103,7 @@ fn a_stop_of_the_agents_unit_spares_its_tasks() -> anyhow::Result<()> {
     ] {
         assert_eq!(values(agent, key), [value], "{key}");
     }
-    // Each of these would be the tasks' too, or hides from the agent what it changes.
+    // Tasks would inherit each of these, or it would hide from the agent what the agent changes.
     let harmful = [
         "RuntimeDirectory",
         "PrivateTmp",

@@ -1,4 +1,5 @@
-//! Processes of the last release and of this version work together. `tests/upgrade-from-release` runs this with the released program.
+//! Mixed clusters of the last release and this version. `tests/upgrade-from-release` runs these tests with the released
+//! program.
 
 use std::fmt::Write as _;
 use std::fs::Permissions;
@@ -31,7 +32,7 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
     let mut tasks = Vec::new();
     for upgraded in 0..3 {
         upgrade(cluster.local().master_at(upgraded)).await?;
-        // The last master is of the release for longest.
+        // The last master is upgraded last.
         for leader in [upgraded, 2] {
             cluster.caught_up().await?;
             let address = cluster.local().master_addresses()[leader].clone();
@@ -41,7 +42,7 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
             })
             .await?;
             framework = framework.fail_over().await?;
-            // Each agent takes one, whatever its version.
+            // Each agent runs one task, whatever its version.
             let first = framework.next_offer().await?;
             let other = |framework: &mut proffer_tests::TestFramework| {
                 framework.take_offer(|offer| offer.agent_id != first.agent_id)
@@ -67,7 +68,7 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
             }
         }
     }
-    // Without a key the registry stays as the release reads it.
+    // Without a key, the registry stays readable for the release.
     cluster.local().kill_master(0);
     cluster.master().spec_mut().program = released;
     cluster.local().restart_master(0).await?;
@@ -83,7 +84,7 @@ async fn masters_of_both_versions_lead_in_turn() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_goes_on_from_the_snapshot_of_the_release() -> anyhow::Result<()> {
-    /// Half of them end within a window.
+    /// Half of this count ends inside a window.
     const ROWS: u64 = 50_000;
     require_isolation!();
     let directory = tempfile::tempdir_in("/var/tmp")?;

@@ -1,4 +1,5 @@
-//! What earlier releases left is opened by this one, and masters of two releases work in one group.
+//! Upgrades of the registry: this version opens the fixtures of all earlier levels, and works in a group with older
+//! masters.
 
 use std::path::{Path, PathBuf};
 
@@ -32,7 +33,7 @@ async fn master(name: &str, directory: &Path, args: &[&str]) -> anyhow::Result<(
         "master".to_owned(),
         format!("--listen={}", proffer_tests::cluster::reserved_address()?),
         format!("--work-dir={}", directory.join("work").display()),
-        // A removal is not put off for longer than the test takes.
+        // Keeps framework removals within the time of the test.
         "--framework-resubscribe-timeout=500ms".to_owned(),
     ];
     all.extend(args.iter().map(|&arg| arg.to_owned()));
@@ -47,17 +48,17 @@ async fn master(name: &str, directory: &Path, args: &[&str]) -> anyhow::Result<(
     Ok((master, address))
 }
 
-/// What a person does for a cluster of an older version: its masters need copies of one key.
+/// Copies the cluster key into a work directory, as an operator does when upgrading.
 fn give_key(work: &Path, key: &Authority) -> anyhow::Result<()> {
     std::fs::create_dir_all(work)?;
     Ok(std::fs::write(work.join("cluster.key"), key.to_pem())?)
 }
 
-/// The master knows what the recorded one knew, and acts on it.
+/// Checks that the master has the fixture's state and acts on it.
 async fn check(address: &str, fixture: &Fixture) -> anyhow::Result<()> {
     let masters: Masters = address.parse()?;
     let mut operator = OperatorClient::new(masters.clone()).timeout(DEADLINE);
-    // The overdue one too: its deadline came while no master ran.
+    // Including the overdue framework, whose deadline passed while no master ran.
     let completed = ["ended", "overdue"];
     until("the overdue framework to be removed", async || {
         let known = operator.get_frameworks().await?.completed_frameworks;
@@ -152,7 +153,7 @@ async fn check(address: &str, fixture: &Fixture) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What operators have set of roles, and what is reserved for them at an agent that has these resources.
+/// Checks the fixture's role settings, and their reservations on an agent with these resources.
 async fn check_roles(operator: &mut OperatorClient, fixture: &Fixture, total: &[Resource]) -> anyhow::Result<()> {
     let (weights, quotas) = (operator.get_weights().await?, operator.get_quota().await?.configs);
     let total = Resources::from_wire(total)?;
@@ -174,7 +175,7 @@ async fn check_roles(operator: &mut OperatorClient, fixture: &Fixture, total: &[
     Ok(())
 }
 
-/// Stops a master in order, and looks at the deadlines in its registry.
+/// Stops a master gracefully, and checks the failover deadlines in its registry.
 async fn check_deadlines(mut master: LocalProcess, work: &Path, fixture: &Fixture) -> anyhow::Result<()> {
     master.signal(Signal::TERM);
     let status = master.wait(DEADLINE).await.context("the master runs")?;
@@ -192,12 +193,12 @@ async fn check_deadlines(mut master: LocalProcess, work: &Path, fixture: &Fixtur
     let id = Some(FrameworkId { value: away.id.clone() });
     let known = registry.frameworks.iter().find(|known| known.info.id == id);
     let deadline = known.and_then(|known| known.failover_deadline_ms);
-    // It has its whole time again, by the clock of the master that opened the registry.
+    // Its full timeout restarts when the master opens the registry.
     ensure!(deadline.is_some_and(|at| at >= from_ms), "{deadline:?} of {away:?}");
     Ok(())
 }
 
-/// All at the same time: each master gives a framework that is away half a minute to come back.
+/// The levels run concurrently, because each master waits 30 s for a disconnected framework.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registries_of_every_earlier_level_are_opened() -> anyhow::Result<()> {
     let cases = (1..=LEVEL).flat_map(|level| [true, false].map(|with_applied_registry| (level, with_applied_registry)));
@@ -250,7 +251,7 @@ async fn a_master_of_level_1_is_raised_and_joined_by_others() -> anyhow::Result<
     let group = group_at(&address).await?;
     ensure!(group.masters.len() == 3 && group.level == LEVEL, "{group:?}");
 
-    // What was recorded with one master is now held by any two of three.
+    // The single master's data is now replicated on a majority of three.
     first.kill();
     let addresses: Vec<_> = others.iter().map(|(_, address)| address.clone()).collect();
     let masters: Masters = addresses.join(",").parse()?;
@@ -301,7 +302,7 @@ async fn a_group_is_upgraded_one_master_after_the_other() -> anyhow::Result<()> 
     let framework = framework.fail_over().await?;
     ensure!(cluster.operator().get_frameworks().await?.frameworks.len() == 1);
 
-    // There is no way back: the registry has what the old version would not understand.
+    // A downgrade is refused, because the registry has entries that the old version cannot read.
     let leader = cluster.leader().await?;
     let follower = (leader + 1) % 3;
     let master = cluster.local().master_at(follower);

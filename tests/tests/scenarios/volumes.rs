@@ -1,4 +1,4 @@
-//! Persistent volumes and reservations outlive everything that may end.
+//! Persistent volumes and reservations survive restarts of tasks, agents and masters.
 
 use anyhow::{Context, ensure};
 use proffer_proto::v1::offer::Operation;
@@ -18,13 +18,13 @@ async fn subscribed(cluster: &mut Cluster) -> anyhow::Result<TestFramework> {
     TestFramework::subscribe(cluster.masters(), framework.build()).await
 }
 
-/// A volume of so many mebibytes on reserved disk, and the disk.
+/// A volume of this size on reserved disk, and the disk resource.
 fn volume(mebibytes: f64) -> (Resource, Resource) {
     let space = operations::reserved(operations::scalar("disk", mebibytes), ROLE);
     (operations::volume(space.clone(), "table", "data"), space)
 }
 
-/// A task that has the volume.
+/// A task that mounts the volume.
 fn task(id: &str, offer: &Offer, volume: &Resource, line: &str) -> TaskInfo {
     let placement = Placement {
         offer_ids: vec![offer.id.clone()],
@@ -54,7 +54,7 @@ async fn offer_of_volume(framework: &mut TestFramework) -> anyhow::Result<Offer>
         .await
 }
 
-/// Has operations done with the volume and so much disk space, which may be in another offer.
+/// Applies operations to the volume's offer and to this much disk, which may be in another offer.
 async fn accept_all(framework: &mut TestFramework, space: f64, operations: Vec<Operation>) -> anyhow::Result<()> {
     let mut offers: Vec<Offer> = Vec::new();
     framework

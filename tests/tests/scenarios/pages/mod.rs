@@ -5,6 +5,7 @@
 mod accessibility;
 mod axe;
 mod confirmations;
+mod injection;
 mod jobs;
 mod lists;
 mod live_updates;
@@ -17,6 +18,5 @@ mod services;
 mod stalled;
 mod tasks;
 mod upgrade;
-mod users_text;
 
 use proffer_tests::pages::browser;

@@ -1,4 +1,4 @@
-//! Pages of a made-up cluster, large and small.
+//! Layout, accessibility and navigation of the web pages, on large and small synthetic clusters.
 
 use anyhow::ensure;
 use proffer_pages::deeds::{Act, Deed};
@@ -44,7 +44,7 @@ pub(super) fn addresses(model: &Model) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// In light and dark, wide and narrow: nothing is wider than the window, and everybody can use it.
+/// In both colour schemes and at both widths, no page overflows and axe finds no violation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
     require_browser!();
@@ -63,7 +63,7 @@ async fn pages_fit_every_window_and_everybody() -> anyhow::Result<()> {
             if wide.as_u64() > Some(width.into()) {
                 problems.push(format!("{name} is {wide} pixels wide in a window of {width}"));
             }
-            // Each page once wide and once narrow, and in both colours.
+            // Check each page once per width and once per colour scheme.
             if is_dark == (width == 1440) {
                 continue;
             }
@@ -135,7 +135,7 @@ async fn keys_and_the_search_lead_everywhere() -> anyhow::Result<()> {
     browser.until("return document.querySelector('#fresh i')").await?;
     browser.press("/").await?;
     browser.until("return document.activeElement.id === 'find'").await?;
-    // While somebody types, keys are letters.
+    // Shortcuts are disabled while a text field has the focus.
     browser.press("?g").await?;
     ensure!(browser.run("return document.activeElement.value").await? == "?g");
     browser.press(ESCAPE).await?;

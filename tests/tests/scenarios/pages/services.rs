@@ -1,4 +1,4 @@
-//! The page of a service follows it, and changes it.
+//! The page of a service: live updates and actions.
 
 use anyhow::ensure;
 use proffer_pages::links;
@@ -26,7 +26,7 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     browser.until_text(&first[&1]).await?;
     browser.run("window.stays = true").await?;
 
-    // Whoever takes the place of an instance appears without loading the page again.
+    // A replacement instance appears without a reload.
     kill_instance(&mut cluster, &first[&1]).await?;
     let second = services.running_without(2, &first[&1]).await?;
     browser.until_text(&second[&1]).await?;
@@ -47,7 +47,7 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     services.running(3).await?;
     browser.until_text("web has 3 of 3 instances").await?;
 
-    // Somebody else has changed the service since the question was asked.
+    // Another user changes the service while the dialog is open.
     browser.click_text("Scale…").await?;
     browser
         .until("return document.querySelector('dialog[open] input[name=instances]')")
@@ -57,7 +57,7 @@ async fn a_service_is_followed_and_scaled_on_its_page() -> anyhow::Result<()> {
     browser.until_text("somebody else").await?;
     services.running(1).await?;
 
-    // From the output of one instance to that of the other.
+    // Navigate from the output of one instance to that of the other.
     services.scale(2).await?;
     let last = services.running(2).await?;
     let frameworks = cluster.operator().get_frameworks().await?.frameworks;

@@ -1,4 +1,4 @@
-//! A page whose reader stops reading.
+//! The master disconnects a page client that stops reading.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use tokio::net::TcpSocket;
 
 use crate::until;
 
-/// A master closes a connection that takes nothing for so long.
+/// The deadline for the master to close a stalled connection.
 const TAKES_WITHIN: Duration = Duration::from_secs(60);
-/// So much may wait for a reader.
+/// The maximum of buffered bytes for a client.
 const WAITING_BYTES_MAX: u64 = 256 << 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,7 +21,7 @@ async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() -> anyhow::Re
     let master = cluster.local().master_address().to_owned();
     let others = Readers::open(&master, "/ui/", 1).await?;
     let socket = TcpSocket::new_v4()?;
-    // The first parts of the page fill it.
+    // The first fragments of the page fill the buffer.
     socket.set_recv_buffer_size(1)?;
     let mut stalled = socket.connect(master.parse()?).await?;
     stalled.write_all(Readers::request(&master, "/ui/").as_bytes()).await?;
@@ -43,10 +43,10 @@ async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() -> anyhow::Re
     cluster.stop().await
 }
 
-/// How many bytes wait to be sent from one port to the other; none if there is no such connection.
+/// The send queue of the connection between two ports, in bytes. `None` if there is no such connection.
 fn waiting((from, to): (u16, u16)) -> anyhow::Result<Option<u64>> {
     let ends = format!(":{from:04X} 0100007F:{to:04X} 01 ");
-    // The kernel's table may miss a line while other connections come and go.
+    // A read of the kernel's table may miss a line while other connections change.
     for _ in 0..5 {
         if let Some((_, queues)) = std::fs::read_to_string("/proc/net/tcp")?.split_once(&ends) {
             let (sending, _) = queues.split_once(':').context("a connection has two queues")?;

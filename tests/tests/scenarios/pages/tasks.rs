@@ -1,4 +1,4 @@
-//! Why tasks end, why others do not start, and what those use that run.
+//! The task pages explain terminations and pending tasks, and show resource usage.
 
 use anyhow::ensure;
 use proffer_pages::links;
@@ -26,7 +26,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     browser.open(&cluster.local().pages(0)).await?;
     let open = async |page: &str| browser.open(&format!("http://{master}{page}")).await;
 
-    // One that used too much memory, with its last words.
+    // A task that exceeded its memory limit, with the end of its output.
     let offer = framework.next_offer().await?;
     let probe = cluster::built("proffer-probe")?;
     let greedy = format!("echo reading the whole file >&2; {} hog 200", probe.display());
@@ -36,7 +36,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     browser.until_text("it used more memory than its 32 MiB").await?;
     browser.until_text("reading the whole file").await?;
 
-    // One that runs, with what it uses.
+    // A running task, with its usage.
     let offer = framework.next_offer().await?;
     let busy = framework
         .launch(offer, shell("while :; do :; done").with_id("busy"))
@@ -51,7 +51,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     open("/ui/roles").await?;
     browser.until("return document.querySelector('.bar .used')").await?;
 
-    // One that waits, as the command says it.
+    // A pending task, with the same reason as the command reports.
     administer(&master, &["quota", "set", "ads", "--limit", "cpus:0.1"]).await?;
     let said = async || {
         let (said, _) = succeed(&master, &["why", "talker", "-o", "json"]).await?;
@@ -66,7 +66,7 @@ async fn pages_say_why_tasks_end_and_do_not_start() -> anyhow::Result<()> {
     open(&links::framework(&id)).await?;
     browser.until_text(limit).await?;
 
-    // What a quota would break is said before it is set.
+    // The dialog previews the effect of a quota.
     open("/ui/do/quota?role=ads").await?;
     browser
         .run("document.querySelector('input[name=guarantee]').value = 'cpus:100000'")

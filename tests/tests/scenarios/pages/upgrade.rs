@@ -1,4 +1,4 @@
-//! A master is replaced by another version while its pages are open.
+//! Open pages reload after a master is upgraded.
 
 use std::path::Path;
 use std::process::Command;
@@ -35,7 +35,7 @@ async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::R
 
     cluster.master().spec_mut().program = next;
     cluster.restart_master().await?;
-    // Between two changes that are seen, the page has heard which version serves it.
+    // After two visible updates, the page knows the new build id.
     let mut framework = cluster.framework("second").await?;
     for id in ["earlier-task", "later-task"] {
         let offer = framework.next_offer().await?;
@@ -57,8 +57,8 @@ async fn pages_of_another_version_are_loaded_when_nothing_is_open() -> anyhow::R
     cluster.stop().await
 }
 
-/// Changes a comment of the style sheet in the copy. Other processes write it: one that this process started meanwhile would inherit the
-/// open file, and nobody could run it.
+/// Copies the program with a changed comment in its style sheet. Another process writes the copy, because a fork could
+/// inherit a write descriptor of this one, which causes `ETXTBSY`.
 fn copy_with_other_style(program: &Path, copy: &Path) -> anyhow::Result<()> {
     let script = r#"cp "$1" "$2" && at=$(LC_ALL=C grep -boaF -m 1 '/* Tokens first' "$2" | cut -d : -f 1) && [ -n "$at" ] &&
         printf '/* Values' | dd of="$2" bs=1 seek="$at" conv=notrunc status=none"#;

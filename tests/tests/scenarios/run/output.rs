@@ -1,4 +1,4 @@
-//! Output as a data channel: it arrives whole, or the command prints a message and fails.
+//! Output of `proffer run` arrives complete, or the command fails with a message.
 
 use std::path::PathBuf;
 use std::process::{Output, Stdio};
@@ -16,10 +16,10 @@ use tokio::process::{Child, Command};
 use crate::{proffer, shell, until};
 
 const RUN: &str = "$P run --cpus 0.1 --mem 32MiB";
-/// Much more than the files, pipes and sockets on the way hold: 30.9 MB.
+/// 30.9 MB, far more than the files, pipes and sockets in between can buffer.
 const LINES: u32 = 4_000_000;
 
-/// Starts a shell line in which `$P` is the command.
+/// Starts a shell command in which `$P` is `proffer`.
 fn start(cluster: &Cluster, line: &str) -> anyhow::Result<Child> {
     Ok(Command::new("bash")
         .args(["-o", "pipefail", "-c", line])
@@ -55,7 +55,7 @@ async fn expect_all_lines(child: Child) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the output of `seq` stops growing, and expects that it has not got to its end.
+/// Waits until the output of `seq` stops growing, and checks that it is blocked before its end.
 async fn until_blocked(cluster: &Cluster) -> anyhow::Result<()> {
     let mut last = (Vec::new(), Instant::now());
     until("the command to block", async || {
@@ -82,7 +82,7 @@ async fn a_slow_reader_makes_the_command_wait_also_while_the_agent_restarts() ->
     cluster.stop().await
 }
 
-/// A small file system, until it is dropped.
+/// A small file system that is unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl Drop for SmallDisk {
@@ -134,7 +134,7 @@ async fn a_failure_around_a_command_reaches_the_exit_code() -> anyhow::Result<()
             .map_err(|error| error.context(arguments.to_owned()))?;
     }
 
-    // Nobody knows how much input a restarted agent has delivered. That matters only if there was some.
+    // After an agent restart, the amount of delivered input is unknown. That is an error only if there was input.
     let mut fed = start(&cluster, &format!("{RUN} -i -- cat"))?;
     let mut idle = start(&cluster, &format!("{RUN} -i -- sh -c 'echo; cat'"))?;
     let mut inputs = [&mut fed, &mut idle].map(|child| child.stdin.take().expect("piped"));
@@ -214,7 +214,7 @@ async fn watchers_do_not_block_a_task_and_report_what_they_miss() -> anyhow::Res
         expect(child, code, message).await?;
     }
 
-    // What rotated away earlier is the log's retention, unless it is asked for.
+    // Output that was rotated away earlier is normal retention, unless it is requested.
     expect(start(&cluster, "$P logs watched")?, 0, "no longer kept").await?;
     let [all, resumed] =
         ["download?", "download?offset=5&"].map(|route| curl(&mut cluster, &framework_id, &task, route));

@@ -1,4 +1,4 @@
-//! Where `proffer run` puts a command, and what it says while no agent fits.
+//! Placement of `proffer run` commands, and the message while no agent fits.
 
 use std::path::Path;
 

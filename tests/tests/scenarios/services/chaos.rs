@@ -1,4 +1,4 @@
-//! A small campaign of the bench `services-chaos`.
+//! A short run of the `services-chaos` benchmark.
 
 use anyhow::ensure;
 use proffer_tests::chaos::{self, Campaign};

@@ -1,4 +1,4 @@
-//! Instances with something beside them are found, replaced and updated as one.
+//! An instance and its sidecars are discovered, replaced and updated together.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +21,12 @@ async fn a_web_service_and_the_reader_of_its_log_live_and_end_together() -> anyh
     let first = services.running(2).await?;
     let master = cluster.local().master_address().to_owned();
 
-    // What the one writes the other one reads.
+    // The sidecar reads what the main task writes.
     let service = services.ask("GET", "/v1/services/web", "", 200).await?;
     let port = service["instances"][0]["ports"][0]["port"]
         .as_u64()
         .context("it has a port")?;
-    // It is no JSON that is answered.
+    // The response is not JSON.
     let _ = request(&format!("127.0.0.1:{port}"), "GET", "/", "").await;
     let logs = ["logs", "web.0", "--member", "tail"];
     until("the request in the log of the sidecar", async || {
@@ -100,7 +100,7 @@ async fn put(services: &Services, step: &str) -> anyhow::Result<()> {
     services.put("web", &spec).await
 }
 
-/// What `proffer service` says to that, if it ends well.
+/// Runs `proffer service` and returns its output. It must succeed.
 async fn said(master: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new(cluster::built("proffer-under-test")?);
     command.envs(environment(master)).arg("service").args(arguments);
@@ -110,7 +110,7 @@ async fn said(master: &str, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The processes of the tasks that run, by task.
+/// The pids of the running tasks.
 async fn pids(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<String, u32>> {
     let tasks = cluster.operator().get_tasks().await?.tasks;
     let pids = tasks.into_iter().filter_map(|task| {
@@ -121,7 +121,7 @@ async fn pids(cluster: &mut Cluster) -> anyhow::Result<BTreeMap<String, u32>> {
     Ok(pids.collect())
 }
 
-/// The same of the tasks of these instances, as soon as the master knows them.
+/// The pids of these instances' tasks, once the master knows them.
 async fn pids_of(cluster: &mut Cluster, tasks: &Tasks) -> anyhow::Result<BTreeMap<String, u32>> {
     let mut found = BTreeMap::new();
     until("the master to know all tasks", async || {
@@ -156,7 +156,7 @@ async fn an_instance_with_a_volume_comes_back_to_it_when_its_sidecar_is_sick() -
     let first = services.running(1).await?;
     let starts = ["exec", "web.0", "--", "/bin/cat", "data/starts"];
     until("one start", async || Ok(said(&master, &starts).await? == "web.0\n")).await?;
-    // It has to have been well before.
+    // It must first become healthy.
     until("the sidecar to be healthy", async || {
         let tasks = cluster.operator().get_tasks().await?.tasks;
         let doctor = tasks.iter().find(|task| task.task_id.value.ends_with(".doctor"));

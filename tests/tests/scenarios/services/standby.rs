@@ -1,4 +1,4 @@
-//! Two schedulers of one name: one is active, the other takes over.
+//! Failover from an active services scheduler to a standby.
 
 use anyhow::ensure;
 use proffer_tests::credential::environment;
@@ -17,7 +17,7 @@ async fn one_of_two_schedulers_takes_over_and_no_instance_notices() -> anyhow::R
     let tasks = first.running(2).await?;
     let mut second = Services::start_as(&mut cluster, "services-2").await?;
     sends_to(&second, &first).await?;
-    // Whoever asks the one that stands by reaches the active one all the same.
+    // The standby redirects to the active scheduler.
     let shown = command(&mut cluster, &["ls", "--control", &second.control]).await?;
     ensure!(shown.contains("web"), "{shown}");
 
@@ -42,7 +42,7 @@ async fn one_of_two_schedulers_takes_over_and_no_instance_notices() -> anyhow::R
         "it is still the active one: {answer}"
     );
 
-    // One that ends in order leaves nothing to wait for.
+    // After a graceful stop, the takeover needs no timeout.
     first.stop().await?;
     leads(&second).await?;
     ensure!(second.running(3).await? == tasks, "{tasks:?}");
@@ -56,7 +56,7 @@ async fn one_of_two_schedulers_takes_over_and_no_instance_notices() -> anyhow::R
     cluster.stop().await
 }
 
-/// Waits until one of them sends whoever asks to the other.
+/// Waits until the standby redirects to the active scheduler.
 async fn sends_to(standby: &Services, active: &Services) -> anyhow::Result<()> {
     until("one to stand by", async || {
         let (status, answer) = standby.request("GET", "/v1/services/web", "").await?;

@@ -1,4 +1,4 @@
-//! Updates that look at the new version before it gets all requests.
+//! Canary and blue-green updates, and automatic rollback.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -
     put(&services, "exec sleep 100000", &canary).await?;
     let first = services.running(3).await?;
 
-    // It is ready, and ends while it is watched.
+    // The canary becomes ready, and exits during its observation.
     put(&services, "sleep 0.3; exit 7", &canary).await?;
     until("the update to be taken back", async || {
         let service = services.ask("GET", "/v1/services/web", "", 200).await?;
@@ -32,7 +32,7 @@ async fn a_canary_that_fails_is_taken_back_and_a_new_side_takes_over_at_once() -
     let second = services.done(3).await?;
     ensure!(second.values().all(|task| !first.values().any(|old| old == task)));
 
-    // All of the other side serve when none of this side does, also when the scheduler dies on the way.
+    // Traffic switches to all new instances at once, even if the scheduler crashes meanwhile.
     let service = services.ask("GET", "/v1/services/web", "", 200).await?;
     let last = service["version"].as_u64();
     let blue_green = json!({"strategy": "blue-green"});
@@ -66,7 +66,7 @@ async fn with_default_settings_a_version_that_crashes_after_its_start_is_reverte
     let spec = "{id: web, command: exec sleep 100000, instances: 3, mem: 32, kill_grace_seconds: 1}";
     services.ask("PUT", "/v1/services/web", spec, 201).await?;
     let first = services.running(3).await?;
-    // It takes 10 s, by which `--wait` is extended.
+    // The minimum ready time is 10 s, which extends `--wait`.
     succeed(&master, &["service", "scale", "web", "3", "--wait", "5"]).await?;
 
     let update = [
@@ -112,7 +112,7 @@ fn ready(service: &Value) -> BTreeSet<String> {
 }
 
 impl Services {
-    /// The tasks of the service when its update is done.
+    /// Waits for the update to finish, and returns the service's tasks.
     async fn done(&self, instances: usize) -> anyhow::Result<Tasks> {
         until("the update to be done", async || {
             let service = self.ask("GET", "/v1/services/web", "", 200).await?;

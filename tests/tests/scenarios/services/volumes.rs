@@ -1,4 +1,4 @@
-//! What a service keeps in persistent volumes is there again, whatever ends or is changed meanwhile.
+//! A service's data in persistent volumes survives crashes, restarts and updates.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,7 +15,7 @@ use crate::until;
 const REDIS: &str = "/usr/bin/redis-server";
 const REDIS_CLI: &str = "/usr/bin/redis-cli";
 
-/// How many rows are written between one fault and the next.
+/// The number of rows written between faults.
 const ROWS: u64 = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,7 +77,7 @@ async fn a_database_has_every_row_after_restarts_an_update_and_a_kill() -> anyho
     );
     ensure!(database.agent == home, "it is where its volume is");
 
-    // With no instance left it is kept, and found again; then it is not wanted any more.
+    // The volume is kept at zero instances and reused. Finally it is deleted.
     put(&services, 65, 0, "keep").await?;
     let kept = kept(&services, 0).await?;
     ensure!(kept["agent_id"] == home.as_str(), "{kept}");
@@ -126,7 +126,7 @@ async fn put_sized(
     services.put("db", &spec).await
 }
 
-/// The database, as it is now.
+/// The current database instance.
 struct Database {
     task: String,
     agent: String,
@@ -134,7 +134,7 @@ struct Database {
 }
 
 impl Database {
-    /// Waits until it is ready and no longer this task.
+    /// Waits until an instance other than `task` is ready.
     async fn of(services: &Services, task: &str) -> anyhow::Result<Self> {
         let mut found = None;
         until("the database to be ready", async || {
@@ -179,7 +179,7 @@ impl Database {
     }
 }
 
-/// How much the persistent volumes hold that there are.
+/// The sizes of all persistent volumes.
 async fn volumes_mib(cluster: &mut Cluster) -> anyhow::Result<Vec<f64>> {
     let agents = cluster.operator().get_agents().await?.agents;
     let all = agents.iter().flat_map(|agent| &agent.total_resources);
@@ -189,7 +189,7 @@ async fn volumes_mib(cluster: &mut Cluster) -> anyhow::Result<Vec<f64>> {
         .collect())
 }
 
-/// The volumes of an index that has no instance.
+/// The retained volumes of an index without an instance.
 async fn kept(services: &Services, index: u64) -> anyhow::Result<Value> {
     let mut found = Value::Null;
     until("volumes without an instance", async || {
@@ -202,7 +202,7 @@ async fn kept(services: &Services, index: u64) -> anyhow::Result<Value> {
     Ok(found)
 }
 
-/// Which of the cluster's agents has this id.
+/// The index of the agent with this id.
 async fn agent_of(cluster: &mut Cluster, id: &str) -> anyhow::Result<usize> {
     let agents = cluster.operator().get_agents().await?.agents;
     let agent = agents

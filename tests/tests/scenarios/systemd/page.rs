@@ -9,7 +9,7 @@ const REPEAT: &str = "; repeat until it succeeds";
 /// Exported variables and the umask last from one block to the next, as in a terminal.
 const SESSION: &str = "touch /run/session; . /run/session; trap '{ export -p; umask -p; } > /run/session' EXIT";
 
-/// A block, with the headings that it is below.
+/// A shell block and its enclosing headings.
 struct Block {
     headings: Vec<String>,
     script: String,

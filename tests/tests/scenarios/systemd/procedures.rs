@@ -13,7 +13,7 @@ const DATABASE: &str = "{id: db, command: 'echo kept > data/file; exec sleep 100
                         volumes: [{persistent: {size: 16}, path: data}], update: {min_ready_seconds: 0}}";
 const JOB: &str = "CREATE SOURCE numbers (n INT) WITH (connector = 'generator', rate = 10); \
                    CREATE SINK total WITH (connector = 'blackhole') AS SELECT COUNT(*) AS n FROM numbers;";
-/// Files with secrets that others than their owner can read.
+/// Finds files with secrets that are readable by group or others.
 const EXPOSED: &str = "find /root /etc/proffer /var/backups -type f -perm /077 \
                        \\( -name '*.key' -o -name '*token' -o -name 's*.env' -o -name 'proffer-*' \\)";
 const SERVICE_PIDS: &str = "pgrep --full '^(python3 -m http.server|sleep 1000)' || true";

@@ -1,4 +1,4 @@
-//! A colleague with one role, on another host: the commands of `docs/security.md`, contexts, refusals and suggested commands.
+//! A user with one role on another host: the steps of `docs/security.md`, contexts, denials and suggested commands.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
@@ -19,7 +19,7 @@ const ROOT: u32 = 0;
 const ANNA: u32 = 1;
 const REFUSED: i32 = 5;
 
-/// A Unix user with a home directory, and no variable of Proffer.
+/// A Unix user with a home directory and no Proffer environment variables.
 struct Shell {
     uid: u32,
     home: PathBuf,
@@ -178,7 +178,8 @@ async fn works(anna: &Shell) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each refused command succeeds after the administrator has pasted the suggestion. An unquoted `*` would name files.
+/// Each denied command succeeds after the administrator runs the suggested command. An unquoted `*` would expand to
+/// file names.
 async fn suggestions_work_when_pasted(anna: &Shell, root: &Shell, as_root: &str) -> anyhow::Result<()> {
     for refused in [
         "proffer run --cpus 0.1 --mem 32 --user www-data -- true",
@@ -274,7 +275,7 @@ async fn a_second_cluster(site: &Site, anna: &Shell, root: &Shell, first: &str) 
             .await?
             .contains("shop")
     );
-    // The suggestion stays with the cluster that was asked.
+    // The suggested command keeps the selected context.
     let message = anna.fail("proffer --context prod logs nothing", 4).await?;
     ensure!(anna.succeed(suggestion(&message)?).await?.contains("shop"), "{message}");
     let message = anna

@@ -12,21 +12,21 @@ use serde_json::{Value, json};
 
 const MARKER: &str = "marker-4f1c";
 
-/// A scheduler in the roles `a` and `b` with one subject in each. It answers with what it knows of the caller.
-struct Mirror;
+/// A mock scheduler with one workload in each of the roles `a` and `b`. It echoes the caller's identity.
+struct EchoScheduler;
 
-impl Scheduler for Mirror {
+impl Scheduler for EchoScheduler {
     type Message = ();
 }
 
-impl Program for Mirror {
-    type Scheduler = Mirror;
+impl Program for EchoScheduler {
+    type Scheduler = EchoScheduler;
     type Remote = ();
     type Error = Error;
 
     async fn begin(&mut self, turn: &mut Turn) -> Result<Start<Self>, Error> {
         let options = proffer_sdk::Options::new(turn.masters().clone(), turn.framework().roles(["a", "b"]));
-        let driver = Driver::new(Mirror, options);
+        let driver = Driver::new(EchoScheduler, options);
         for role in ["a", "b"] {
             driver.publisher().publish(Subject {
                 kind: "thing".to_owned(),
@@ -45,7 +45,7 @@ impl Program for Mirror {
     }
 }
 
-/// The id of a framework, once it has published its subjects.
+/// Waits until a framework has published its workloads, and returns its id.
 async fn published_by(admin: &Caller, name: &str) -> anyhow::Result<FrameworkId> {
     let mut id = None;
     until("the subjects", async || {
@@ -60,7 +60,7 @@ async fn published_by(admin: &Caller, name: &str) -> anyhow::Result<FrameworkId>
     id.context("the framework has subscribed")
 }
 
-/// The scheduler's answer through the masters, or their refusal.
+/// Sends a request to the scheduler through the masters. Returns the response or the denial.
 async fn ask(caller: &Caller, id: &FrameworkId, method: &str, path: &str) -> Result<String, String> {
     let request = master::call::Ask {
         framework_id: id.clone(),
@@ -74,8 +74,8 @@ async fn ask(caller: &Caller, id: &FrameworkId, method: &str, path: &str) -> Res
     Ok(String::from_utf8_lossy(answer.body()).into_owned())
 }
 
-/// Compares the masters and the control port, and returns how many requests of each caller were admitted.
-async fn compare_doors(callers: &[&Caller], id: &FrameworkId, control: &str) -> anyhow::Result<Vec<usize>> {
+/// Checks that the masters and the control port authorize alike. Returns the number of allowed requests per caller.
+async fn compare_authorization(callers: &[&Caller], id: &FrameworkId, control: &str) -> anyhow::Result<Vec<usize>> {
     let mut counts = Vec::new();
     for caller in callers {
         let mut admitted = 0;
@@ -125,12 +125,15 @@ async fn the_masters_and_the_control_port_agree_and_changes_are_audited() -> any
     for (name, expected) in [("plain", [6, 6, 2, 3, 0, 0, 0]), ("shared", [6, 6, 6, 6, 0, 0, 0])] {
         let mut config = Config::new(owner.masters(), name);
         (config.user, config.is_shared) = (Some("nobody".to_owned()), name == "shared");
-        let active = listen(config.clone(), Mirror).await?.lead().await?;
+        let active = listen(config.clone(), EchoScheduler).await?.lead().await?;
         let (id, control) = (published_by(admin, name).await?, active.control().to_string());
-        ensure!(compare_doors(&callers, &id, &control).await? == expected, "{name}");
+        ensure!(
+            compare_authorization(&callers, &id, &control).await? == expected,
+            "{name}"
+        );
 
-        // A stand-by serves nobody itself. It redirects to the port that has just been checked.
-        let seat = listen(config, Mirror).await?;
+        // A standby serves no request itself. It redirects to the port that was just checked.
+        let seat = listen(config, EchoScheduler).await?;
         let standby = seat.control().to_string();
         let waiting = tokio::spawn(seat.lead());
         for caller in [anna, &teams.anonymous] {
@@ -232,7 +235,7 @@ async fn each_team_has_its_own_secrets_logs_and_sessions_in_a_shared_scheduler()
     ensure!(anna.succeed(&["logs", own]).await?.contains("output of of-a"));
     anna.succeed(&["secret", "rm", "a/password"]).await?;
 
-    // A framework of the administrator goes to a principal only by the command that the refusal names.
+    // Only the command that the denial suggests hands the administrator's framework to a principal.
     let framework = || Framework::new("of-root").role("b").user("www-data");
     let first = proffer_tests::TestFramework::subscribe(admin.masters(), framework().build()).await?;
     let id = first.id().clone();

@@ -226,7 +226,7 @@ async fn a_scheduler_serves_the_roles_of_its_credential_and_survives_their_loss(
         .succeed(&["access", "grant", "streaming", "--user", "www-data"])
         .await?;
 
-    // The quota of b holds back its job, and not that of a.
+    // The quota of b blocks its job, but not that of a.
     admin.succeed(&["quota", "set", "b", "--limit", "cpus:0.1"]).await?;
     bert.succeed(&run).await?;
     anna.succeed(&["stream", "run", &clicks, "--detach", "--cpus=0.2"])

@@ -1,4 +1,4 @@
-//! A secret of team b reaches nobody else: not through an answer, a log or a file.
+//! A secret of team b leaks through no response, log or file.
 
 mod marker;
 mod survey;

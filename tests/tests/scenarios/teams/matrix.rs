@@ -55,7 +55,7 @@ async fn every_route_command_and_page_answers_each_credential_as_the_table_says(
             .await
             .with_context(|| format!("{row}, after {failures:#?}"))?;
         let check = |column| check(&world, row, column);
-        // The own team comes last, because it may remove what the row is about.
+        // The owning team comes last, because it may remove the row's object.
         let [others @ .., own] = Column::ALL;
         failures.extend(join_all(others.map(check)).await.into_iter().flatten());
         failures.extend(check(own).await);
@@ -70,7 +70,7 @@ async fn every_route_command_and_page_answers_each_credential_as_the_table_says(
     Ok(())
 }
 
-/// Checks one cell, and returns what is wrong with it.
+/// Checks one cell, and returns a description of any mismatch.
 async fn check(world: &World, row: &Row, column: Column) -> Option<String> {
     let cell = &row.cells[column as usize];
     if cell.is_skipped() {

@@ -19,7 +19,7 @@ env: {WORD: marker}
 readiness: {command: 'echo check-$WORD; exit 1 # line-marker'}
 ";
 const LEDGER: &str = "{id: ledger, command: 'echo ledger-output; exec sleep 1000'}";
-/// What only the other team may see: its service, and its role as JSON, a label, a link and a metric's name have it.
+/// Text that only the other team may see: its service name, and its role in JSON, labels, links and metric names.
 const OF_BERT: [&str; 5] = ["ledger", "\"b\"", "/ui/roles/b", "roles/b/", "www-data"];
 
 /// A browser that `proffer open` has logged in.
@@ -30,7 +30,7 @@ struct Session {
 
 struct Page {
     status: u16,
-    /// With the head of the response.
+    /// The response, including its head.
     text: String,
 }
 
@@ -94,7 +94,7 @@ impl Session {
     }
 }
 
-/// Reads a stream until it has had a text, or to its end for `None`. Returns all that it had.
+/// Reads a stream until it contains `wanted`, or to its end for `None`. Returns all text read.
 async fn read_until(stream: &mut Stream, wanted: Option<&str>) -> anyhow::Result<String> {
     let mut text = String::new();
     let reading = async {
@@ -115,7 +115,7 @@ async fn read_until(stream: &mut Stream, wanted: Option<&str>) -> anyhow::Result
     Ok(text)
 }
 
-/// The answers to every request that only reads.
+/// The responses to all read-only requests.
 async fn state(caller: &Caller, master: &str) -> anyhow::Result<String> {
     let calls = "STATE AGENTS FRAMEWORKS EXECUTORS TASKS OPERATIONS ROLES QUOTA WEIGHTS LOANS SUBJECTS EVENTS METRICS";
     let calls = calls.split(' ').map(|call| json!({ "type": format!("GET_{call}") }));
@@ -139,7 +139,7 @@ fn ensure_none(text: &str, words: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs a service, and returns the ids of its framework and its task once the master has its subject.
+/// Runs a service, and returns the ids of its framework and task once it is published to the master.
 async fn run_service(teams: &Teams, caller: &Caller, name: &str, spec: &str) -> anyhow::Result<(String, String)> {
     let file = teams.file(&format!("{name}.yaml"), spec)?;
     caller.succeed(&["service", "run", &file]).await?;
@@ -168,7 +168,7 @@ async fn each_caller_sees_and_changes_only_what_its_permissions_allow() -> anyho
     let (framework, ledger) = run_service(&teams, bert, "ledger", LEDGER).await?;
     let (_, shop) = run_service(&teams, anna, "shop", SHOP).await?;
 
-    // Event streams and answers.
+    // Event streams and responses.
     let checked = Some("exited with code 1");
     ensure_none(&read_until(&mut annas_events, checked).await?, &OF_BERT)?;
     let listed = read_until(&mut lenas_events, checked).await?;

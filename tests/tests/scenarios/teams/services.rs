@@ -48,7 +48,7 @@ async fn one_scheduler_serves_teams_by_their_roles_users_quotas_and_secrets() ->
     let secrets = State::of(admin.masters(), proffer_sdk::proto::secrets::NAMESPACE);
     secrets.put("a/word", b"of-team-a".to_vec()).await?;
 
-    // A role at its quota holds up no other.
+    // A role at its quota blocks no other role.
     admin.succeed(&["quota", "set", "a", "--limit", "cpus:0.15"]).await?;
     assert_eq!(
         deploy(
@@ -104,7 +104,7 @@ async fn one_scheduler_serves_teams_by_their_roles_users_quotas_and_secrets() ->
         assert!(code == 5 && text.contains(advice), "{code}: {text}");
     }
 
-    // A revoked role costs neither the subscription nor a restart.
+    // Revoking a role neither ends the subscription nor restarts a task.
     let blog = task_of(&bert, "blog").await?;
     admin.succeed(&["access", "revoke", "services", "run", "a"]).await?;
     admin.succeed(&["quota", "rm", "a"]).await?;

@@ -1,4 +1,4 @@
-//! Every answer that one caller can get from masters, control ports, the agent and commands.
+//! Collects every response that one caller can get from masters, control ports, the agent and commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::workloads::{JOBS, SERVICES};
 /// Bounds the crawl of the pages.
 const PAGES_MAX: usize = 400;
 
-/// The ports, and what there is to ask for.
+/// The ports and objects to query.
 pub(super) struct Targets {
     pub(super) master: String,
     pub(super) services: String,
@@ -47,7 +47,7 @@ pub(super) async fn run(caller: &Caller, targets: &mut Targets) -> anyhow::Resul
     Ok(found)
 }
 
-/// The names of all calls that only read.
+/// The names of all read-only calls.
 fn reading_calls(name: impl Fn(i32) -> Option<&'static str>) -> Vec<&'static str> {
     let names = (0..2000).filter_map(name);
     names
@@ -133,7 +133,7 @@ async fn ask_control_ports(caller: &Caller, targets: &Targets, found: &mut Findi
     Ok(())
 }
 
-/// Tries every pass that the masters give to the caller, each for every call.
+/// Tries every scoped token that the masters issue to the caller, with every call.
 async fn ask_agent(caller: &Caller, targets: &Targets, found: &mut Findings) -> anyhow::Result<()> {
     let task = targets.tasks.iter().find(|task| task.task_id.value == "unhealthy");
     let task = task.context("the task whose check fails")?;

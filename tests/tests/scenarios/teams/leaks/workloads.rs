@@ -1,4 +1,4 @@
-//! The tasks, services and jobs of team b. Each has the marker, with a suffix that names the place.
+//! The tasks, services and jobs of team b. Each contains the marker, with a suffix that names its location.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -151,7 +151,7 @@ pub(super) async fn deploy(teams: &Teams, server: SocketAddr, private: &Path) ->
         let output = submit(kind, spec).await?;
         ensure!(output.code == 0, "{output:?}");
     }
-    // A refusal may quote the specification, but only to its author.
+    // A rejection may quote the specification, but only to its author.
     for (kind, spec) in [
         service("refused", json!({"instances": MARKER})),
         job("refused", &format!("connector = '{MARKER}'"), json!({})),

@@ -62,10 +62,11 @@ pub(super) async fn send(world: &World, column: Column, row: &Row, request: &str
     sent.unwrap_or_else(|error: anyhow::Error| Outcome::new("no response", format!("{error:#}").as_bytes()))
 }
 
-/// The token that a caller shows at a port.
+/// The token that a caller presents at a port.
 ///
-/// At an agent it is the best pass that the masters give it: for the whole agent, for team a's task, for team b's task, or for `list`
-/// instead of the needed right. A caller that gets no pass shows its own token.
+/// At an agent, it is the best scoped token that the masters issue to the caller: for the whole agent, for team a's
+/// task, for team b's task, or for `list` instead of the needed permission. A caller that gets none presents its own
+/// token.
 async fn token_at(world: &World, column: Column, port: Port) -> Option<String> {
     let caller = column.caller(world);
     if let (Port::Agent(needed), Column::Lister | Column::Other | Column::Own) = (port, column) {

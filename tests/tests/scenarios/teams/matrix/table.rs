@@ -37,7 +37,7 @@ impl Cell {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Port {
     Master,
-    /// The caller shows a pass for this right.
+    /// The caller presents a scoped token for this permission.
     Agent(Right),
     Services,
     Streaming,
@@ -54,7 +54,7 @@ impl Port {
     }
 }
 
-/// The way in which a request is sent.
+/// The transport of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
     /// `METHOD PATH [BODY]`

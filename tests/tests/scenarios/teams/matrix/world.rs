@@ -183,7 +183,7 @@ impl World {
         .await
     }
 
-    /// Waits until the masters have heard of a service or a job, so that pages show it.
+    /// Waits until a service or a job is published to the masters, so that pages show it.
     async fn published(&self, page: &str, name: &str) -> anyhow::Result<()> {
         let Teams { admin, master, .. } = &self.teams;
         until(name, async || {

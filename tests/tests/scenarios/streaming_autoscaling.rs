@@ -1,4 +1,4 @@
-//! Where the workers of a streaming job are, and how many, changes by itself.
+//! Autoscaling of streaming jobs, and moving workers off a drained agent.
 
 use anyhow::{Context as _, ensure};
 use proffer_streaming::scheduler::{JobPhase, JobStatus};
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::administer;
 
 const JOB: &str = "busy";
-/// Far more rows a second than a worker can take with its share of a processor.
+/// Far more rows per second than a worker can process with its CPU share.
 const RATE: u64 = 10_000_000;
 
 fn agents(job: &JobStatus) -> Vec<&str> {
@@ -27,7 +27,7 @@ async fn a_busy_job_takes_another_worker_and_leaves_an_agent_that_is_drained() -
     let spec = json!({
         "name": JOB, "sql": totals(&generator(None, RATE), &directory.path().join("out")),
         "workers": 1, "workers_min": 1, "workers_max": 2, "cpus": 0.2, "mem": 256,
-        // With so little of a processor a debug build starts slowly, and a restart would be counted.
+        // With so little CPU a debug build starts slowly, which would cause a restart.
         "silence_ms": 30_000,
     });
     let path = format!("/v1/jobs/{JOB}");

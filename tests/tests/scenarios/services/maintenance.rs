@@ -1,4 +1,4 @@
-//! Agents that are going to be taken away are left in order: the replacement first.
+//! Instances move off an agent before maintenance or a drain. The replacement starts first.
 
 use anyhow::{Context as _, ensure};
 use proffer_tests::{Cluster, DEADLINE, require_isolation};
@@ -11,7 +11,7 @@ use crate::{administer, succeed, until};
 async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyhow::Result<()> {
     require_isolation!();
     let mut cluster = Cluster::builder("services-leaving").agents(2).start().await?;
-    // Machines are told apart by the host names of their agents.
+    // Machines are identified by the host names of their agents.
     for agent in 0..2 {
         cluster.agent(agent).kill();
         cluster
@@ -61,7 +61,7 @@ async fn instances_leave_a_machine_before_it_is_maintained_or_drained() -> anyho
     cluster.stop().await
 }
 
-/// Waits until all instances are elsewhere. Returns the fewest that were ready meanwhile.
+/// Waits until no instance is on this host. Returns the minimum of ready instances during the move.
 async fn leaves(services: &Services, host: &str) -> anyhow::Result<u64> {
     let mut least = u64::MAX;
     until("the instances to be elsewhere", async || {

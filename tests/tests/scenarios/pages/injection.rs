@@ -1,4 +1,4 @@
-//! What users wrote stays text, and other sites change nothing.
+//! Protection against XSS and CSRF: user text is escaped, and cross-site forms have no effect.
 
 use anyhow::ensure;
 use proffer_pages::links;
@@ -11,7 +11,7 @@ use super::browser::{Browser, require_browser};
 use crate::shell;
 
 const MARKUP: &str = "<script>window.ran = 1</script>\"'><img src=x onerror=\"window.ran = 1\">";
-/// Something of it has become a part of the page.
+/// A script that returns true if the markup was injected into the page.
 const HARMED: &str = "return Boolean(window.ran || document.body.textContent.includes('\\u202e')
     || document.querySelector('main img, main script, [onerror], [href^=\"javascript:\"]'))";
 const IS_SHOWN: &str = "return document.querySelector('main').textContent.includes('<script>')";

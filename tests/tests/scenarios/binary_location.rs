@@ -1,4 +1,4 @@
-//! The program works wherever somebody has built it.
+//! The program works from any build location, including ones that tasks cannot access.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -24,7 +24,7 @@ async fn tasks_find_the_agents_program_below_tmp() -> anyhow::Result<()> {
     let mut cluster = builder.start().await?;
     let mut framework = cluster.framework("below-tmp").await?;
     let offer = framework.next_offer().await?;
-    // It is there, and nobody changes it.
+    // The program is visible and read-only.
     let line = format!(
         "program='{}'; \"$program\" --version && ! (echo x > \"$program\")",
         program.display()
@@ -37,7 +37,7 @@ async fn tasks_find_the_agents_program_below_tmp() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dev_runs_a_copy_of_what_only_its_user_gets_to() -> anyhow::Result<()> {
     require_isolation!();
-    // As a home directory, nobody else may enter it.
+    // Like a home directory, it is closed to other users.
     let home = tempfile::tempdir_in("/var/tmp")?;
     std::fs::set_permissions(home.path(), Permissions::from_mode(0o700))?;
     let program = home.path().join("local/bin/proffer");
