@@ -9,16 +9,16 @@ use clap::{ArgMatches, FromArgMatches as _};
 use clap_complete::Shell;
 
 #[cfg(any(feature = "services", feature = "streaming"))]
-use crate::commands::workload::{SchedulerArgs, client::Client};
+use crate::commands::workload::{SchedulerArgs, client::SchedulerClient};
 use crate::commands::{ClusterArgs, agents, all_tasks, is_active};
 use crate::credentials::Contexts;
 use crate::exit::Failure;
 use crate::output;
 use crate::target::GLOBAL_CONTEXT;
 
-/// A shell blocks while it completes.
+/// Short, because the shell blocks during completion.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Stands for the word at the cursor while the line is parsed.
+/// Placeholder for the word at the cursor while the line is parsed.
 const CURSOR: &str = "proffer-cursor";
 
 /// The start of the function that clap writes for bash and zsh.
@@ -48,9 +48,9 @@ pub(crate) struct CompletionsArgs {
     names: Vec<String>,
 }
 
-/// What an argument names.
+/// The kind of name that an argument takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum NameKind {
     Agent,
     Task,
     #[cfg(feature = "services")]
@@ -60,7 +60,7 @@ enum Kind {
     Instance,
     #[cfg(feature = "streaming")]
     Job,
-    /// What `why` explains.
+    /// The argument of `proffer why`.
     Target,
     Context,
 }
@@ -89,8 +89,8 @@ pub(crate) async fn run(mut command: clap::Command, args: &CompletionsArgs) -> R
     Ok(())
 }
 
-/// What the word after these names, and the arguments of its subcommand.
-fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatches)> {
+/// Returns the kind of the word that follows `before`, and the parsed arguments of its subcommand.
+fn at_cursor(command: clap::Command, before: &[String]) -> Option<(NameKind, ArgMatches)> {
     // Bash splits `--master=n1:5050` into five words.
     let mut words: Vec<String> = Vec::new();
     for word in before.iter().map(String::as_str).chain([CURSOR]) {
@@ -101,7 +101,7 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
     }
     let matches = command.ignore_errors(true).try_get_matches_from(words).ok()?;
     match crate::settings::global_context(&matches) {
-        Some(name) if name == CURSOR => return Some((Kind::Context, matches)),
+        Some(name) if name == CURSOR => return Some((NameKind::Context, matches)),
         Some(name) => drop(GLOBAL_CONTEXT.set(name.clone())),
         None => {}
     }
@@ -115,45 +115,45 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(Kind, ArgMatc
             .is_some_and(|mut raw| raw.any(|word| word == CURSOR))
     };
     let kind = match (top, matches.ids().map(clap::Id::as_str).find(has_cursor)?) {
-        (_, "context") | ("context", "name") => Kind::Context,
-        (_, "agent") => Kind::Agent,
-        (_, "task") => Kind::Task,
+        (_, "context") | ("context", "name") => NameKind::Context,
+        (_, "agent") => NameKind::Agent,
+        (_, "task") => NameKind::Task,
         #[cfg(feature = "services")]
-        ("service", "id") => Kind::Service,
+        ("service", "id") => NameKind::Service,
         #[cfg(feature = "services")]
-        ("service", "instance") => Kind::Instance,
+        ("service", "instance") => NameKind::Instance,
         // `stream run --name` is for a new job.
         #[cfg(feature = "streaming")]
-        ("stream", "name" | "worker") if before.last()? != "--name" => Kind::Job,
-        ("why", "target") => Kind::Target,
+        ("stream", "name" | "worker") if before.last()? != "--name" => NameKind::Job,
+        ("why", "target") => NameKind::Target,
         _ => return None,
     };
     Some((kind, matches.clone()))
 }
 
-async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
+async fn names(kind: NameKind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
     let operator = || Some(ClusterArgs::from_arg_matches(matches).ok()?.operator());
     Some(match kind {
-        Kind::Context => Contexts::load()
+        NameKind::Context => Contexts::load()
             .ok()?
             .all
             .into_iter()
             .map(|context| context.name)
             .collect(),
-        Kind::Agent => {
+        NameKind::Agent => {
             let known = operator()?.get_agents().await.ok()?;
             agents::all(&known).map(|agent| agent.hostname.clone()).collect()
         }
-        Kind::Task => {
+        NameKind::Task => {
             let tasks = all_tasks(operator()?.get_tasks().await.ok()?).into_iter();
             tasks.filter(is_active).map(|task| task.task_id.value).collect()
         }
         #[cfg(feature = "services")]
-        Kind::Service | Kind::Instance => {
+        NameKind::Service | NameKind::Instance => {
             let services = list(&SchedulerArgs::from_arg_matches(matches).ok()?, "/v1/services").await?;
             let mut names = BTreeSet::new();
             for (id, service) in services {
-                let instances = service["instances"].as_array().filter(|_| kind == Kind::Instance);
+                let instances = service["instances"].as_array().filter(|_| kind == NameKind::Instance);
                 names.extend(
                     instances
                         .into_iter()
@@ -165,12 +165,12 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
             names
         }
         #[cfg(feature = "streaming")]
-        Kind::Job => {
+        NameKind::Job => {
             let jobs = crate::commands::stream::JobsArgs::from_arg_matches(matches).ok()?;
             let jobs = list(&jobs.scheduler(), "/v1/jobs").await?;
             jobs.keys().cloned().collect()
         }
-        Kind::Target => {
+        NameKind::Target => {
             let mut operator = operator()?;
             let frameworks = operator.get_frameworks().await.ok()?.frameworks.into_iter();
             let subjects = operator.get_subjects().await.unwrap_or_default().into_iter();
@@ -185,7 +185,7 @@ async fn names(kind: Kind, matches: &ArgMatches) -> Option<BTreeSet<String>> {
 
 #[cfg(any(feature = "services", feature = "streaming"))]
 async fn list(scheduler: &SchedulerArgs, path: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
-    let client = Client::find_registered(scheduler).await.ok()?;
+    let client = SchedulerClient::find_registered(scheduler).await.ok()?;
     serde_json::from_value(client.ask("GET", path, None).await.ok()?).ok()
 }
 
@@ -193,7 +193,7 @@ async fn list(scheduler: &SchedulerArgs, path: &str) -> Option<serde_json::Map<S
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Option<(Kind, ArgMatches)> {
+    fn parse(line: &str) -> Option<(NameKind, ArgMatches)> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         at_cursor(crate::settings::command(), &words)
     }
@@ -201,22 +201,22 @@ mod tests {
     #[test]
     fn the_argument_at_the_cursor_decides_which_names_complete() {
         for (line, kind) in [
-            ("proffer logs -f", Some(Kind::Task)),
-            ("proffer kill", Some(Kind::Task)),
-            ("proffer exec -it", Some(Kind::Task)),
-            ("proffer attach", Some(Kind::Task)),
-            ("proffer stats -o json", Some(Kind::Task)),
-            ("proffer tasks --agent", Some(Kind::Agent)),
-            ("proffer agents drain", Some(Kind::Agent)),
-            ("proffer service scale", Some(Kind::Service)),
-            ("proffer service update", Some(Kind::Service)),
-            ("proffer service exec", Some(Kind::Instance)),
-            ("proffer stream logs", Some(Kind::Job)),
-            ("proffer stream stop", Some(Kind::Job)),
-            ("proffer why", Some(Kind::Target)),
-            ("proffer --context", Some(Kind::Context)),
-            ("proffer tasks --context", Some(Kind::Context)),
-            ("proffer context use", Some(Kind::Context)),
+            ("proffer logs -f", Some(NameKind::Task)),
+            ("proffer kill", Some(NameKind::Task)),
+            ("proffer exec -it", Some(NameKind::Task)),
+            ("proffer attach", Some(NameKind::Task)),
+            ("proffer stats -o json", Some(NameKind::Task)),
+            ("proffer tasks --agent", Some(NameKind::Agent)),
+            ("proffer agents drain", Some(NameKind::Agent)),
+            ("proffer service scale", Some(NameKind::Service)),
+            ("proffer service update", Some(NameKind::Service)),
+            ("proffer service exec", Some(NameKind::Instance)),
+            ("proffer stream logs", Some(NameKind::Job)),
+            ("proffer stream stop", Some(NameKind::Job)),
+            ("proffer why", Some(NameKind::Target)),
+            ("proffer --context", Some(NameKind::Context)),
+            ("proffer tasks --context", Some(NameKind::Context)),
+            ("proffer context use", Some(NameKind::Context)),
             ("proffer context rename old", None),
             ("proffer", None),
             ("proffer service", None),

@@ -23,17 +23,18 @@ use proffer_sdk::Masters;
 use crate::commands::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
 
-/// The built-in context of the master on this machine. It has no token, so the administrator's is found.
+/// The built-in context for the master on this machine. It has no token, so the administrator's token file is used.
 pub(crate) const LOCAL: &str = "local";
 const ABSENT: &str = "-";
 const NAME_BYTES_MAX: usize = 64;
 
-/// A cluster, and the token for it. It has no `Debug`, because the token is a secret.
+/// A cluster and the token for it. It does not implement `Debug`, because the token is a secret.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Context {
     pub(crate) name: String,
     pub(crate) addresses: Vec<String>,
-    /// The addresses that the masters reported. The others were typed, and stay when the group changes.
+    /// The addresses that the masters reported. Other addresses were entered by the user, and are kept when membership
+    /// changes.
     members: Vec<String>,
     /// Absent after `proffer logout`.
     pub(crate) token: Option<String>,
@@ -71,7 +72,7 @@ impl Context {
         })
     }
 
-    /// The key of its cluster.
+    /// Returns the fingerprint of the cluster's key.
     pub(crate) fn pin(&self) -> Option<Pin> {
         pin(self.token.as_deref()?)
     }
@@ -80,7 +81,7 @@ impl Context {
         self.addresses.iter().any(|own| addresses.contains(own))
     }
 
-    /// Adds the members of the group, and drops former ones.
+    /// Updates the addresses from the masters' current membership.
     pub(crate) fn learn(&mut self, group: &MastersList) {
         // From another host, a master's loopback address would lead to the wrong machine.
         let is_remote = !self.addresses.iter().any(|address| is_loopback(address));
@@ -122,12 +123,12 @@ impl Context {
     }
 }
 
-/// The content of the file.
+/// The parsed credentials file.
 #[derive(Clone)]
 pub(crate) struct Contexts {
-    /// [`LOCAL`] is always among them.
+    /// Always contains [`LOCAL`].
     pub(crate) all: Vec<Context>,
-    /// Lines that are no contexts.
+    /// Lines that are not contexts; they are preserved.
     comments: String,
 }
 
@@ -185,7 +186,7 @@ impl Contexts {
             .iter()
             .filter(|context| context.name != LOCAL || context.is_current)
         {
-            context.write(&mut text).expect("a string can grow");
+            context.write(&mut text).expect("writing to a String cannot fail");
         }
         text
     }
@@ -201,7 +202,7 @@ impl Contexts {
         })
     }
 
-    /// A context that may be changed.
+    /// Returns a context for modification. Fails for the built-in one.
     pub(crate) fn get_mut(&mut self, name: &str) -> Result<&mut Context, Failure> {
         self.get(name)?;
         let found = self
@@ -219,7 +220,7 @@ impl Contexts {
         Ok(())
     }
 
-    /// A valid name like `wanted` that no context has.
+    /// Returns a valid, unused name that is derived from `wanted`.
     pub(crate) fn unused_name(&self, wanted: &str) -> String {
         let valid = wanted.chars().map(|c| if is_name_char(c) { c } else { '-' });
         let base: String = valid.skip_while(|c| *c == '-').take(NAME_BYTES_MAX - 8).collect();
@@ -243,7 +244,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
     Err(Failure::new(FailureKind::Usage, text))
 }
 
-/// The key of a token's cluster.
+/// Returns the fingerprint of the cluster key in a token.
 pub(crate) fn pin(token: &str) -> Option<Pin> {
     Token::of_setting(token).ok().map(|token| token.pin)
 }
@@ -292,7 +293,7 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._@-".contains(c)
 }
 
-/// The text of the file; empty if there is none. A file that others can read is refused.
+/// Reads the file; a missing one is empty. Rejects a file that other users can read.
 fn read(path: &Path) -> Result<String, Failure> {
     let failed =
         |error: io::Error| Failure::new(FailureKind::Usage, format!("cannot read {}: {error}", path.display()));

@@ -1,4 +1,4 @@
-//! `proffer tasks`.
+//! `proffer tasks`: lists tasks.
 
 use std::collections::BTreeMap;
 
@@ -70,13 +70,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Tasks
     Ok(())
 }
 
-/// The host names of the agents.
+/// Returns the host name of each agent.
 fn hosts(agents: &GetAgents) -> BTreeMap<AgentId, String> {
     let known = agents::all(agents).filter_map(|info| Some((info.id.clone()?, info.hostname.clone())));
     known.collect()
 }
 
-/// The message, with the output of a check if the masters show it to the caller.
+/// Returns the status message, with a check's output if the caller may see it.
 fn message(status: &TaskStatus) -> String {
     let is_of_check = matches!(
         status.reason(),

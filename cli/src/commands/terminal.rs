@@ -1,4 +1,4 @@
-//! The terminal that the command was started from, as long as another program has it.
+//! Raw mode and window size of the local terminal.
 
 use std::io::IsTerminal;
 
@@ -8,14 +8,14 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetat
 
 use crate::exit::Failure;
 
-/// Passes every key on, and nothing is echoed here, until it is dropped. Also a panic gives the terminal back.
+/// Keeps the terminal in raw mode until it is dropped. A panic also restores the terminal.
 #[derive(Debug)]
 pub(crate) struct RawTerminal {
     before: Option<Termios>,
 }
 
 impl RawTerminal {
-    /// Nothing happens where standard input is no terminal.
+    /// Does nothing if standard input is not a terminal.
     pub(crate) fn new() -> Result<Self, Failure> {
         if !std::io::stdin().is_terminal() {
             return Ok(RawTerminal { before: None });
@@ -45,7 +45,7 @@ fn restore(before: &Termios) {
     let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
 }
 
-/// How big the terminal is; none where there is none.
+/// Returns the window size, which is unset without a terminal.
 pub(crate) fn size() -> TtyInfo {
     let found = tcgetwinsize(std::io::stdin()).or_else(|_| tcgetwinsize(std::io::stdout()));
     let size = found.ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);

@@ -1,4 +1,4 @@
-//! `proffer top`: the cluster at a glance, on a terminal that is kept up to date.
+//! `proffer top`: a live overview of the cluster.
 
 use std::cmp::Reverse;
 use std::fmt::Write as _;
@@ -15,30 +15,30 @@ use super::{ClusterArgs, status, terminal};
 use crate::exit::Failure;
 use crate::output;
 
-/// Moves to the first line, and removes what is below.
+/// The escape sequence that clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
-/// The lines of a terminal that does not say how many it has.
+/// Screen height if the terminal does not report one.
 const LINES: usize = 40;
-/// How wide a bar is, in letters.
+/// Width of a usage bar, in characters.
 const BAR: u64 = 20;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TopArgs {
-    /// Seconds between two looks.
+    /// Seconds between refreshes.
     #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     interval: u64,
 }
 
 pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Failure> {
-    // Where nobody looks, one picture is enough.
+    // Without a terminal, print one frame.
     if !std::io::stdout().is_terminal() {
-        return Ok(output::text(&picture(&status::read(cluster).await?, usize::MAX))?);
+        return Ok(output::text(&render_frame(&status::read(cluster).await?, usize::MAX))?);
     }
     loop {
         let size = terminal::size().window_size.map_or(LINES, |size| size.rows as usize);
         let text = match status::read(cluster).await {
-            Ok(model) => picture(&model, size),
-            // The masters may be back at the next look.
+            Ok(model) => render_frame(&model, size),
+            // The masters may be back at the next refresh.
             Err(failure) => output::printable(&failure.message),
         };
         output::text(&format!("{CLEAR}{}", text.trim_end()))?;
@@ -46,13 +46,13 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &TopArgs) -> Result<(), Fai
     }
 }
 
-/// Everything on so many lines.
-fn picture(model: &Model, lines: usize) -> String {
+/// Renders one frame of at most about `lines` lines.
+fn render_frame(model: &Model, lines: usize) -> String {
     let findings = findings::look(model, model.at, &[]);
-    let mut text = status::written(&findings::headline(model, &findings), &findings);
+    let mut text = status::format_findings(&findings::headline(model, &findings), &findings);
     let free = lines.saturating_sub(text.lines().count() + 6);
     let (capacity, half) = (model.capacity(), free / 2);
-    // Writing into a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, "\n{:<24} {:>6}  {:<28} MEMORY", "AGENT", "TASKS", "CPUS");
     let mut agents: Vec<&Agent> = model.agents.iter().collect();
     agents.sort_by_key(|agent| {
@@ -64,7 +64,12 @@ fn picture(model: &Model, lines: usize) -> String {
     });
     for agent in agents.iter().take(half.max(3)) {
         let (cpus, memory) = (bar(agent, "cpus"), bar(agent, "mem"));
-        let _ = writeln!(text, "{:<24} {:>6}  {cpus} {memory}", cut(&agent.host), agent.tasks);
+        let _ = writeln!(
+            text,
+            "{:<24} {:>6}  {cpus} {memory}",
+            truncate_name(&agent.host),
+            agent.tasks
+        );
     }
     let _ = writeln!(text, "\n{:<24} {:>6}  {:>7}  HAS", "FRAMEWORK", "TASKS", "SHARE");
     let mut frameworks: Vec<&Framework> = model.frameworks.iter().collect();
@@ -74,19 +79,19 @@ fn picture(model: &Model, lines: usize) -> String {
         let _ = writeln!(
             text,
             "{:<24} {:>6}  {part:>5} %  {}",
-            cut(&framework.name),
+            truncate_name(&framework.name),
             framework.tasks,
-            has(&framework.allocated)
+            format_amounts(&framework.allocated)
         );
     }
     text
 }
 
-fn cut(text: &str) -> String {
+fn truncate_name(text: &str) -> String {
     name(text).chars().take(24).collect()
 }
 
-fn has(amounts: &Amounts) -> String {
+fn format_amounts(amounts: &Amounts) -> String {
     format!("{} cpus, {}", shown("cpus", amounts.cpus), shown("mem", amounts.mem))
 }
 

@@ -1,4 +1,4 @@
-//! `proffer volumes`.
+//! `proffer volumes`: lists, creates, resizes and destroys persistent volumes.
 
 use proffer_proto::permissions::shell_word;
 use proffer_proto::resources::Resources;
@@ -48,7 +48,7 @@ pub(crate) enum VolumesCommand {
         cluster: ClusterArgs,
         #[command(flatten)]
         volume: VolumeArgs,
-        /// Difference in MiB.
+        /// Size to add, in MiB.
         #[arg(long, value_name = "MIB")]
         by: f64,
     },
@@ -58,13 +58,13 @@ pub(crate) enum VolumesCommand {
         cluster: ClusterArgs,
         #[command(flatten)]
         volume: VolumeArgs,
-        /// Difference in MiB.
+        /// Size to remove, in MiB.
         #[arg(long, value_name = "MIB")]
         by: f64,
     },
 }
 
-/// Which volume.
+/// Identifies a volume.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct VolumeArgs {
     /// Agent: its id, a unique prefix of the id, or its host name.
@@ -123,7 +123,7 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     let mut call = Call::default();
     match &command {
         VolumesCommand::Create { size, path, .. } => {
-            let disk = space(here, &wanted.role, *size)?;
+            let disk = reserved_disk(here, &wanted.role, *size)?;
             call.set_type(Type::CreateVolumes);
             call.create_volumes = Some(CreateVolumes {
                 agent_id,
@@ -165,8 +165,8 @@ pub(crate) async fn run(command: VolumesCommand) -> Result<(), Failure> {
     Ok(())
 }
 
-/// So much of the disk space that is reserved for a role, statically or not.
-fn space(agent: Option<&Agent>, role: &str, mebibytes: f64) -> Result<Resource, Failure> {
+/// Returns a disk resource of this size from the role's static or dynamic reservations.
+fn reserved_disk(agent: Option<&Agent>, role: &str, mebibytes: f64) -> Result<Resource, Failure> {
     let total = agent.and_then(|agent| Resources::from_wire(&agent.total_resources).ok());
     let fixed = total.unwrap_or_default().unallocate().filter(|entry| {
         entry.key().reservation_role() == Some(role)

@@ -1,4 +1,4 @@
-//! `proffer weights`.
+//! `proffer weights`: lists and sets the weights of roles.
 
 use proffer_proto::v1::WeightInfo;
 use serde::Serialize;
@@ -44,7 +44,7 @@ fn weight(text: &str) -> Result<WeightInfo, String> {
     let (role, weight) = text.rsplit_once('=').ok_or("expected ROLE=WEIGHT")?;
     let weight = weight
         .parse()
-        .map_err(|error| format!("{weight:?} is no number: {error}"))?;
+        .map_err(|error| format!("{weight:?} is not a number: {error}"))?;
     Ok(WeightInfo {
         weight,
         role: Some(role.to_owned()),

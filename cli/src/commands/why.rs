@@ -1,4 +1,4 @@
-//! `proffer why`.
+//! `proffer why`: explains why a framework, role, service or job is not getting resources.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::{ClusterArgs, OutputArgs, frameworks, warn_incomplete};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Row};
 
-/// Whom it is about.
+/// Arguments of `proffer why`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct WhyArgs {
     /// Framework (id, unique prefix of the id, or name), role, service or streaming job.
@@ -29,15 +29,15 @@ struct ReasonRow {
     role: String,
     framework: String,
     framework_id: String,
-    /// The kind, as the API names it.
+    /// The reason's name in the API.
     reason: &'static str,
     agents: u32,
-    /// The most that one of these agents has free.
+    /// The largest free resources on any of these agents.
     largest: ResourcesField,
     largest_agent_id: Option<String>,
-    /// Seconds until the first refusal ends.
+    /// Seconds until the first offer filter expires.
     seconds: Option<f64>,
-    /// In words.
+    /// The reason as a sentence.
     detail: String,
 }
 
@@ -91,7 +91,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &WhyAr
     Ok(())
 }
 
-/// Explains the service of a name, or else the streaming job.
+/// Explains the service with this name, or else the streaming job.
 #[cfg_attr(not(any(feature = "services", feature = "streaming")), expect(unused_variables))]
 async fn workload(cluster: &ClusterArgs, output: &OutputArgs, name: &str) -> Result<(), Failure> {
     let text = format!(
@@ -145,7 +145,7 @@ fn since_epoch(time: TimeInfo) -> Option<Duration> {
     Some(Duration::from_nanos(time.nanoseconds.try_into().ok()?))
 }
 
-/// A reason in words.
+/// Describes a reason as a sentence.
 pub(super) fn detail(reason: &Reason) -> String {
     let now = i64::try_from(unix_time::now().as_millis()).unwrap_or(i64::MAX);
     proffer_pages::why::detail(reason, now)

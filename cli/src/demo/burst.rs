@@ -1,4 +1,4 @@
-//! A framework of some short tasks, to see how fast they are launched.
+//! A demo framework that runs a burst of short tasks to measure launch latency.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task}
 use super::{failed, is_good_end, with_deadline};
 use crate::exit::Failure;
 
-/// Tasks that are being launched at a time.
+/// Maximum number of concurrent launches.
 const IN_FLIGHT_MAX: usize = 2;
 
 struct Burst {
@@ -20,7 +20,7 @@ struct Burst {
     launch_us: std::sync::mpsc::Sender<Result<u64, String>>,
 }
 
-/// Runs the tasks, and returns for each the microseconds from ACCEPT to the news that it runs.
+/// Runs the tasks, and returns for each the microseconds from ACCEPT to TASK_RUNNING.
 pub(crate) async fn run(masters: Masters, tasks: usize) -> Result<Vec<u64>, Failure> {
     let (launch_us, measured) = std::sync::mpsc::channel();
     let burst = Burst {
@@ -46,10 +46,10 @@ impl Scheduler for Burst {
     type Message = ();
 
     async fn offers(&mut self, context: &mut Context<()>, mut offers: Offers) {
-        // What is left comes back when a task has ended and the agent has more than was refused.
+        // The rest is offered again when a task ends, because the agent then has more than the filter covers.
         offers.refuse_for(Duration::from_secs(60));
         let mut matcher = Matcher::new(&offers);
-        // A few at a time, so that what is measured is the launch and not the queue of this small machine.
+        // Limit concurrency, so that the launch is measured and not the queue on a small machine.
         while self.missing > 0 && self.sent.len() < IN_FLIGHT_MAX {
             let task = Task::command("burst", "exec true").cpus(0.1).mem(32.0);
             let Some(place) = matcher.place(task.shape()) else {

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use crate::commands::exec::{self, ProgramArgs};
 use crate::commands::logs::LogOptions;
 use crate::commands::session::TargetArgs;
-use crate::commands::workload::client::Client;
-use crate::commands::workload::instances::{self, MemberArgs, Named};
+use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::instances::{self, InstanceSelector, MemberArgs};
 use crate::commands::workload::{SchedulerArgs, logs, percent_encoded};
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
@@ -86,7 +86,7 @@ pub(crate) enum ServiceCommand {
         services: SchedulerArgs,
         /// Service (`web`) or instance (`web.2`).
         #[arg(value_name = "ID[.N]")]
-        instance: Named,
+        instance: InstanceSelector,
         #[command(flatten)]
         member: MemberArgs,
         #[command(flatten)]
@@ -98,7 +98,7 @@ pub(crate) enum ServiceCommand {
         services: SchedulerArgs,
         /// Instance, such as `web.2`, or a service with a single instance.
         #[arg(value_name = "ID.N")]
-        instance: Named,
+        instance: InstanceSelector,
         #[command(flatten)]
         member: MemberArgs,
         /// File with the agent's token; by default the agent's own token file, which root can read on that machine.
@@ -216,7 +216,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             token_file,
             program,
         } => return exec_in(&services, &instance, &member, token_file, &program).await,
-        ServiceCommand::Update { services, args } => update::run(&Client::find(&services).await?, &args).await,
+        ServiceCommand::Update { services, args } => update::run(&SchedulerClient::find(&services).await?, &args).await,
         ServiceCommand::Logs {
             services,
             instance,
@@ -230,7 +230,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             change,
         } => {
             let spec = role.apply(local::spec(&file)?);
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             run::change(&client, &spec.id, "PUT", "", Some(body), &change).await
         }
@@ -241,7 +241,7 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             role,
         } => {
             let spec = role.apply(local::spec(&file)?);
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             let body = serde_json::to_value(&spec).map_err(anyhow::Error::from)?;
             let plan = client
                 .ask("POST", &format!("{}/plan", path(&spec.id)), Some(body))
@@ -249,17 +249,20 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             listing::plan(&output, &spec, &plan)
         }
         ServiceCommand::Ls { services, output } => {
-            let all = Client::find(&services).await?.ask("GET", "/v1/services", None).await?;
+            let all = SchedulerClient::find(&services)
+                .await?
+                .ask("GET", "/v1/services", None)
+                .await?;
             listing::services(&output, &all)
         }
         ServiceCommand::Show { services, output, id } => {
             let path = path(&id);
-            let service = Client::find(&services).await?.ask("GET", &path, None).await?;
+            let service = SchedulerClient::find(&services).await?.ask("GET", &path, None).await?;
             listing::instances(&output, &service)
         }
         ServiceCommand::Versions { services, output, id } => {
             let path = format!("{}/versions", path(&id));
-            let versions = Client::find(&services).await?.ask("GET", &path, None).await?;
+            let versions = SchedulerClient::find(&services).await?.ask("GET", &path, None).await?;
             listing::versions(&output, &versions)
         }
         ServiceCommand::Scale {
@@ -268,12 +271,12 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             instances,
             change,
         } => {
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             let body = json!({ "instances": instances });
             run::change(&client, &id, "POST", "/scale", Some(body), &change).await
         }
         ServiceCommand::Restart { services, id, change } => {
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             run::change(&client, &id, "POST", "/restart", None, &change).await
         }
         ServiceCommand::Rollback {
@@ -282,12 +285,12 @@ pub(crate) async fn run(command: ServiceCommand) -> Result<ExitCode, Failure> {
             to,
             change,
         } => {
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             let body: Option<Value> = to.map(|version| json!({ "version": version }));
             run::change(&client, &id, "POST", "/rollback", body, &change).await
         }
         ServiceCommand::Stop { services, id } => {
-            let client = Client::find(&services).await?;
+            let client = SchedulerClient::find(&services).await?;
             client.ask("DELETE", &path(&id), None).await?;
             Ok(())
         }
@@ -314,13 +317,13 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, id: &str) ->
         program: "proffer services",
         what: "service",
     };
-    let client = Client::find_registered(&services).await?;
+    let client = SchedulerClient::find_registered(&services).await?;
     listing::why(output, &client.ask("GET", &path(id), None).await?)
 }
 
 async fn exec_in(
     services: &SchedulerArgs,
-    named: &Named,
+    named: &InstanceSelector,
     member: &MemberArgs,
     token_file: Option<PathBuf>,
     program: &ProgramArgs,

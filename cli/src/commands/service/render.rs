@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::local::print;
-use crate::commands::workload::client::Client;
+use crate::commands::workload::client::SchedulerClient;
 use crate::commands::workload::{SchedulerArgs, percent_encoded};
 use crate::exit::{Failure, FailureKind};
 
@@ -99,7 +99,13 @@ pub(super) async fn run(services: &SchedulerArgs, args: &RenderArgs) -> Result<(
 
 async fn once(services: &SchedulerArgs, args: &RenderArgs, template: Template) -> Result<(), Failure> {
     // Index 0 waits for the first data, which a scheduler that has just started does not have yet.
-    let directory = directory(&Client::find(services).await?, args, Some(0), Duration::from_secs(20)).await?;
+    let directory = directory(
+        &SchedulerClient::find(services).await?,
+        args,
+        Some(0),
+        Duration::from_secs(20),
+    )
+    .await?;
     if args.out == Path::new("-") {
         let made = template.make(&directory).map_err(|error| refused(&error))?;
         OmissionReporter::default().report(made.left_out);
@@ -157,12 +163,12 @@ async fn watch(services: &SchedulerArgs, args: &RenderArgs, template: Template) 
 async fn ask(
     services: &SchedulerArgs,
     args: &RenderArgs,
-    client: &mut Option<Client>,
+    client: &mut Option<SchedulerClient>,
     index: Option<u64>,
     wait: Duration,
 ) -> Result<Value, Failure> {
     if client.is_none() {
-        *client = Some(Client::find(services).await?);
+        *client = Some(SchedulerClient::find(services).await?);
     }
     match client {
         Some(client) => directory(client, args, index.or(Some(0)), wait).await,
@@ -210,7 +216,12 @@ impl ErrorDeduplicator {
     }
 }
 
-async fn directory(client: &Client, args: &RenderArgs, index: Option<u64>, wait: Duration) -> Result<Value, Failure> {
+async fn directory(
+    client: &SchedulerClient,
+    args: &RenderArgs,
+    index: Option<u64>,
+    wait: Duration,
+) -> Result<Value, Failure> {
     let mut path = format!("/v1/discovery?wait={}", wait.as_secs());
     if let Some(index) = index {
         path.push_str(&format!("&index={index}"));
@@ -219,7 +230,9 @@ async fn directory(client: &Client, args: &RenderArgs, index: Option<u64>, wait:
         let ids: Vec<String> = args.services.iter().map(|id| percent_encoded(id)).collect();
         path.push_str(&format!("&service={}", ids.join(",")));
     }
-    client.ask_within(wait + RETRY_DELAY * 10, "GET", &path, None).await
+    client
+        .request_with_timeout(wait + RETRY_DELAY * 10, "GET", &path, None)
+        .await
 }
 
 fn renderer(args: &RenderArgs, template: Template) -> Renderer {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::listing::wait_reasons;
 use super::local::print;
 use super::{ChangeArgs, path};
-use crate::commands::workload::client::Client;
+use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 
 /// Polling interval for the status of an update.
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Submits a change and prints the new version.
 pub(super) async fn change(
-    client: &Client,
+    client: &SchedulerClient,
     id: &str,
     method: &str,
     what: &str,
@@ -38,7 +38,7 @@ pub(super) async fn change(
 }
 
 /// Waits for an update, and fails unless it completes. The version's minimum ready time extends the timeout.
-async fn wait(client: &Client, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
+async fn wait(client: &SchedulerClient, id: &str, version: u64, timeout: Duration) -> Result<(), Failure> {
     let began = Instant::now();
     let (mut min_ready, mut is_announced) = (Duration::ZERO, false);
     let failed = |text: String| Err(Failure::new(FailureKind::Failed, format!("{id}: {text}")));

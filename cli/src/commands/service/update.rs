@@ -6,7 +6,7 @@ use proffer_services::ServiceSpec;
 
 use super::run::change as make;
 use super::{ChangeArgs, RoleArgs, local, path};
-use crate::commands::workload::client::Client;
+use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(crate) struct UpdateArgs {
 
 /// Updates a service. Without a file the change is conditional on the version that was read, so a concurrent change is
 /// not lost.
-pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<(), Failure> {
+pub(super) async fn run(client: &SchedulerClient, args: &UpdateArgs) -> Result<(), Failure> {
     let id = &args.id;
     let known = client.ask("GET", &path(id), None).await?;
     let mut change = args.change.clone();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::listing::print;
-use crate::commands::workload::client::Client;
+use crate::commands::workload::client::SchedulerClient;
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
@@ -24,7 +24,7 @@ pub(super) fn accepted(name: &str, accepted: &Value) -> Result<(), Failure> {
 }
 
 /// Prints progress until the job ends, and fails if the job failed. An interrupt stops only the display, not the job.
-pub(super) async fn until_ended(client: &Client, name: &str) -> Result<(), Failure> {
+pub(super) async fn until_ended(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
     tokio::select! {
         ended = show(client, name) => ended,
         interrupted = tokio::signal::ctrl_c() => {
@@ -35,7 +35,7 @@ pub(super) async fn until_ended(client: &Client, name: &str) -> Result<(), Failu
     }
 }
 
-async fn show(client: &Client, name: &str) -> Result<(), Failure> {
+async fn show(client: &SchedulerClient, name: &str) -> Result<(), Failure> {
     let (mut shown, mut heard) = (String::new(), Instant::now());
     loop {
         let status = match status(client, name).await {
@@ -62,7 +62,7 @@ async fn show(client: &Client, name: &str) -> Result<(), Failure> {
 
 /// Waits until a change has taken effect or the job has ended.
 pub(super) async fn until_done(
-    client: &Client,
+    client: &SchedulerClient,
     name: &str,
     answer: &Value,
     timeout: Option<u64>,
@@ -115,7 +115,7 @@ fn ended(name: &str, outcome: &Outcome) -> Result<(), Failure> {
     }
 }
 
-async fn status(client: &Client, name: &str) -> Result<JobStatus, Failure> {
+async fn status(client: &SchedulerClient, name: &str) -> Result<JobStatus, Failure> {
     let value = client.ask("GET", &super::job_path(name), None).await?;
     serde_json::from_value(value).map_err(|error| anyhow::Error::from(error).into())
 }

@@ -1,4 +1,4 @@
-//! What needs no cluster: to look at a plan, and to run a script in this process.
+//! Stream commands that need no cluster: `plan`, `peek` and `try`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,19 +15,19 @@ use tokio::task::JoinHandle;
 
 use super::listing::print;
 use super::spec::{ParameterArgs, name_of, text};
-use super::summary::{Ends, all_rejected, summary};
+use super::summary::{SourcesAndSinks, all_rejected, summary};
 use crate::exit::{Failure, FailureKind};
 use crate::output::printable;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// For how long something may be wrong that keeps everything from moving.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a problem may block all progress before the run is aborted.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(7);
 /// A second SIGINT within this time is a duplicate: `timeout` and other wrappers signal both the process and its group.
 const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_millis(300);
 
-type Ended = Result<Outcome, LocalError>;
+type RunResult = Result<Outcome, LocalError>;
 
-/// Describes a run in this process.
+/// Arguments of `proffer stream try`.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct TryArgs {
     /// SQL script; `-` reads standard input.
@@ -42,7 +42,7 @@ pub(crate) struct TryArgs {
     parameters: ParameterArgs,
 }
 
-/// Shows what the script of a job computes.
+/// Prints the query plan of a job's script.
 pub(super) fn plan(spec: &JobSpec) -> Result<(), Failure> {
     let Some(script) = &spec.sql else {
         let text = "the job is a program, not a script, so its plan cannot be shown";
@@ -52,7 +52,7 @@ pub(super) fn plan(spec: &JobSpec) -> Result<(), Failure> {
     print(&format!("{}\n", tree.trim_end()))
 }
 
-/// Shows how a file is declared as a source.
+/// Prints the statement that declares a file as a source.
 pub(super) fn peek(file: &Path) -> Result<(), Failure> {
     let failed = |error: PeekError| {
         let kind = match &error {
@@ -64,20 +64,20 @@ pub(super) fn peek(file: &Path) -> Result<(), Failure> {
     print(&proffer_stream_engine::peek::peek(file).map_err(failed)?)
 }
 
-/// Runs a script until its input has ended, or it is interrupted: then it gives what comes of what it has read.
+/// Runs a script until its input ends. On an interrupt it emits the results of the input read so far.
 pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let script = text(&args.file)?;
     let rejected = |error: &dyn std::error::Error| Failure::new(FailureKind::Rejected, with_causes(error));
     let script = args.parameters.fill(&script).map_err(|error| rejected(&error))?;
     let plan = sql::plan_printed(&script).map_err(|error| rejected(&error))?;
-    // What is wrong with a connector's options is told before anything begins.
+    // Report invalid connector options before the run starts.
     plan.graph().map_err(|error| rejected(&error))?;
     for endless in plan.endless() {
         eprintln!("warning: {endless}; Ctrl-C ends the input");
     }
     let mut local = Local::new(name_of(&args.file), usize::from(args.workers));
     local.store.clone_from(&args.store);
-    let ends = Ends::of(&plan);
+    let ends = SourcesAndSinks::of(&plan);
     if ends.sinks.is_empty() {
         eprintln!(
             "warning: the script writes nothing: a SELECT prints its rows, and INSERT INTO writes them to a sink"
@@ -87,65 +87,65 @@ pub(super) async fn run(args: &TryArgs) -> Result<(), Failure> {
     let handle = Handle::default();
     let running = {
         let handle = handle.clone();
-        let graph = move || plan.graph().expect("it was made before from the same plan");
+        let graph = move || plan.graph().expect("the same plan produced a graph above");
         tokio::task::spawn_blocking(move || local.run(graph, &handle))
     };
-    let mut watch = Watch::new(&handle, &ends, args.store.is_some());
-    let ended = watch.until_ended(running).await;
+    let mut monitor = RunMonitor::new(&handle, &ends, args.store.is_some());
+    let ended = monitor.until_ended(running).await;
     eprint!("{}", printable(&summary(&ends, &handle.measures(), &handle.losses())));
     match ended? {
-        Ok(Outcome::Finished) if watch.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
+        Ok(Outcome::Finished) if monitor.interrupted.is_none() => match all_rejected(&ends, &handle.measures()) {
             Some(source) => Err(Failure::new(
                 FailureKind::Failed,
                 format!("{source}: all records were rejected"),
             )),
             None => Ok(()),
         },
-        Ok(_) if watch.satisfied => Ok(()),
-        Ok(_) => Err(watch.failure()),
+        Ok(_) if monitor.has_all_rows => Ok(()),
+        Ok(_) => Err(monitor.failure()),
         Err(error) => Err(Failure::new(FailureKind::Failed, with_causes(&error))),
     }
 }
 
-/// Looks after a run: tells what is wrong, and ends it where nothing comes of it.
-struct Watch<'a> {
+/// Monitors a local run: prints problems, and stops the run when it is stuck.
+struct RunMonitor<'a> {
     handle: &'a Handle,
-    ends: &'a Ends,
-    /// Another run can go on where this one ends.
+    ends: &'a SourcesAndSinks,
+    /// True if a later run can resume from this one's snapshots.
     resumes: bool,
-    told: usize,
-    /// What is wrong at present, by step.
+    reported: usize,
+    /// Current problems, by step.
     troubles: BTreeMap<String, String>,
-    /// How many rows had moved, and since when no more have.
-    moved: (u64, Instant),
+    /// The number of rows processed, and when it last changed.
+    progress: (u64, Instant),
     interrupted: Option<Instant>,
-    hopeless: Option<String>,
-    /// All rows are there that were asked for.
-    satisfied: bool,
+    fatal_problem: Option<String>,
+    /// True once every sink with a row limit has reached it.
+    has_all_rows: bool,
 }
 
-impl<'a> Watch<'a> {
-    fn new(handle: &'a Handle, ends: &'a Ends, resumes: bool) -> Watch<'a> {
-        Watch {
+impl<'a> RunMonitor<'a> {
+    fn new(handle: &'a Handle, ends: &'a SourcesAndSinks, resumes: bool) -> RunMonitor<'a> {
+        RunMonitor {
             handle,
             ends,
             resumes,
-            told: 0,
+            reported: 0,
             troubles: BTreeMap::new(),
-            moved: (0, Instant::now()),
+            progress: (0, Instant::now()),
             interrupted: None,
-            hopeless: None,
-            satisfied: false,
+            fatal_problem: None,
+            has_all_rows: false,
         }
     }
 
-    async fn until_ended(&mut self, mut running: JoinHandle<Ended>) -> Result<Ended, Failure> {
+    async fn until_ended(&mut self, mut running: JoinHandle<RunResult>) -> Result<RunResult, Failure> {
         let mut interrupts = signal(SignalKind::interrupt())?;
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut look = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 ended = &mut running => {
-                    self.tell();
+                    self.report_problems();
                     return Ok(ended.map_err(anyhow::Error::from)?);
                 }
                 _ = interrupts.recv() => match self.interrupted {
@@ -154,8 +154,8 @@ impl<'a> Watch<'a> {
                     _ => self.handle.stop(),
                 },
                 _ = look.tick() => {
-                    self.tell();
-                    self.give_up();
+                    self.report_problems();
+                    self.stop_if_done_or_stuck();
                     continue;
                 }
             }
@@ -163,10 +163,10 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Tells what is wrong and was not told, and what no longer is.
-    fn tell(&mut self) {
+    /// Prints problems that are new or resolved.
+    fn report_problems(&mut self) {
         let troubles = self.handle.troubles();
-        for (step, trouble) in &troubles[self.told..] {
+        for (step, trouble) in &troubles[self.reported..] {
             // A stalled watermark is no reason to give up: rows are still read.
             if step.starts_with(STALL_PREFIX) {
                 eprintln!(
@@ -177,18 +177,19 @@ impl<'a> Watch<'a> {
             }
             let (known, text) = match trouble {
                 Some(trouble) => (self.troubles.insert(step.clone(), trouble.clone()), trouble.as_str()),
-                None => (self.troubles.remove(step), "is well again"),
+                None => (self.troubles.remove(step), "recovered"),
             };
-            // What goes on is said again and again.
+            // An ongoing problem is reported repeatedly; print it once.
             if known.as_deref() != trouble.as_deref() {
                 eprintln!("{step}: {}", printable(text));
             }
         }
-        self.told = troubles.len();
+        self.reported = troubles.len();
     }
 
-    /// Ends the run where something will not mend itself, or has kept everything from moving for a while.
-    fn give_up(&mut self) {
+    /// Stops the run if all row limits are reached, a problem is permanent, or a problem has blocked progress for too
+    /// long.
+    fn stop_if_done_or_stuck(&mut self) {
         let measures = self.handle.measures();
         let rows = measures
             .iter()
@@ -198,12 +199,13 @@ impl<'a> Watch<'a> {
             let found = measures.iter().find(|(name, _)| name == sink);
             found.is_some_and(|(_, measures)| measures.rows_in >= *wanted)
         };
-        if !self.satisfied && self.ends.wanted.len() == self.ends.sinks.len() && self.ends.wanted.iter().all(written) {
-            self.satisfied = true;
+        if !self.has_all_rows && self.ends.wanted.len() == self.ends.sinks.len() && self.ends.wanted.iter().all(written)
+        {
+            self.has_all_rows = true;
             self.handle.stop();
         }
-        if self.troubles.is_empty() || rows != self.moved.0 {
-            self.moved = (rows, Instant::now());
+        if self.troubles.is_empty() || rows != self.progress.0 {
+            self.progress = (rows, Instant::now());
         }
         let has_begun = |step: &String| {
             let is_source = self.ends.sources.contains(step);
@@ -211,26 +213,26 @@ impl<'a> Watch<'a> {
             is_source && found.is_some_and(|(_, measures)| measures.rows_in + measures.rejected > 0)
         };
         let lasting = self.handle.lasting_trouble();
-        // What is waited for without end may still come.
+        // An unbounded source may still recover.
         let waits = || self.troubles.keys().any(|step| self.ends.endless.contains(step));
         let stuck = || {
             let is_interrupted = self.interrupted.is_some();
-            let is_long = self.moved.1.elapsed() >= GIVE_UP_AFTER && (is_interrupted || !waits());
+            let is_long = self.progress.1.elapsed() >= GIVE_UP_AFTER && (is_interrupted || !waits());
             let mut troubles = self.troubles.iter();
             let stuck = troubles.find(|(step, _)| is_long || is_interrupted && !has_begun(step));
             stuck.map(|(step, trouble)| (step.clone(), trouble.clone()))
         };
-        if self.hopeless.is_none()
+        if self.fatal_problem.is_none()
             && let Some((step, trouble)) = lasting.or_else(stuck)
         {
-            self.hopeless = Some(format!("{step}: {trouble}"));
+            self.fatal_problem = Some(format!("{step}: {trouble}"));
             self.handle.stop();
         }
     }
 
-    /// Why it did not run to its end.
+    /// Returns the reason that the run stopped early.
     fn failure(&self) -> Failure {
-        let why = self.hopeless.as_deref();
+        let why = self.fatal_problem.as_deref();
         Failure::new(FailureKind::Failed, why.unwrap_or("stopped before the input had ended"))
     }
 }

@@ -1,6 +1,6 @@
 //! `proffer stream`: manages streaming jobs.
 //!
-//! Commands that need a cluster ask the control API of the jobs' scheduler. The masters know its address.
+//! Commands that need a cluster call the control API of the streaming scheduler, which they find through the masters.
 
 mod follow;
 mod listing;
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::commands::logs::LogOptions;
 use crate::commands::workload::SchedulerArgs;
-use crate::commands::workload::client::Client;
-use crate::commands::workload::instances::{MemberArgs, Named};
+use crate::commands::workload::client::SchedulerClient;
+use crate::commands::workload::instances::{InstanceSelector, MemberArgs};
 use crate::commands::workload::logs;
 use crate::commands::{ClusterArgs, FormatArgs, OutputArgs};
 use crate::exit::Failure;
@@ -70,11 +70,11 @@ pub(crate) enum StreamCommand {
         jobs: JobsArgs,
         /// Job (`clicks`) or worker (`clicks.2`).
         #[arg(value_name = "NAME[.N]")]
-        worker: Named,
+        worker: InstanceSelector,
         #[command(flatten)]
         part: LogOptions,
     },
-    /// Show live figures for each step of a job.
+    /// Show live metrics for each step of a job.
     Top {
         #[command(flatten)]
         jobs: JobsArgs,
@@ -94,7 +94,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Save the state of a job.
+    /// Take a savepoint of a job.
     Savepoint {
         #[command(flatten)]
         jobs: JobsArgs,
@@ -133,7 +133,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// End a job after it has read all present input.
+    /// Process the input that is available now, then finish the job.
     Drain {
         #[command(flatten)]
         jobs: JobsArgs,
@@ -142,7 +142,7 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Stop a job with a savepoint; `restart` continues it.
+    /// Take a savepoint and stop a job; `restart` resumes it.
     Stop {
         #[command(flatten)]
         jobs: JobsArgs,
@@ -151,19 +151,19 @@ pub(crate) enum StreamCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// End a job immediately. Committed results stay, and `restart` continues from there.
+    /// Cancel a job immediately. Committed results are kept, and `restart` resumes from them.
     Cancel {
         #[command(flatten)]
         jobs: JobsArgs,
         /// Name of the job.
         name: String,
-        /// Delete the job, too.
+        /// Also delete the job.
         #[arg(long)]
         forget: bool,
     },
 }
 
-/// How the scheduler of the jobs is found.
+/// Selects the streaming scheduler.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct JobsArgs {
     #[command(flatten)]
@@ -176,7 +176,7 @@ pub(crate) struct JobsArgs {
     control: Option<String>,
 }
 
-/// Whether it is waited until a change is done.
+/// Option to wait for a change.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct WaitArgs {
     /// Wait until the change is done, for at most this number of seconds.
@@ -195,8 +195,8 @@ impl JobsArgs {
         }
     }
 
-    async fn find(&self) -> Result<Client, Failure> {
-        Client::find(&self.scheduler()).await
+    async fn find(&self) -> Result<SchedulerClient, Failure> {
+        SchedulerClient::find(&self.scheduler()).await
     }
 
     async fn job(&self, name: &str) -> Result<Value, Failure> {
@@ -233,7 +233,7 @@ pub(crate) async fn run(command: StreamCommand) -> Result<(), Failure> {
             let client = jobs.find().await?;
             let path = format!("{}/savepoint", job_path(&name));
             let savepoint = client
-                .ask_within(follow::SAVEPOINT_TIMEOUT, "POST", &path, None)
+                .request_with_timeout(follow::SAVEPOINT_TIMEOUT, "POST", &path, None)
                 .await?;
             match format.output {
                 Format::Table => listing::print(&format!("{name}: savepoint {}\n", savepoint["epoch"])),
@@ -283,7 +283,7 @@ pub(crate) async fn why(cluster: &ClusterArgs, output: &OutputArgs, name: &str) 
         framework: proffer_streaming::scheduler::NAME.to_owned(),
         control: std::env::var("PROFFER_STREAMING").ok(),
     };
-    let client = Client::find_registered(&jobs.scheduler()).await?;
+    let client = SchedulerClient::find_registered(&jobs.scheduler()).await?;
     listing::why(output, &client.ask("GET", &job_path(name), None).await?)
 }
 

@@ -1,4 +1,4 @@
-//! A job as a command line describes it: a file, and flags that count more than what is in it.
+//! Builds a job specification from a file and from flags, which override the file.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use proffer_streaming::scheduler::JobSpec;
 
 use crate::exit::{Failure, FailureKind};
 
-/// Describes a job.
+/// The file and flags that specify a job.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SpecArgs {
     /// SQL script (FILE.sql), or a specification in YAML or JSON; `-` reads a script from standard input.
     file: PathBuf,
-    /// Name of the job; by default that of the file.
+    /// Name of the job; by default the file's name.
     #[arg(long)]
     name: Option<String>,
     /// Number of workers.
@@ -34,26 +34,26 @@ pub(crate) struct SpecArgs {
     /// Role of the job; by default your only role, else the scheduler's. An update keeps the role.
     #[arg(long)]
     role: Option<String>,
-    /// Unix user of the workers; by default the scheduler's if you may use it, else your first.
+    /// Unix user of the workers; by default the scheduler's user if you may use it, or else your default user.
     #[arg(long)]
     user: Option<String>,
-    /// Image that the workers run from.
+    /// Container image of the workers.
     #[arg(long)]
     image: Option<String>,
-    /// Directory of the hosts that workers see at the same path; can be repeated.
+    /// Host directory to mount at the same path in the workers; can be repeated.
     #[arg(long = "volume", value_name = "DIR")]
     volumes: Vec<String>,
     /// Length of an epoch, in milliseconds.
     #[arg(long, value_name = "MS")]
     epoch_ms: Option<u64>,
     /// Directory or bucket for snapshots; all agents must share it.
-    #[arg(long, value_name = "PLACE")]
+    #[arg(long, value_name = "DIR|URL")]
     store: Option<String>,
     #[command(flatten)]
     parameters: ParameterArgs,
 }
 
-/// What a script leaves open.
+/// Values for the parameters of a script.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct ParameterArgs {
     /// Value for `${NAME}` in the script; can be repeated.
@@ -62,19 +62,19 @@ pub(super) struct ParameterArgs {
 }
 
 fn parameter(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("NAME=VALUE is accepted")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
 impl ParameterArgs {
-    /// Puts the values into a script.
+    /// Substitutes the values into a script.
     pub(super) fn fill(&self, script: &str) -> Result<String, SqlError> {
         sql::substitute(script, &self.set.iter().cloned().collect())
     }
 }
 
 impl SpecArgs {
-    /// Reads the job for a cluster.
+    /// Reads the specification and validates it for a cluster.
     pub(super) fn read(&self) -> Result<JobSpec, Failure> {
         let spec = self.read_unchecked()?;
         spec.validate().map_err(|rejection| self.rejected(&rejection))?;
@@ -85,7 +85,7 @@ impl SpecArgs {
         Failure::new(FailureKind::Rejected, format!("{}: {why}", self.file.display()))
     }
 
-    /// Reads the file, and applies the flags. The planner takes longer scripts than a cluster does.
+    /// Reads the file and applies the flags, without the cluster's limits: the planner accepts longer scripts.
     pub(super) fn read_unchecked(&self) -> Result<JobSpec, Failure> {
         let text = text(&self.file)?;
         let rejected = |why: &dyn std::fmt::Display| self.rejected(why);
@@ -124,12 +124,12 @@ fn set<T: Clone>(field: &mut T, flag: &Option<T>) {
     }
 }
 
-/// Whether a file holds statements, not a specification.
+/// Returns true if the file is a SQL script rather than a specification.
 fn is_script(file: &Path) -> bool {
     file == Path::new("-") || file.extension().is_some_and(|extension| extension == "sql")
 }
 
-/// What a file holds.
+/// Reads a file, or standard input for `-`.
 pub(super) fn text(file: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     let read = match file == Path::new("-") {
@@ -140,7 +140,7 @@ pub(super) fn text(file: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The name of the job of a script: that of its file, in characters that a name may have.
+/// Derives a valid job name from a script's file name.
 pub(super) fn name_of(file: &Path) -> String {
     let stem = file.file_stem().map(|stem| stem.to_string_lossy()).unwrap_or_default();
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };

@@ -1,4 +1,4 @@
-//! What a run in this process has read, written and left out, for people.
+//! The summary that `proffer stream try` prints: rows read, written and dropped.
 
 use std::fmt::Write as _;
 
@@ -6,19 +6,19 @@ use proffer_stream_engine::connect::has_end;
 use proffer_stream_engine::dataflow::{Loss, Measures};
 use proffer_stream_engine::plan::{Kind, Plan};
 
-/// What the steps of a job do with rows.
+/// The sources and sinks of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ends {
+pub(super) struct SourcesAndSinks {
     pub(super) sources: Vec<String>,
-    /// Those of the sources that wait for more for ever.
+    /// The unbounded sources.
     pub(super) endless: Vec<String>,
     pub(super) sinks: Vec<String>,
-    /// Those of the sinks that take so many rows and no more.
+    /// The sinks with a row limit, and their limits.
     pub(super) wanted: Vec<(String, u64)>,
 }
 
-impl Ends {
-    pub(super) fn of(plan: &Plan) -> Ends {
+impl SourcesAndSinks {
+    pub(super) fn of(plan: &Plan) -> SourcesAndSinks {
         let names = |is: fn(&Kind) -> bool| {
             let nodes = plan.nodes.iter().filter(|node| is(&node.kind));
             nodes.map(|node| node.name.clone()).collect()
@@ -27,7 +27,7 @@ impl Ends {
             Kind::Sink(spec) => Some((node.name.clone(), spec.rows_wanted()?)),
             _ => None,
         });
-        Ends {
+        SourcesAndSinks {
             wanted: wanted.collect(),
             sources: names(|kind| matches!(kind, Kind::Source(_))),
             endless: names(|kind| matches!(kind, Kind::Source(spec) if !has_end(&spec.options))),
@@ -36,8 +36,8 @@ impl Ends {
     }
 }
 
-/// A line for each source and sink, and one for each reason for which rows were left out.
-pub(super) fn summary(ends: &Ends, measures: &[(String, Measures)], losses: &[Loss]) -> String {
+/// Returns a line for each source and sink, and one for each reason that rows were dropped.
+pub(super) fn summary(ends: &SourcesAndSinks, measures: &[(String, Measures)], losses: &[Loss]) -> String {
     let mut text = String::new();
     for (step, measures) in measures {
         if ends.sources.contains(step) {
@@ -65,8 +65,8 @@ pub(super) fn summary(ends: &Ends, measures: &[(String, Measures)], losses: &[Lo
     text
 }
 
-/// A source that had records, but made no row of any.
-pub(super) fn all_rejected<'a>(ends: &Ends, measures: &'a [(String, Measures)]) -> Option<&'a str> {
+/// Returns a source that rejected all of its records.
+pub(super) fn all_rejected<'a>(ends: &SourcesAndSinks, measures: &'a [(String, Measures)]) -> Option<&'a str> {
     let mut sources = measures.iter().filter(|(step, _)| ends.sources.contains(step));
     let found = sources.find(|(_, measures)| measures.rows_in == 0 && measures.rejected > 0);
     found.map(|(step, _)| step.as_str())
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn what_was_left_out_stands_behind_its_step_with_the_reason() {
-        let ends = Ends {
+        let ends = SourcesAndSinks {
             sources: vec!["orders".to_owned()],
             endless: Vec::new(),
             sinks: vec!["out".to_owned()],

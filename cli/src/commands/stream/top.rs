@@ -1,4 +1,4 @@
-//! `proffer stream top`: what each step of a job does.
+//! `proffer stream top`: live metrics for each step of a job.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use serde_json::Value;
 
 use super::listing::{format_millis, jobs, read};
 use crate::commands::OutputArgs;
-use crate::commands::workload::client::Client;
+use crate::commands::workload::client::SchedulerClient;
 use crate::exit::Failure;
 use crate::output::{Format, Row, print as rows, text};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Begins a terminal's page anew.
+/// The escape sequence that clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
 #[derive(Serialize)]
@@ -26,7 +26,7 @@ impl Row for Step {
         "IN/S",
         "OUT/S",
         "BUSY",
-        "HELD BACK",
+        "BACKPRESSURE",
         "STATE",
         "LAG",
         "LATE",
@@ -50,8 +50,8 @@ impl Row for Step {
     }
 }
 
-/// Shows it again and again on a terminal, and once elsewhere.
-pub(super) async fn run(client: &Client, output: &OutputArgs, name: Option<&str>) -> Result<(), Failure> {
+/// Refreshes the table on a terminal; prints it once otherwise.
+pub(super) async fn run(client: &SchedulerClient, output: &OutputArgs, name: Option<&str>) -> Result<(), Failure> {
     let again = output.output == Format::Table && std::io::stdout().is_terminal();
     loop {
         let path = name.map_or("/v1/jobs".to_owned(), super::job_path);

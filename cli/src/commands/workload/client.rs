@@ -1,4 +1,4 @@
-//! Makes requests of a bundled framework's scheduler: through the masters, or at its control port where that is named.
+//! Client of a bundled scheduler's control API, reached through the masters or directly at its control port.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,89 +17,93 @@ use tokio::time::Instant;
 use super::{SchedulerArgs, scheduler_choice};
 use crate::exit::{Failure, FailureKind};
 
-/// How long an answer may take.
-const DEADLINE: Duration = Duration::from_secs(30);
+/// Default timeout of a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// Size limit of a response.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// How long a scheduler may take to find the new leader after an election, or another one to take over.
-const ELECTION: Duration = Duration::from_secs(10);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a scheduler that is starting may take to subscribe.
-const STARTUP: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a subscribed scheduler may take to announce that it accepts requests through the masters. Older ones never do.
-const ANNOUNCEMENT: Duration = Duration::from_secs(1);
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often it is looked for meanwhile.
+/// Polling interval while waiting for a scheduler.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// One scheduler.
+/// A client of one scheduler.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct SchedulerClient {
     args: SchedulerArgs,
-    way: Way,
-    /// Why it must not get a request with a body.
-    objection: Option<String>,
+    route: Route,
+    /// Set if the scheduler is untrusted and must not get a request with a body.
+    distrust_reason: Option<String>,
 }
 
-/// How it is reached.
+/// The route to a scheduler.
 #[derive(Debug)]
-enum Way {
-    /// The masters hand requests on to it.
+enum Route {
+    /// The masters forward requests to it.
     Masters(Mutex<OperatorClient>, FrameworkId),
-    /// At the address of its control port.
+    /// Directly, at the address of its control port.
     Control(String),
 }
 
-impl Client {
+impl SchedulerClient {
     /// Finds the scheduler: at `--control`, or by the name of its framework. Waits for one that is starting.
     pub(crate) async fn find(args: &SchedulerArgs) -> Result<Self, Failure> {
-        Self::find_within(args, STARTUP).await
+        Self::find_within(args, STARTUP_TIMEOUT).await
     }
 
-    /// The same for a framework that may not exist: fails at once if the masters do not know it.
+    /// Like [`Self::find`], but fails at once if the masters do not know the framework.
     pub(crate) async fn find_registered(args: &SchedulerArgs) -> Result<Self, Failure> {
         Self::find_within(args, Duration::ZERO).await
     }
 
     async fn find_within(args: &SchedulerArgs, timeout: Duration) -> Result<Self, Failure> {
-        let (way, objection) = match &args.control {
-            Some(address) => (Way::Control(address.clone()), None),
-            None => look(args, timeout).await?,
+        let (route, distrust_reason) = match &args.control {
+            Some(address) => (Route::Control(address.clone()), None),
+            None => locate(args, timeout).await?,
         };
         let args = args.clone();
-        Ok(Self { args, way, objection })
+        Ok(Self {
+            args,
+            route,
+            distrust_reason,
+        })
     }
 
-    /// One request; an answer without a body is null.
+    /// Sends a request. An empty response body becomes null.
     pub(crate) async fn ask(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, Failure> {
-        self.ask_within(DEADLINE, method, path, body).await
+        self.request_with_timeout(REQUEST_TIMEOUT, method, path, body).await
     }
 
-    /// The same with a time of its own for the answer.
-    pub(crate) async fn ask_within(
+    /// Sends a request with a custom timeout.
+    pub(crate) async fn request_with_timeout(
         &self,
         deadline: Duration,
         method: &str,
         path: &str,
         body: Option<Value>,
     ) -> Result<Value, Failure> {
-        if let (Some(objection), Some(_)) = (&self.objection, &body) {
-            return Err(Failure::new(FailureKind::Rejected, objection));
+        if let (Some(distrust_reason), Some(_)) = (&self.distrust_reason, &body) {
+            return Err(Failure::new(FailureKind::Rejected, distrust_reason));
         }
-        let path = &signed(method, path);
-        let answered = match &self.way {
-            Way::Masters(operator, framework) => {
+        let path = &with_author(method, path);
+        let answered = match &self.route {
+            Route::Masters(operator, framework) => {
                 let mut operator = operator.lock().await;
                 match through_masters(&mut operator, framework, deadline, method, path, body.as_ref()).await {
                     // Another scheduler may be taking over.
-                    Err(CallError::Rejected(_)) if method == "GET" => self.again(deadline, path).await?,
+                    Err(CallError::Rejected(_)) if method == "GET" => self.relocate_and_get(deadline, path).await?,
                     answered => answered.map_err(|error| self.args.cluster.failure(error))?,
                 }
             }
-            Way::Control(address) => self.at_control(address, deadline, method, path, body.as_ref()).await?,
+            Route::Control(address) => self.at_control(address, deadline, method, path, body.as_ref()).await?,
         };
         let (status, body) = answered;
         let kind = match status {
@@ -115,19 +119,19 @@ impl Client {
         ))
     }
 
-    /// Looks for the scheduler anew, and asks it.
-    async fn again(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
+    /// Locates the scheduler again and repeats a GET request.
+    async fn relocate_and_get(&self, deadline: Duration, path: &str) -> Result<(u16, Value), Failure> {
         let away = |failure: Failure| match failure.kind {
             FailureKind::NotFound => Failure::new(FailureKind::Unreachable, failure.message),
             _ => failure,
         };
-        match look(&self.args, ELECTION).await.map_err(away)?.0 {
-            Way::Masters(operator, framework) => {
+        match locate(&self.args, FAILOVER_TIMEOUT).await.map_err(away)?.0 {
+            Route::Masters(operator, framework) => {
                 let mut operator = operator.into_inner();
                 let answered = through_masters(&mut operator, &framework, deadline, "GET", path, None).await;
                 answered.map_err(|error| self.args.cluster.failure(error))
             }
-            Way::Control(address) => self.at_control(&address, deadline, "GET", path, None).await,
+            Route::Control(address) => self.at_control(&address, deadline, "GET", path, None).await,
         }
     }
 
@@ -139,12 +143,12 @@ impl Client {
         path: &str,
         body: Option<&Value>,
     ) -> Result<(u16, Value), Failure> {
-        // The port proves nothing about its cluster, which need not be that of the current context.
+        // The control port does not prove its identity, and may belong to another cluster than the current context.
         let withholds = self.args.control.is_some() && self.args.cluster.is_implicitly_remote();
         let ask = async |address: &str| {
-            // Nobody else reads what goes to this host.
+            // The connection is not encrypted, so send the token only over loopback.
             let credential = self.args.cluster.master.credential().ok().flatten();
-            let credential = credential.filter(|_| is_near(address) && !withholds);
+            let credential = credential.filter(|_| is_loopback(address) && !withholds);
             let token = credential.map(|credential| credential.token());
             request(deadline, address, token.as_deref(), method, path, body).await
         };
@@ -152,7 +156,7 @@ impl Client {
         if let Ok((307, answer)) = &answered
             && let Some(active) = answer["active"].as_str()
         {
-            // It stands by.
+            // A standby redirects to the active scheduler.
             answered = ask(active).await;
         }
         if withholds && matches!(answered, Ok((401, _))) {
@@ -161,7 +165,7 @@ impl Client {
             return Err(Failure::new(FailureKind::Rejected, text));
         }
         answered.map_err(|why| {
-            let text = format!("the scheduler at {address} does not answer ({why})");
+            let text = format!("the scheduler at {address} does not respond ({why})");
             Failure::new(FailureKind::Unreachable, text)
         })
     }
@@ -169,13 +173,13 @@ impl Client {
 
 /// Finds a scheduler by the name or id of its framework. Waits for `timeout`, and longer if the masters know the framework.
 ///
-/// Also returns why it must not get a specification, if so.
-async fn look(args: &SchedulerArgs, timeout: Duration) -> Result<(Way, Option<String>), Failure> {
+/// Also returns the reason to distrust it, if any.
+async fn locate(args: &SchedulerArgs, timeout: Duration) -> Result<(Route, Option<String>), Failure> {
     let mut operator = args.cluster.operator();
     let mut me = None;
-    // Both count from an answer of the masters, so that the wait for a leader is not included.
+    // Both timers start at a response of the masters, so that the wait for a leader is not included.
     let (mut asked, mut subscribed) = (None, None);
-    let (framework, objection) = loop {
+    let (framework, distrust_reason) = loop {
         let frameworks = operator.get_frameworks().await;
         let mut named = frameworks.map_err(|error| args.cluster.failure(error))?.frameworks;
         named.retain(|framework| scheduler_choice::is_named(framework, &args.framework));
@@ -183,15 +187,15 @@ async fn look(args: &SchedulerArgs, timeout: Duration) -> Result<(Way, Option<St
             me = Some(args.cluster.whoami().await?);
         }
         let timeout = match named.iter().map(|framework| framework.recovered).max() {
-            Some(true) => timeout.max(ELECTION),
-            Some(false) => timeout.max(STARTUP),
+            Some(true) => timeout.max(FAILOVER_TIMEOUT),
+            Some(false) => timeout.max(STARTUP_TIMEOUT),
             None => timeout,
         };
         let choice = scheduler_choice::choose(&named, &args.framework, me.as_ref())?;
         let since = |start: &mut Option<Instant>| start.get_or_insert_with(Instant::now).elapsed();
         match choice.filter(|choice| choice.framework.connected) {
-            Some(choice) if choice.framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT => {
-                break (choice.framework.clone(), choice.objection);
+            Some(choice) if choice.framework.takes_requests() || since(&mut subscribed) >= ANNOUNCEMENT_TIMEOUT => {
+                break (choice.framework.clone(), choice.distrust_reason);
             }
             None if since(&mut asked) >= timeout => return Err(missing(args, !named.is_empty()).await),
             _ => tokio::time::sleep(INTERVAL).await,
@@ -199,9 +203,9 @@ async fn look(args: &SchedulerArgs, timeout: Duration) -> Result<(Way, Option<St
     };
     let info = &framework.framework_info;
     if let Some(id) = info.id.clone().filter(|_| framework.takes_requests()) {
-        return Ok((Way::Masters(Mutex::new(operator), id), objection));
+        return Ok((Route::Masters(Mutex::new(operator), id), distrust_reason));
     }
-    // An older scheduler has its control port alone.
+    // An older scheduler is reachable only at its control port.
     let Some(address) = info.webui_url.as_deref().and_then(|url| url.strip_prefix("http://")) else {
         return Err(missing(args, true).await);
     };
@@ -216,10 +220,11 @@ async fn look(args: &SchedulerArgs, timeout: Duration) -> Result<(Way, Option<St
         );
         return Err(Failure::new(FailureKind::Rejected, text));
     }
-    Ok((Way::Control(address.to_owned()), objection))
+    Ok((Route::Control(address.to_owned()), distrust_reason))
 }
 
-/// The failure if no scheduler is connected. One that serves only other roles is hidden from the caller.
+/// Builds the failure for when no scheduler is connected. A scheduler that serves only other roles is hidden from the
+/// caller.
 async fn missing(args: &SchedulerArgs, is_registered: bool) -> Failure {
     let text = match args.cluster.whoami().await {
         Ok(me) if !is_registered && !me.grants.may_all(Right::List) => {
@@ -267,15 +272,15 @@ async fn through_masters(
     Ok((u16::try_from(status).unwrap_or_default(), value))
 }
 
-fn is_near(address: &str) -> bool {
+fn is_loopback(address: &str) -> bool {
     let address = address.replacen("localhost:", "127.0.0.1:", 1);
     address
         .parse()
         .is_ok_and(|address: SocketAddr| address.ip().is_loopback())
 }
 
-/// The path of a request, with whoever makes a change of a service.
-fn signed(method: &str, path: &str) -> String {
+/// Adds the author to the path of a request that changes a service.
+fn with_author(method: &str, path: &str) -> String {
     let author = author().filter(|_| matches!(method, "PUT" | "POST") && path.starts_with("/v1/services/"));
     match author {
         Some(author) => format!("{path}{}by={author}", if path.contains('?') { '&' } else { '?' }),
@@ -283,7 +288,7 @@ fn signed(method: &str, path: &str) -> String {
     }
 }
 
-/// The user and the host from which a change comes, as `USER@HOST`.
+/// Returns the author of a change as `USER@HOST`.
 fn author() -> Option<String> {
     let user = ["SUDO_USER", "USER", "LOGNAME"]
         .iter()
@@ -304,7 +309,7 @@ async fn request(
 ) -> Result<(u16, Value), ClientError> {
     let mut request = Request::new(method, address, path)
         .within(deadline)
-        .up_to(ANSWER_BYTES_MAX);
+        .up_to(RESPONSE_BYTES_MAX);
     if let Some(token) = token {
         request = request.token(token);
     }
@@ -316,7 +321,7 @@ async fn request(
     let body = match answer.json() {
         Ok(body) => body,
         Err(_) if answer.body.is_empty() => Value::Null,
-        // What comes of the server itself is text.
+        // Errors of the HTTP server itself are plain text.
         Err(_) if status >= 400 => json!({ "error": answer.text() }),
         Err(error) => return Err(error),
     };
@@ -330,10 +335,10 @@ mod tests {
     #[test]
     fn only_loopback_addresses_get_a_token_without_tls() {
         for address in ["127.0.0.1:80", "localhost:80", "[::1]:80"] {
-            assert!(is_near(address), "{address}");
+            assert!(is_loopback(address), "{address}");
         }
         for address in ["127.example.org:80", "localhost:80@example.org", "10.0.0.1:80"] {
-            assert!(!is_near(address), "{address}");
+            assert!(!is_loopback(address), "{address}");
         }
     }
 }

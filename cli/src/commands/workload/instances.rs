@@ -1,4 +1,4 @@
-//! The tasks of a service's instances, as the masters know them: what ended has a log, too.
+//! Finds the tasks of a service's instances or a job's workers at the masters, which also know ended tasks.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -9,19 +9,26 @@ use super::{SchedulerArgs, scheduler_choice};
 use crate::commands::{all_tasks, is_active};
 use crate::exit::{Failure, FailureKind};
 
-/// A service, or one instance of it: `web`, `web.2`.
+/// Selects a service or job (`web`), or one of its instances (`web.2`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Named {
+pub(crate) struct InstanceSelector {
     pub(crate) service: String,
     pub(crate) index: Option<u32>,
 }
 
-impl FromStr for Named {
+impl FromStr for InstanceSelector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (service, index) = match text.split_once('.') {
-            Some((service, index)) => (service, Some(index.parse().map_err(|_| "accepted: web, web.2")?)),
+            Some((service, index)) => (
+                service,
+                Some(
+                    index
+                        .parse()
+                        .map_err(|_| "expected a name such as web, or an instance such as web.2")?,
+                ),
+            ),
             None => (text, None),
         };
         Ok(Self {
@@ -31,7 +38,7 @@ impl FromStr for Named {
     }
 }
 
-/// Which task of an instance is meant.
+/// Selects a sidecar of an instance.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct MemberArgs {
     /// Name of a sidecar to use instead of the instance itself.
@@ -39,10 +46,10 @@ pub(crate) struct MemberArgs {
     member: Option<String>,
 }
 
-/// The tasks of the instances that are named, by index: the one that has not ended, or else the last one.
+/// Returns the task of each selected instance by index: the active one, or else the most recent.
 pub(crate) async fn tasks(
     services: &SchedulerArgs,
-    named: &Named,
+    named: &InstanceSelector,
     member: &MemberArgs,
 ) -> Result<BTreeMap<u32, Task>, Failure> {
     let cluster = &services.cluster;
@@ -54,7 +61,7 @@ pub(crate) async fn tasks(
         true => Some(cluster.whoami().await?),
         false => None,
     };
-    // Any team can give a framework this name, and its tasks the ids of instances.
+    // Any team can create a framework with this name and these task ids, so choose a trusted one.
     let choice = scheduler_choice::choose(&frameworks, &services.framework, me.as_ref())?;
     let id = choice.and_then(|choice| choice.framework.framework_info.id.as_ref());
     let known = all_tasks(operator.get_tasks().await.map_err(|error| cluster.failure(error))?);
@@ -66,16 +73,16 @@ pub(crate) async fn tasks(
             None => format!("the {} `{}`", services.what, named.service),
         };
         let what = match &member.member {
-            Some(name) => format!("a sidecar `{name}` of {what}"),
+            Some(name) => format!("the sidecar `{name}` of {what}"),
             None => what,
         };
-        let text = format!("there is no task of {what} of the framework `{}`", services.framework);
+        let text = format!("no task found for {what} in the framework `{}`", services.framework);
         return Err(Failure::new(FailureKind::NotFound, text));
     }
     Ok(found)
 }
 
-fn latest(named: &Named, member: &MemberArgs, tasks: impl Iterator<Item = Task>) -> BTreeMap<u32, Task> {
+fn latest(named: &InstanceSelector, member: &MemberArgs, tasks: impl Iterator<Item = Task>) -> BTreeMap<u32, Task> {
     let mut found: BTreeMap<u32, Task> = BTreeMap::new();
     let rank = |task: &Task| {
         let last = task
@@ -144,7 +151,7 @@ mod tests {
             task("web.0.a.tail", TaskState::TaskKilled, 9.0),
         ];
         let found_beside = |text: &str, member: Option<&str>| {
-            let named: Named = text.parse().unwrap();
+            let named: InstanceSelector = text.parse().unwrap();
             let member = MemberArgs {
                 member: member.map(str::to_owned),
             };
@@ -160,6 +167,6 @@ mod tests {
         assert_eq!(found("web"), ["web.0.b", "web.1.a"]);
         assert_eq!(found("web.1"), ["web.1.a"]);
         assert!(found("web.2").is_empty() && found("db").is_empty());
-        assert!("web.x".parse::<Named>().is_err() && "web.0.a".parse::<Named>().is_err());
+        assert!("web.x".parse::<InstanceSelector>().is_err() && "web.0.a".parse::<InstanceSelector>().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `proffer service logs`: what the instances of a service write, one or all of them.
+//! `proffer service logs` and `proffer stream logs`: merged output of one or all instances.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,21 +7,22 @@ use proffer_proto::v1::Task;
 use tokio::task::JoinSet;
 
 use super::SchedulerArgs;
-use super::instances::{MemberArgs, Named, tasks};
+use super::instances::{InstanceSelector, MemberArgs, tasks};
 use crate::commands::logs::{CopyError, LogOptions, copy};
 use crate::commands::session::stdio::{Stream, warn};
 use crate::exit::Failure;
 
-/// How often it is looked for new instances.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Polling interval for new instances.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A line that is longer is cut, so that one that never ends costs no memory.
+/// Longer lines are split, so that an endless line needs bounded memory.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Copies what the instances wrote; with `--follow` also what those write that take their places, until it is told to end.
+/// Prints the output of the selected instances. With `--follow` it also prints that of their replacements, until it is
+/// interrupted.
 pub(crate) async fn run(
     services: &SchedulerArgs,
-    named: &Named,
+    named: &InstanceSelector,
     member: &MemberArgs,
     part: &LogOptions,
 ) -> Result<(), Failure> {
@@ -32,7 +33,7 @@ pub(crate) async fn run(
     loop {
         for (index, task) in found {
             if known.insert(task.task_id.value.clone()) {
-                // One instance writes as it is, several each before its name.
+                // With several instances, each line is prefixed with the instance's name.
                 let name = named.index.is_none().then(|| format!("{}.{index}", named.service));
                 copies.spawn(copy_one(services.clone(), task, part.clone(), name));
             }
@@ -40,9 +41,9 @@ pub(crate) async fn run(
         if !part.follow {
             return all(&mut copies).await;
         }
-        // Of what begins from now on everything is new.
+        // Tasks that start later are printed from their beginning.
         part.tail = None;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         while let Some(copied) = copies.try_join_next() {
             match copied {
                 Ok(Err(CopyError::Read(failure))) => warn(failure),
@@ -82,7 +83,7 @@ async fn copy_one(
     let Some(name) = name else {
         return copy(&services.cluster, &task, &part, Stream::write).await;
     };
-    let (mut output, mut errors) = (Lines::new(name.clone()), Lines::new(name));
+    let (mut output, mut errors) = (LinePrefixer::new(name.clone()), LinePrefixer::new(name));
     let write = |stream: Stream, bytes: &[u8]| match stream {
         Stream::Stdout => stream.write(&output.take(bytes)),
         Stream::Stderr => stream.write(&errors.take(bytes)),
@@ -93,21 +94,21 @@ async fn copy_one(
     copied
 }
 
-/// Makes lines of bytes, each with a name before it.
-struct Lines {
-    before: Vec<u8>,
+/// Splits bytes into lines and prefixes each with a name.
+struct LinePrefixer {
+    prefix: Vec<u8>,
     rest: Vec<u8>,
 }
 
-impl Lines {
+impl LinePrefixer {
     fn new(name: String) -> Self {
         Self {
-            before: format!("{name} | ").into_bytes(),
+            prefix: format!("{name} | ").into_bytes(),
             rest: Vec::new(),
         }
     }
 
-    /// The lines that are whole now.
+    /// Adds bytes and returns the lines that are now complete.
     fn take(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut whole = Vec::new();
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -119,12 +120,12 @@ impl Lines {
         whole
     }
 
-    /// What is left, as a line.
+    /// Flushes the incomplete line.
     fn end(&mut self) -> Vec<u8> {
         if self.rest.is_empty() {
             return Vec::new();
         }
-        let mut line = [&self.before[..], &self.rest].concat();
+        let mut line = [&self.prefix[..], &self.rest].concat();
         self.rest.clear();
         if !line.ends_with(b"\n") {
             line.push(b'\n');
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn every_line_has_its_name_however_it_came() {
-        let mut lines = Lines::new("web.0".to_owned());
+        let mut lines = LinePrefixer::new("web.0".to_owned());
         let mut said = Vec::new();
         for piece in ["one\ntw", "", "o\n\nthr", "ee"] {
             said.extend(lines.take(piece.as_bytes()));

@@ -8,7 +8,7 @@ mod scheduler_choice;
 
 use super::ClusterArgs;
 
-/// How the scheduler of the services is found.
+/// Selects a scheduler. The flags are those of `proffer service`; `proffer stream` converts its own to this type.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct SchedulerArgs {
     #[command(flatten)]
@@ -19,15 +19,15 @@ pub(crate) struct SchedulerArgs {
     /// Address of the scheduler's control API; by default the masters are asked for it.
     #[arg(long, env = "PROFFER_SERVICES", value_name = "HOST:PORT")]
     pub(crate) control: Option<String>,
-    /// What starts the scheduler.
+    /// The command that starts the scheduler, for error messages.
     #[arg(skip = "proffer services")]
     pub(crate) program: &'static str,
-    /// What the scheduler runs.
+    /// The noun for the scheduler's workloads, for error messages.
     #[arg(skip = "service")]
     pub(crate) what: &'static str,
 }
 
-/// A name as one segment of a path, or as a value in a query.
+/// Percent-encodes a name for a path segment or a query value.
 pub(crate) fn percent_encoded(name: &str) -> String {
     let encoded = name.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' => char::from(byte).to_string(),

@@ -1,7 +1,8 @@
-//! Choice of a scheduler among the frameworks of one name.
+//! Selection of a trusted scheduler among frameworks with the same name.
 //!
-//! Anybody with `run` can give a framework any name, and a specification holds environment variables and passwords. So a name alone
-//! is not enough to send one. A scheduler is *trusted* if an administrator set it up, or if its owner has all of the caller's roles.
+//! Any principal with `run` can give a framework any name, and a specification can hold passwords. So a name alone is
+//! not enough to send one. A scheduler is *trusted* if an administrator set it up, or if its owner has all of the
+//! caller's roles.
 
 use proffer_proto::access::{Me, Right};
 use proffer_proto::permissions::{ALL, covers, shell_word};
@@ -13,21 +14,21 @@ use crate::exit::{Failure, FailureKind};
 #[derive(Debug)]
 pub(crate) struct Choice<'a> {
     pub(crate) framework: &'a Framework,
-    /// Why it must not get a specification. It may still be read.
-    pub(crate) objection: Option<String>,
+    /// Set if the scheduler must not be sent a specification. It may still be queried.
+    pub(crate) distrust_reason: Option<String>,
 }
 
-/// Returns whether `text` is the framework's name or id.
+/// Returns true if `text` is the framework's name or id.
 pub(crate) fn is_named(framework: &Framework, text: &str) -> bool {
     framework.framework_info.name == text || id(framework) == text
 }
 
-/// Returns whether the choice among these frameworks depends on who the caller is.
+/// Returns true if the choice among these frameworks depends on the caller's identity.
 pub(crate) fn depends_on_caller(named: &[Framework]) -> bool {
     !named.iter().all(serves_all)
 }
 
-/// Returns whether the framework's control port may get the caller's token.
+/// Returns true if the caller's token may be sent to the framework's control port.
 pub(crate) fn may_get_token(framework: &Framework, me: Option<&Me>) -> bool {
     is_official(framework) || me.is_some_and(|me| me.name() == framework.framework_info.principal())
 }
@@ -38,9 +39,12 @@ pub(crate) fn may_get_token(framework: &Framework, me: Option<&Me>) -> bool {
 /// # Errors
 /// Several connected schedulers are equally suitable.
 pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) -> Result<Option<Choice<'a>>, Failure> {
-    let objection = None;
+    let distrust_reason = None;
     if let Some(framework) = named.iter().find(|framework| id(framework) == text) {
-        return Ok(Some(Choice { framework, objection }));
+        return Ok(Some(Choice {
+            framework,
+            distrust_reason,
+        }));
     }
     let is_usable = |framework: &Framework| me.is_none_or(|me| can_run(me, framework));
     let is_trusted = |framework: &Framework| me.is_none_or(|me| trusts(me, framework));
@@ -55,7 +59,7 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
         }
         [first, ..] => first,
     };
-    let objection = match me {
+    let distrust_reason = match me {
         Some(me) if me.grants.has(Right::Run) && !is_usable(framework) && !framework.served_roles.is_empty() => Some(
             unserved(me, text, Some(framework).filter(|framework| is_official(framework))),
         ),
@@ -65,7 +69,10 @@ pub(crate) fn choose<'a>(named: &'a [Framework], text: &str, me: Option<&Me>) ->
             options(&candidates)
         )),
     };
-    Ok(Some(Choice { framework, objection }))
+    Ok(Some(Choice {
+        framework,
+        distrust_reason,
+    }))
 }
 
 /// The message for a caller whose roles no scheduler of this name serves. `official` is one that could serve them.
@@ -106,7 +113,7 @@ fn id(framework: &Framework) -> &str {
     framework.framework_info.id.as_ref().map_or("", |id| &id.value)
 }
 
-/// The roles that it serves. Older schedulers and masters report only those of the framework.
+/// Returns the roles that a scheduler serves. Older schedulers and masters report only the framework's roles.
 #[allow(deprecated)]
 fn roles(framework: &Framework) -> Vec<&str> {
     let info = &framework.framework_info;
@@ -176,7 +183,10 @@ mod tests {
             ..Me::default()
         };
         match choose(named, text, Some(&me)).map(Option::unwrap) {
-            Ok(Choice { framework, objection }) => format!("{}{}", id(framework), objection.unwrap_or_default()),
+            Ok(Choice {
+                framework,
+                distrust_reason,
+            }) => format!("{}{}", id(framework), distrust_reason.unwrap_or_default()),
             Err(failure) => failure.message,
         }
     }
