@@ -1,4 +1,4 @@
-//! Gives a row for each element of an array: the columns of its input, those of the element, and perhaps its number.
+//! UNNEST: emits one row for each element of an array.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use arrow_select::take::take;
 use crate::batch::{ROWS_MAX, SchemaRef};
 use crate::operator::{Fault, Operator, Output};
 
-/// The operator.
+/// Expands an array column into rows.
 #[derive(Debug)]
 pub struct Unnest {
     column: usize,
@@ -21,8 +21,8 @@ pub struct Unnest {
 }
 
 impl Unnest {
-    /// Takes apart a column of arrays, beside the columns that are kept. Where `outer`, a row without elements is given once, with NULL; where `number`, the last
-    /// column is the place of the element, from 1.
+    /// Creates the operator. It emits the columns `kept`, then the element of `column`. With `outer`, an empty or NULL
+    /// array yields one row with NULL. With `number`, the 1-based position is appended.
     pub fn new(column: usize, kept: &[usize], outer: bool, number: bool, schema: SchemaRef) -> Unnest {
         Unnest {
             column,
@@ -33,7 +33,7 @@ impl Unnest {
         }
     }
 
-    /// The rows for some elements, each given as the row that it is of and its place in the column and in its array.
+    /// Builds the output for `elements`: (input row, (index in the child array, position)).
     fn rows(&self, batch: &RecordBatch, elements: &[(u32, Option<(u32, i64)>)]) -> Result<RecordBatch, ArrowError> {
         let rows: UInt32Array = elements.iter().map(|(row, _)| Some(*row)).collect();
         let places: UInt32Array = elements.iter().map(|(_, element)| Some(element.as_ref()?.0)).collect();

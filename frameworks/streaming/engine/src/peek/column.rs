@@ -1,9 +1,9 @@
-//! The type of a column, from its values.
+//! Type inference for a column, from sample values.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
-use super::Declared;
+use super::InferredColumn;
 use crate::calendar::TimePattern;
 use crate::encoding::text;
 
@@ -13,12 +13,12 @@ pub(super) const DEPTH_MAX: usize = 16;
 const FIELDS_MAX: usize = 250;
 const TYPE_BYTES_MAX: usize = 16 << 10;
 
-/// What people write where there is no value.
-const NOTHING: [&str; 12] = [
+/// Common spellings of a missing value.
+const NULL_MARKERS: [&str; 12] = [
     "N/A", "n/a", "NA", "-", "--", "NULL", "null", "None", "NaN", "\\N", "?", "#N/A",
 ];
 
-/// Patterns of time, and those that they cannot be told from unless a number is greater than 12.
+/// Date and time patterns, each with the pattern that is indistinguishable from it unless a day exceeds 12.
 const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd.MM.yyyy", None),
     ("dd.MM.yyyy HH:mm", None),
@@ -44,46 +44,49 @@ const PATTERNS: [(&str, Option<&str>); 22] = [
     ("dd/MMM/yyyy:HH:mm:ss Z", None),
 ];
 
-/// From 1900 to 2100.
+/// Timestamps from 1900 to 2100, in milliseconds.
 const PLAUSIBLE: std::ops::Range<i64> = -2_208_988_800_000..4_133_980_800_000;
 
-/// How numbers and missing values are written.
+/// The notation of a file: its decimal separator and its NULL marker.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Style {
+pub(super) struct Notation {
     pub(super) comma: bool,
     pub(super) null: Option<&'static str>,
 }
 
-impl Style {
-    /// Finds out from all columns.
-    pub(super) fn of(columns: &[Vec<&str>]) -> Style {
+impl Notation {
+    /// Infers the notation from all columns.
+    pub(super) fn of(columns: &[Vec<&str>]) -> Notation {
         let count = |test: fn(&str) -> bool| {
             let values = columns.iter().flatten().map(|value| value.trim());
             values.filter(|value| test(value) && !may_be_thousands(value)).count()
         };
         let (commas, points) = (count(has_comma), count(has_point));
-        let style = Style {
+        let style = Notation {
             comma: commas > points,
             null: None,
         };
         let missing = |token: &&&'static str| {
-            let with = Style {
+            let with = Notation {
                 null: Some(token),
                 ..style.clone()
             };
             let helped = columns.iter().filter(|values| values.contains(*token));
             helped
-                .filter(|values| with.typed("", values).data_type != "VARCHAR")
+                .filter(|values| with.infer_column("", values).data_type != "VARCHAR")
                 .count()
         };
-        let best = NOTHING.iter().max_by_key(missing).filter(|token| missing(token) > 0);
-        Style {
+        let best = NULL_MARKERS
+            .iter()
+            .max_by_key(missing)
+            .filter(|token| missing(token) > 0);
+        Notation {
             null: best.copied(),
             ..style
         }
     }
 
-    /// A number as it is written with a point and without thousands.
+    /// Normalizes a number to a decimal point without thousands separators.
     fn number(&self, value: &str) -> String {
         match self.comma {
             true => value.replace('.', "").replace(',', "."),
@@ -91,40 +94,40 @@ impl Style {
         }
     }
 
-    /// The column with these values. If a few of them make it a VARCHAR, a comment shows the first.
-    pub(super) fn explained(&self, name: &str, values: &[&str]) -> Declared {
+    /// Infers a column. If a few outliers make it a VARCHAR, adds a comment with the first one.
+    pub(super) fn infer_with_comment(&self, name: &str, values: &[&str]) -> InferredColumn {
         const VALUES_MAX: usize = 200;
-        let mut column = self.typed(name, values);
+        let mut column = self.infer_column(name, values);
         if column.data_type == "VARCHAR" && column.comment.is_none() && column.computed.is_empty() {
             let there = values.iter().map(|value| value.trim());
             let there = there.filter(|value| !value.is_empty() && Some(*value) != self.null);
-            let is_text = |value: &&str| self.typed("", &[value]).data_type == "VARCHAR";
+            let is_text = |value: &&str| self.infer_column("", &[value]).data_type == "VARCHAR";
             let has_digits = |value: &&str| value.bytes().any(|byte| byte.is_ascii_digit());
             let (texts, others): (Vec<_>, Vec<_>) = there
                 .take(VALUES_MAX)
                 .partition(|value| !has_digits(value) || is_text(value));
-            let data_type = self.typed("", &others).data_type;
+            let data_type = self.infer_column("", &others).data_type;
             if let Some(text) = texts
                 .first()
                 .filter(|_| others.len() >= texts.len() && data_type != "VARCHAR")
             {
                 let text: String = text.chars().take(40).collect();
-                column.comment = Some(format!("most values are of the type {data_type}, but not {text:?}"));
+                column.comment = Some(format!("most values are {data_type}, but {text:?} is not"));
             }
         }
         column
     }
 
-    /// The column with these values.
-    pub(super) fn typed(&self, name: &str, values: &[&str]) -> Declared {
+    /// Infers a column from its values.
+    pub(super) fn infer_column(&self, name: &str, values: &[&str]) -> InferredColumn {
         let there: Vec<&str> = values
             .iter()
             .map(|value| value.trim())
             .filter(|value| !value.is_empty() && Some(*value) != self.null)
             .collect();
         let all = |is: &dyn Fn(&str) -> bool| !there.is_empty() && there.iter().all(|value| is(value));
-        let declared = |data_type: &str| Declared::new(name, data_type);
-        // A number that begins with a zero or a plus sign is a name: of a place, or of a telephone.
+        let declared = |data_type: &str| InferredColumn::new(name, data_type);
+        // A number with a leading zero or plus sign is an identifier, such as a postal code or a phone number.
         let is_plain = |value: &str| {
             let digits = value.trim_start_matches('-');
             !value.starts_with('+') && (digits.len() == 1 || !digits.starts_with('0') || digits.starts_with("0."))
@@ -152,7 +155,7 @@ impl Style {
             return declared("DATE");
         }
         if all(&|value| text::timestamp(value.as_bytes()).is_some()) {
-            return Declared {
+            return InferredColumn {
                 disorder_ms: Some(0),
                 ..declared("TIMESTAMP")
             };
@@ -161,7 +164,7 @@ impl Style {
             return declared("TIME");
         }
         if let Some(found) = by_pattern(&there) {
-            return Declared {
+            return InferredColumn {
                 name: name.to_owned(),
                 ..found
             };
@@ -176,7 +179,7 @@ impl Style {
                 "{} is read as thousands; if the comma is a decimal one, use DOUBLE and decimal = ','",
                 there[0]
             );
-            return Declared {
+            return InferredColumn {
                 comment: there
                     .iter()
                     .all(|value| may_be_thousands(value) || !value.contains(['.', ',', '$']))
@@ -189,9 +192,9 @@ impl Style {
     }
 }
 
-/// Whether a text is one that stands for a missing value.
+/// Returns true for a common spelling of a missing value.
 pub(super) fn is_missing(value: &str) -> bool {
-    NOTHING.contains(&value)
+    NULL_MARKERS.contains(&value)
 }
 
 fn has_comma(value: &str) -> bool {
@@ -200,7 +203,7 @@ fn has_comma(value: &str) -> bool {
     digits(fraction) && digits(&whole.trim_start_matches('-').replace('.', ""))
 }
 
-/// Whether the only point or comma of a number may separate thousands: `1,234`, but not `0,234` or `1234,567`.
+/// Returns true if the only point or comma may be a thousands separator: `1,234`, but not `0,234` or `1234,567`.
 fn may_be_thousands(value: &str) -> bool {
     let digits = |text: &str, count: RangeInclusive<usize>| {
         count.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
@@ -213,7 +216,7 @@ fn has_point(value: &str) -> bool {
     value.matches('.').count() == 1 && !value.contains(',') && text::double(value.as_bytes()).is_some()
 }
 
-/// `$1,234.50`, or `1,234.50`
+/// Returns true for amounts such as `$1,234.50` or `1,234.50`.
 fn is_money(value: &str) -> bool {
     let number = value.trim_matches(|character: char| !character.is_ascii_digit() && character != '-');
     let sign = value.chars().filter(|character| !character.is_ascii()).count() + value.matches('$').count();
@@ -221,7 +224,7 @@ fn is_money(value: &str) -> bool {
     (sign > 0 || number.contains(',')) && value.len() < number.len() + 5 && text::double(plain.as_bytes()).is_some()
 }
 
-fn by_pattern(values: &[&str]) -> Option<Declared> {
+fn by_pattern(values: &[&str]) -> Option<InferredColumn> {
     let reads = |pattern: &str| {
         let fits =
             |pattern: &TimePattern, value: &str| pattern.read(value).is_some_and(|time| PLAUSIBLE.contains(&time));
@@ -229,7 +232,7 @@ fn by_pattern(values: &[&str]) -> Option<Declared> {
             && TimePattern::new(pattern).is_ok_and(|pattern| values.iter().all(|value| fits(&pattern, value)))
     };
     for (pattern, other) in PATTERNS {
-        // Two digits are a year of this century.
+        // Also try two-digit years, which mean this century.
         let short = pattern.replace("yyyy", "yy");
         let Some(pattern) = [pattern.to_owned(), short].into_iter().find(|pattern| reads(pattern)) else {
             continue;
@@ -239,33 +242,33 @@ fn by_pattern(values: &[&str]) -> Option<Declared> {
             && like(other)
         {
             let comment = format!(
-                "{} may begin with the day or with the month: an option pattern.COLUMN = '{pattern}' or '{other}' says which",
+                "{} is ambiguous between day first and month first: set pattern.COLUMN = '{pattern}' or '{other}'",
                 values[0]
             );
-            return Some(Declared {
+            return Some(InferredColumn {
                 data_type: "VARCHAR".to_owned(),
                 comment: Some(comment),
-                ..Declared::default()
+                ..InferredColumn::default()
             });
         }
         let has_time = pattern.contains("mm");
-        return Some(Declared {
+        return Some(InferredColumn {
             data_type: if has_time { "TIMESTAMP" } else { "DATE" }.to_owned(),
             disorder_ms: has_time.then_some(0),
             pattern: Some(pattern),
-            ..Declared::default()
+            ..InferredColumn::default()
         });
     }
     None
 }
 
-/// Whether a text is an integer of at most 38 digits. A DOUBLE would lose those beyond the first 15.
+/// Returns true for an integer of at most 38 digits. A DOUBLE would keep only the first 15.
 pub(super) fn is_long_integer(value: &str) -> bool {
     let digits = value.strip_prefix('-').unwrap_or(value);
     (1..=38).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// A type in SQL, for a value that is `depth` levels within its column.
+/// The SQL type of a value that is nested `depth` levels deep.
 #[cfg(feature = "parquet")]
 pub(super) fn sql_type(data_type: &crate::batch::DataType, depth: usize) -> String {
     use crate::batch::{DataType, type_name};
@@ -282,7 +285,7 @@ pub(super) fn sql_type(data_type: &crate::batch::DataType, depth: usize) -> Stri
     }
 }
 
-/// A ROW of fields with their types. Where that would be unwieldy or ambiguous, a VARCHAR holds the value as JSON.
+/// The ROW type with these fields, or VARCHAR (holding JSON) if it would be too large or have ambiguous names.
 pub(super) fn row_type(fields: Vec<(&str, String)>) -> String {
     let mut names = HashSet::new();
     let is_row = (1..=FIELDS_MAX).contains(&fields.len())
@@ -300,12 +303,12 @@ pub(super) fn row_type(fields: Vec<(&str, String)>) -> String {
     }
 }
 
-/// Whether a script can have this name: `${` would begin a parameter.
+/// Returns true if a script can contain this name. `${` would start a parameter.
 pub(super) fn is_declarable(name: &str) -> bool {
     !name.is_empty() && !name.contains("${")
 }
 
-/// Words that are no names unless they are quoted.
+/// Keywords that must be quoted when used as names.
 const RESERVED: &str = "all and array as between by case cast constraint cross current_catalog current_date \
     current_time current_timestamp current_user distinct else end except exists false from full \
     group having in inner intersect interval into is join lateral left like limit localtime \
@@ -316,7 +319,7 @@ pub(super) fn is_reserved(name: &str) -> bool {
     RESERVED.split(' ').any(|word| name.eq_ignore_ascii_case(word))
 }
 
-/// A name as SQL has it.
+/// Quotes a name if SQL requires it.
 pub(super) fn quoted(name: &str) -> String {
     let plain = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let is_plain = !name.is_empty()

@@ -1,8 +1,8 @@
-//! Debezium change records: the columns of the table, from the schema in the records or else from the rows.
+//! Schema inference for Debezium change records, from their embedded schema or else from their rows.
 
 use std::collections::HashSet;
 
-use super::{Declared, Found, json};
+use super::{Declaration, InferredColumn, json};
 use crate::encoding::json_nested::{Kind, Node};
 
 /// One change record.
@@ -15,8 +15,8 @@ struct Change<'a, 'b> {
 
 fn member<'a, 'b>(node: &'b Node<'a>, name: &str) -> Option<&'b Node<'a>> {
     let Kind::Object(members) = &node.kind else { return None };
-    let found = members.iter().find(|(known, _)| known == name);
-    found
+    let infer = members.iter().find(|(known, _)| known == name);
+    infer
         .map(|(_, value)| value)
         .filter(|value| !matches!(value.kind, Kind::Null))
 }
@@ -49,8 +49,8 @@ fn change<'a, 'b>(record: &'b Node<'a>) -> Option<Change<'a, 'b>> {
     change.before.or(change.after).map(|_| change)
 }
 
-/// The table, if most records are changes.
-pub(super) fn found(records: &[&Node<'_>]) -> Option<Found> {
+/// Infers a table if most records are change records.
+pub(super) fn infer(records: &[&Node<'_>]) -> Option<Declaration> {
     let changes: Vec<_> = records.iter().filter_map(|record| change(record)).collect();
     let is_tombstone = |record: &&&Node<'_>| {
         matches!(record.kind, Kind::Null) || record.text.contains("\"payload\"") && member(record, "payload").is_none()
@@ -62,31 +62,31 @@ pub(super) fn found(records: &[&Node<'_>]) -> Option<Found> {
         .iter()
         .filter_map(|change| change.after.or(change.before))
         .collect();
-    let mut found = json::objects(&rows)?;
+    let mut infer = json::objects(&rows)?;
     // The newest schema has the columns that were added meanwhile.
     match changes.iter().rev().find_map(|change| change.schema) {
         Some(schema) => {
-            let columns = fields(schema).map(|(name, field)| Declared::new(name, data_type(field)));
-            (found.columns, found.options) = (columns.collect(), Vec::new());
+            let columns = fields(schema).map(|(name, field)| InferredColumn::new(name, data_type(field)));
+            (infer.columns, infer.options) = (columns.collect(), Vec::new());
         }
         None => {
             let comment = "The records have no schema: dates, times and decimals may appear as numbers or base64.";
-            found.comments.push(comment.to_owned());
+            infer.comments.push(comment.to_owned());
         }
     }
-    for column in &mut found.columns {
+    for column in &mut infer.columns {
         if column.pattern.is_some() {
-            *column = Declared::new(&column.name, "VARCHAR");
+            *column = InferredColumn::new(&column.name, "VARCHAR");
         }
         column.disorder_ms = None;
     }
-    found.options.insert(0, ("format", "debezium".to_owned()));
-    found.key = key(&found.columns, &changes);
-    Some(found)
+    infer.options.insert(0, ("format", "debezium".to_owned()));
+    infer.key = key(&infer.columns, &changes);
+    Some(infer)
 }
 
-/// Records do not name the primary key. It is taken to be `id` and as many of the first columns as make inserted rows unique.
-fn key(columns: &[Declared], changes: &[Change<'_, '_>]) -> Vec<String> {
+/// Guesses the primary key, which records do not name: `id`, and as many leading columns as make inserted rows unique.
+fn key(columns: &[InferredColumn], changes: &[Change<'_, '_>]) -> Vec<String> {
     let names = columns.iter().map(|column| column.name.as_str());
     let rows = changes.iter().filter_map(|change| change.after.or(change.before));
     let mut names: Vec<_> = names
@@ -108,7 +108,7 @@ fn key(columns: &[Declared], changes: &[Change<'_, '_>]) -> Vec<String> {
             }
         })
     };
-    // Records that were delivered twice make no key unique.
+    // If records were delivered twice, no key is unique.
     let length = (1..=names.len())
         .find(|length| is_unique(&names[..*length]))
         .unwrap_or(1);

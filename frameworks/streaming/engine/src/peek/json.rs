@@ -1,32 +1,32 @@
-//! Objects of JSON: their members are the columns.
+//! Schema inference for JSON: the members of objects become columns.
 
 use std::collections::HashMap;
 
-use super::column::{self, DEPTH_MAX, Style, row_type};
-use super::{Declared, Found, debezium};
+use super::column::{self, DEPTH_MAX, Notation, row_type};
+use super::{Declaration, InferredColumn, debezium};
 use crate::encoding::json_nested::{Kind, Node};
 use crate::format::ArrayLines;
 
-/// How many records are looked at.
+/// The number of records in the sample.
 const RECORDS_MAX: usize = 2_000;
-/// Numbers that are moments of this century, in each unit.
+/// The range of Unix timestamps of this century, in each unit.
 const UNITS: [(&str, std::ops::Range<i64>); 3] = [
     ("seconds", 946_684_800..4_102_444_800),
     ("milliseconds", 946_684_800_000..4_102_444_800_000),
     ("microseconds", 946_684_800_000_000..4_102_444_800_000_000),
 ];
-/// Parts of the names of timestamps.
+/// Substrings that suggest a timestamp column.
 const TIMES: [&str; 5] = ["time", "date", "stamp", "_at", "when"];
-/// How many lines of a title may be above the records.
+/// The maximum number of title lines before the first record.
 const TITLE_LINES_MAX: usize = 10;
 
-pub(super) fn found(text: &str) -> Option<Found> {
+pub(super) fn infer(text: &str) -> Option<Declaration> {
     let lines: String;
     let text = match text.trim_start().starts_with('[') {
         false => text,
         true => {
             let mut made = Vec::new();
-            // What is cut off has no end, which is no fault here.
+            // Ignore the error: the sample may end in the middle of the array.
             let _ = std::io::Read::read_to_end(&mut ArrayLines::new(text.as_bytes()), &mut made);
             lines = String::from_utf8(made).ok()?;
             &lines
@@ -49,31 +49,31 @@ pub(super) fn found(text: &str) -> Option<Found> {
     if title > TITLE_LINES_MAX || records.len() * 2 < nodes.len() {
         return None;
     }
-    let mut found = debezium::found(&records).or_else(|| objects(&records))?;
+    let mut found = debezium::infer(&records).or_else(|| objects(&records))?;
     found
         .options
         .extend((title > 0).then(|| ("skip_rows", first.to_string())));
     Some(found)
 }
 
-/// The members of objects as columns; none if they have no members.
-pub(super) fn objects(nodes: &[&Node<'_>]) -> Option<Found> {
+/// Infers columns from the members of objects. Returns `None` if there are no members.
+pub(super) fn objects(nodes: &[&Node<'_>]) -> Option<Declaration> {
     let (members, mut unit) = (members(nodes), None);
     let columns = members
         .iter()
         .map(|(name, values)| column(name, values, &mut unit))
         .collect();
     let unit = unit.filter(|unit| *unit != "milliseconds");
-    (!members.is_empty()).then(|| Found {
+    (!members.is_empty()).then(|| Declaration {
         columns,
         options: unit.map(|unit| ("timestamps", unit.to_owned())).into_iter().collect(),
-        ..Found::default()
+        ..Declaration::default()
     })
 }
 
 type Members<'a, 'b> = Vec<(&'b str, Vec<&'b Node<'a>>)>;
 
-/// The values of members that are not null, by name, in the order in which they come first.
+/// The non-null values of each member, in order of first appearance.
 fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
     let mut members: Members<'a, 'b> = Vec::new();
     let mut indices = HashMap::new();
@@ -92,8 +92,8 @@ fn members<'a, 'b>(nodes: &[&'b Node<'a>]) -> Members<'a, 'b> {
     members
 }
 
-fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> Declared {
-    let declared = |data_type: String| Declared::new(name, data_type);
+fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> InferredColumn {
+    let declared = |data_type: String| InferredColumn::new(name, data_type);
     let numbers = || values.iter().map(|value| value.text.trim_matches('"').parse::<i64>());
     let lower = name.to_lowercase();
     let is_time = TIMES.iter().any(|part| lower.contains(part))
@@ -122,10 +122,10 @@ fn column(name: &str, values: &[&Node<'_>], unit: &mut Option<&'static str>) -> 
         .collect();
     match texts.filter(|texts| !texts.is_empty()) {
         Some(texts) => {
-            let typed = Style::default().typed("", &texts);
-            // Numbers in quotes are names more often than not.
+            let typed = Notation::default().infer_column("", &texts);
+            // Quoted numbers are usually identifiers.
             match ["TIMESTAMP", "DATE"].contains(&typed.data_type.as_str()) {
-                true => Declared {
+                true => InferredColumn {
                     name: name.to_owned(),
                     ..typed
                 },

@@ -1,19 +1,19 @@
-//! Logs that web servers write: lines, and the parts that people ask for.
+//! Detection of web server logs: access logs and Apache error logs.
 
 use regex::Regex;
 
-use super::{Declared, Found};
+use super::{Declaration, InferredColumn};
 
-/// Which lines a log has, the parts of a line, and the pattern of its time.
-struct Log {
+/// A log format: the regex for a line, its fields, and its timestamp.
+struct LogFormat {
     line: &'static str,
-    /// What a part is called, its type, and the expression that finds it.
+    /// The name, type and regex of each field.
     parts: &'static [(&'static str, &'static str, &'static str)],
     time: (&'static str, &'static str),
 }
 
-const LOGS: [Log; 2] = [
-    Log {
+const LOGS: [LogFormat; 2] = [
+    LogFormat {
         line: r#"^\S+ \S+ \S+ \[\d\d/[A-Z][a-z]{2}/\d{4}:\d\d:\d\d:\d\d [-+]\d{4}\] ""#,
         parts: &[
             ("client", "VARCHAR", r"^(\S+)"),
@@ -25,7 +25,7 @@ const LOGS: [Log; 2] = [
         ],
         time: (r"\[([^\]]+)\]", "dd/MMM/yyyy:HH:mm:ss Z"),
     },
-    Log {
+    LogFormat {
         line: r"^\[[A-Z][a-z]{2} [A-Z][a-z]{2} \d\d \d\d:\d\d:\d\d(\.\d+)? \d{4}\] \[",
         parts: &[
             ("level", "VARCHAR", r"^\[[^\]]+\] \[(?:[^:\]]*:)?([^\]]+)\]"),
@@ -35,9 +35,9 @@ const LOGS: [Log; 2] = [
     },
 ];
 
-pub(super) fn found(text: &str) -> Option<Found> {
+pub(super) fn infer(text: &str) -> Option<Declaration> {
     let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).take(100).collect();
-    let is_of = |log: &&Log| {
+    let is_of = |log: &&LogFormat| {
         let line = Regex::new(log.line).ok();
         line.is_some_and(|regex| lines.iter().filter(|line| regex.is_match(line)).count() * 10 > lines.len() * 9)
     };
@@ -53,20 +53,20 @@ pub(super) fn found(text: &str) -> Option<Found> {
     let mut computed: Vec<String> = log.parts.iter().map(part).collect();
     computed.push(match pattern.contains("yyyy") {
         true => format!("at AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '{time}'), '{pattern}')"),
-        // The year stands behind the fraction of the second.
+        // The year follows the fractional seconds.
         false => format!(
             "at AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '{time}') || ' ' || REGEXP_EXTRACT(line, ' ([0-9]{{4}})\\]'), '{pattern} yyyy')"
         ),
     });
     computed.push("WATERMARK FOR at AS at - INTERVAL '10' SECOND".to_owned());
-    Some(Found {
-        columns: vec![Declared {
+    Some(Declaration {
+        columns: vec![InferredColumn {
             name: "line".to_owned(),
             data_type: "VARCHAR".to_owned(),
             computed,
-            ..Declared::default()
+            ..InferredColumn::default()
         }],
         options: vec![("format", "raw".to_owned())],
-        ..Found::default()
+        ..Declaration::default()
     })
 }

@@ -1,13 +1,13 @@
-//! Infers the statement that declares a file as a source.
+//! Schema inference for `proffer stream peek`: generates the statement that declares a file as a source.
 //!
-//! Columns and options are inferred from a sample, and then checked by reading the file. An ambiguous column is a VARCHAR, with a
-//! comment that says why.
+//! Columns and options are inferred from a sample, and then verified by reading the file. An ambiguous column becomes a
+//! VARCHAR, with a comment that explains why.
 
 mod column;
+mod csv;
 mod debezium;
 mod json;
 mod logs;
-mod table;
 mod verify;
 
 use std::fmt::Write;
@@ -20,79 +20,79 @@ use flate2::read::MultiGzDecoder;
 
 use crate::format::Lines;
 
-/// The size of the sample. It is larger if the first line is.
+/// The sample size. The sample grows if the first line is longer.
 const BYTES_MAX: u64 = 1 << 20;
-/// How many columns are declared, computed ones included: the planner takes 1,000.
+/// The maximum number of columns, including computed ones. The planner's limit is 1,000.
 const COLUMNS_MAX: usize = 990;
 
-/// Why a file cannot be declared.
+/// A failure to infer a declaration.
 #[derive(Debug, thiserror::Error)]
 pub enum PeekError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It is nothing that a source could read.
+    /// The file has no format that a source supports.
     #[error("{0}")]
     Unknown(String),
 }
 
-/// A column as it is declared.
+/// An inferred column.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Declared {
+struct InferredColumn {
     name: String,
     data_type: String,
-    /// How its moments are written.
+    /// The pattern of its dates or timestamps.
     pattern: Option<String>,
     /// Computed columns that follow it.
     computed: Vec<String>,
     comment: Option<String>,
-    /// How much out of order its moments are.
+    /// The maximum out-of-orderness seen in its timestamps.
     disorder_ms: Option<i64>,
 }
 
-impl Declared {
-    fn new(name: &str, data_type: impl Into<String>) -> Declared {
-        Declared {
+impl InferredColumn {
+    fn new(name: &str, data_type: impl Into<String>) -> InferredColumn {
+        InferredColumn {
             name: name.to_owned(),
             data_type: data_type.into(),
-            ..Declared::default()
+            ..InferredColumn::default()
         }
     }
 }
 
-/// What a file has.
+/// The inferred columns and options of a file.
 #[derive(Debug, Default, PartialEq)]
-struct Found {
-    columns: Vec<Declared>,
+struct Declaration {
+    columns: Vec<InferredColumn>,
     options: Vec<(&'static str, String)>,
     comments: Vec<String>,
-    /// The primary key of a table of changes.
+    /// The primary key, for change records.
     key: Vec<String>,
-    /// Whether the sample has characters beyond ASCII in UTF-8.
+    /// True if the sample contains non-ASCII UTF-8.
     has_unicode: bool,
 }
 
-/// The statement that declares a file as a source, with its columns and the options to read it.
+/// Returns the statement that declares a file as a source, with its columns and options.
 ///
 /// # Errors
-/// The file cannot be read, or is of no known kind.
+/// If the file cannot be read, or has no supported format.
 pub fn peek(path: &Path) -> Result<String, PeekError> {
     let mut path = std::path::absolute(path)?;
     if path.components().any(|component| component == Component::ParentDir) {
         path = path.canonicalize()?;
     }
     if path.is_dir() {
-        let message = format!("{} is a directory: look at one of its files", path.display());
+        let message = format!("{} is a directory: pass one of its files", path.display());
         return Err(PeekError::Unknown(message));
     }
-    let mut found = sampled(&path)?;
+    let mut found = infer_from_sample(&path)?;
     keep_declarable(&mut found);
     verify::correct(&path, &mut found)?;
     Ok(statement(&path, &found))
 }
 
 /// Infers columns and options from the beginning of a file.
-fn sampled(path: &Path) -> Result<Found, PeekError> {
+fn infer_from_sample(path: &Path) -> Result<Declaration, PeekError> {
     let mut file = File::open(path)?;
     let mut head = [0; 4];
     let length = file.read(&mut head)?;
@@ -103,7 +103,7 @@ fn sampled(path: &Path) -> Result<Found, PeekError> {
     let packed = head.starts_with(&[0x1f, 0x8b]);
     if packed && path.extension().is_none_or(|extension| extension != "gz") {
         return Err(PeekError::Unknown(
-            "it is compressed: a name that ends with .gz says so".to_owned(),
+            "the file is gzip-compressed, so its name must end in .gz".to_owned(),
         ));
     }
     let bytes: Box<dyn Read> = if packed {
@@ -116,7 +116,7 @@ fn sampled(path: &Path) -> Result<Found, PeekError> {
     let whole = loop {
         let read = text.by_ref().take(BYTES_MAX).read_to_end(&mut sample);
         let whole =
-            read.map_err(|error| PeekError::Unknown(format!("it cannot be read: {error}")))? < BYTES_MAX as usize;
+            read.map_err(|error| PeekError::Unknown(format!("failed to read the file: {error}")))? < BYTES_MAX as usize;
         let has_line = memchr::memchr2(b'\n', b'\r', &sample).is_some() || sample.starts_with(b"[");
         if whole || has_line || sample.len() >= crate::format::BATCH_BYTES_MAX {
             break whole;
@@ -127,14 +127,14 @@ fn sampled(path: &Path) -> Result<Found, PeekError> {
     let is_csv = [".csv", ".tsv"]
         .iter()
         .any(|end| name.trim_end_matches(".gz").ends_with(end));
-    let mut found = found(&text, is_csv)?;
+    let mut found = infer(&text, is_csv)?;
     found.has_unicode = encoding.is_none() && !text.is_ascii();
     found.options.extend(encoding.map(|name| ("encoding", name.to_owned())));
     Ok(found)
 }
 
-/// Leaves out columns that no statement can declare, and computed ones whose name is taken.
-fn keep_declarable(found: &mut Found) {
+/// Drops columns that SQL cannot declare, and computed columns whose name is taken.
+fn keep_declarable(found: &mut Declaration) {
     let count = found.columns.len();
     let (mut names, mut declared) = (std::collections::HashSet::new(), 0);
     found.columns.retain(|column| {
@@ -153,10 +153,14 @@ fn keep_declarable(found: &mut Found) {
     }
 }
 
-/// The text of the first bytes, and in what it is written if that is not UTF-8.
+/// Decodes the sample. Also returns its encoding, unless that is UTF-8.
 fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>), PeekError> {
     if sample.contains(&0) {
-        return Err(PeekError::Unknown("it is neither text nor Parquet: export a spreadsheet as CSV, unpack an archive, or save UTF-16 with a byte order mark".to_owned()));
+        return Err(PeekError::Unknown(
+            "the file is neither text nor Parquet: export a spreadsheet as CSV, unpack an archive, or save UTF-16 \
+         with a byte order mark"
+                .to_owned(),
+        ));
     }
     let sample = crate::format::unmarked(sample);
     let (text, encoding) = match std::str::from_utf8(sample) {
@@ -176,44 +180,45 @@ fn decoded(sample: &[u8], whole: bool) -> Result<(String, Option<&'static str>),
     Ok((text, encoding))
 }
 
-/// `is_csv` is what the name of the file suggests.
-fn found(text: &str, is_csv: bool) -> Result<Found, PeekError> {
+/// Detects the format of a text. `is_csv` is true if the file name suggests CSV.
+fn infer(text: &str, is_csv: bool) -> Result<Declaration, PeekError> {
     if text.trim().is_empty() {
-        return Err(PeekError::Unknown("there is nothing in it yet".to_owned()));
+        return Err(PeekError::Unknown("the file is empty".to_owned()));
     }
-    if let Some(found) = json::found(text).or_else(|| logs::found(text)) {
+    if let Some(found) = json::infer(text).or_else(|| logs::infer(text)) {
         return Ok(found);
     }
     let is_json = text.trim_start().starts_with('{');
-    let comment = "This looks like JSON, but not like one object a line or an array of objects. `jq -c .` converts it.";
-    let table = if is_json { None } else { table::found(text, is_csv) };
-    Ok(table.unwrap_or_else(|| Found {
-        columns: vec![Declared::new("line", "VARCHAR")],
+    let comment =
+        "This looks like JSON, but is neither one object per line nor an array of objects. `jq -c .` converts it.";
+    let table = if is_json { None } else { csv::infer(text, is_csv) };
+    Ok(table.unwrap_or_else(|| Declaration {
+        columns: vec![InferredColumn::new("line", "VARCHAR")],
         options: vec![("format", "raw".to_owned())],
         comments: is_json.then(|| comment.to_owned()).into_iter().collect(),
-        ..Found::default()
+        ..Declaration::default()
     }))
 }
 
 #[cfg(not(feature = "parquet"))]
-fn parquet(_: &File) -> Result<Found, PeekError> {
+fn parquet(_: &File) -> Result<Declaration, PeekError> {
     Err(PeekError::Unknown("this program was built without Parquet".to_owned()))
 }
 
 #[cfg(feature = "parquet")]
-fn parquet(file: &File) -> Result<Found, PeekError> {
+fn parquet(file: &File) -> Result<Declaration, PeekError> {
     let fields = crate::connect::parquet_fields(file).map_err(|error| PeekError::Unknown(error.to_string()))?;
     let columns = fields
         .iter()
-        .map(|field| Declared::new(field.name(), column::sql_type(field.data_type(), 0)));
-    Ok(Found {
+        .map(|field| InferredColumn::new(field.name(), column::sql_type(field.data_type(), 0)));
+    Ok(Declaration {
         columns: columns.collect(),
         options: vec![("format", "parquet".to_owned())],
-        ..Found::default()
+        ..Declaration::default()
     })
 }
 
-/// What the source is called: as the file.
+/// Derives the name of the source from the file name.
 fn name_of(path: &Path) -> String {
     let name = path
         .file_name()
@@ -234,7 +239,7 @@ fn name_of(path: &Path) -> String {
     }
 }
 
-fn statement(path: &Path, found: &Found) -> String {
+fn statement(path: &Path, found: &Declaration) -> String {
     let mut text = String::new();
     for comment in &found.comments {
         let _ = writeln!(text, "-- {}", one_line(comment));
@@ -253,7 +258,7 @@ fn statement(path: &Path, found: &Found) -> String {
         .find(|column| column.data_type == "TIMESTAMP" && column.disorder_ms.is_some());
     if let Some(column) = time {
         let (name, ms) = (column::quoted(&column.name), column.disorder_ms.unwrap_or(0));
-        // Twice what was seen, in whole seconds.
+        // Twice the observed out-of-orderness, plus 5 s.
         let seconds = ms.saturating_mul(2).div_euclid(1_000) + 5;
         lines.push((
             format!("WATERMARK FOR {name} AS {name} - INTERVAL '{seconds}' SECOND"),
@@ -275,12 +280,12 @@ fn statement(path: &Path, found: &Found) -> String {
     text
 }
 
-/// A comment without line breaks.
+/// Replaces line breaks and other control characters by spaces.
 fn one_line(comment: &str) -> String {
     comment.replace(char::is_control, " ")
 }
 
-fn options(path: &Path, found: &Found) -> Vec<String> {
+fn options(path: &Path, found: &Declaration) -> Vec<String> {
     let mut options = vec![
         ("connector".to_owned(), "files".to_owned()),
         // `${` would begin a parameter, and `?` matches any character.

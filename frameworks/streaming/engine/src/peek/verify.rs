@@ -1,4 +1,4 @@
-//! A trial run of a declaration with the real reader, which corrects what the sample did not show.
+//! Verification of an inferred declaration: reads the file with the real source, and corrects what the sample missed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,30 +7,30 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use proffer_errors::with_causes;
 
-use super::{Declared, Found, PeekError, name_of, statement};
+use super::{Declaration, InferredColumn, PeekError, name_of, statement};
 use crate::batch::{EVENT_TIME, ROWS_MAX, RecordBatch};
 use crate::connect::{ConnectError, Intake, Progress, SourceContext, Waker, open_source};
 use crate::format::BATCH_BYTES_MAX;
 use crate::plan::{Kind, SourceSpec};
 use crate::sql;
 
-/// How much of a file is read.
+/// The maximum number of bytes to read.
 const BYTES_MAX: u64 = 64 << 20;
-/// A record shows one wrong column at a time, so each correction needs another run.
+/// A rejected record reports only one wrong column, so each correction needs another run.
 const RUNS_MAX: usize = 12;
 
 /// The result of reading a file.
 #[derive(Default)]
 struct Trial {
-    /// By reason, how many records were rejected, and where the first one is.
+    /// For each rejection reason, the number of records and the position of the first.
     rejected: BTreeMap<String, (u64, String)>,
-    /// By TIMESTAMP column, its latest value and the most that a value was behind an earlier one.
+    /// For each TIMESTAMP column, its latest value and its maximum out-of-orderness.
     times: BTreeMap<String, (i64, i64)>,
     is_partial: bool,
 }
 
-/// Corrects types and options until the file is read without rejections, and describes those that remain.
-pub(super) fn correct(path: &Path, found: &mut Found) -> Result<(), PeekError> {
+/// Corrects types and options until no record is rejected. Adds comments for the rejections that remain.
+pub(super) fn correct(path: &Path, found: &mut Declaration) -> Result<(), PeekError> {
     let mut trial = run(path, found)?;
     for _ in 1..RUNS_MAX {
         let reasons = trial.rejected.iter();
@@ -59,11 +59,11 @@ pub(super) fn correct(path: &Path, found: &mut Found) -> Result<(), PeekError> {
     Ok(())
 }
 
-/// Removes the cause of a rejection, and says whether that was possible.
-fn correct_one(found: &mut Found, reason: &str, place: &str) -> bool {
+/// Tries to remove the cause of a rejection. Returns true if it changed the declaration.
+fn correct_one(found: &mut Declaration, reason: &str, place: &str) -> bool {
     let has = |key: &str, value: &str| found.options.contains(&(key, value.to_owned()));
     let (is_parquet, is_csv) = (has("format", "parquet"), has("format", "csv"));
-    let is_wrong = |column: &&mut Declared| reason.starts_with(&format!("{}: not a value of ", column.name));
+    let is_wrong = |column: &&mut InferredColumn| reason.starts_with(&format!("{}: not a value of ", column.name));
     if let Some(column) = found.columns.iter_mut().find(is_wrong) {
         let wider = match column.data_type.as_str() {
             "VARCHAR" if is_parquet => "BYTES",
@@ -72,9 +72,9 @@ fn correct_one(found: &mut Found, reason: &str, place: &str) -> bool {
             "DATE" if column.pattern.is_none() => "TIMESTAMP",
             _ => "VARCHAR",
         };
-        *column = Declared {
-            comment: Some(format!("the value at {place} is no {}", column.data_type)),
-            ..Declared::new(&column.name, wider)
+        *column = InferredColumn {
+            comment: Some(format!("the value at {place} is not a {}", column.data_type)),
+            ..InferredColumn::new(&column.name, wider)
         };
         return true;
     }
@@ -88,9 +88,9 @@ fn correct_one(found: &mut Found, reason: &str, place: &str) -> bool {
     is_new
 }
 
-fn run(path: &Path, found: &Found) -> Result<Trial, PeekError> {
+fn run(path: &Path, found: &Declaration) -> Result<Trial, PeekError> {
     let script = format!("{}SELECT * FROM {};", statement(path, found), name_of(path));
-    let undeclarable = |why: String| PeekError::Unknown(format!("it cannot be declared: {why}"));
+    let undeclarable = |why: String| PeekError::Unknown(format!("the inferred declaration is invalid: {why}"));
     let plan = sql::plan_printed(&script).map_err(|error| undeclarable(error.to_string()))?;
     let mut trial = Trial::default();
     for node in &plan.nodes {

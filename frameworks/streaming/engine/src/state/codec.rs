@@ -1,11 +1,11 @@
-//! Numbers and byte strings in the blocks of a part: little-endian, lengths as 32 bits.
+//! Binary encoding of snapshot blocks: little-endian numbers, and byte strings with a 32-bit length prefix.
 
-/// Reads what was put, in the same order. Each method returns none where the bytes end too early.
+/// A cursor over a block. Each method returns `None` if too few bytes remain.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Whether everything was read.
+    /// Returns true if all bytes were read.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -16,41 +16,41 @@ impl<'a> Reader<'a> {
         Some(*array)
     }
 
-    /// A byte.
+    /// Reads a byte.
     pub fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// 32 bits.
+    /// Reads a little-endian `u32`.
     pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// 64 bits.
+    /// Reads a little-endian `u64`.
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// 64 bits with a sign.
+    /// Reads a little-endian `i64`.
     pub fn i64(&mut self) -> Option<i64> {
         self.array().map(i64::from_le_bytes)
     }
 
-    /// So many bytes.
+    /// Reads `length` bytes.
     pub fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (bytes, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
         Some(bytes)
     }
 
-    /// Bytes behind their length.
+    /// Reads a length-prefixed byte string.
     pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 }
 
-/// Puts bytes behind their length.
+/// Appends a length-prefixed byte string.
 pub fn put_bytes(buffer: &mut Vec<u8>, bytes: &[u8]) {
     let length = u32::try_from(bytes.len()).expect("a value is smaller than 4 GiB");
     buffer.extend_from_slice(&length.to_le_bytes());

@@ -1,13 +1,13 @@
-//! The download of a worker's share of a snapshot. After a failure it resumes at the byte where it stopped.
+//! Resumable download of a worker's share of a snapshot.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::manifest::{Manifest, PartPlace};
-use super::{LAST, Restore, concerns};
+use super::{LAST, Restore, is_needed};
 use crate::key;
 
-/// The most bytes of one request.
+/// The maximum size of one range request.
 const RANGE_BYTES: u64 = 32 << 20;
 
 /// A download in progress; [`Store::download`](super::store::Store::download) drives it.
@@ -15,17 +15,17 @@ const RANGE_BYTES: u64 = 32 << 20;
 pub struct Download {
     restore: Restore,
     missing: VecDeque<PartPlace>,
-    /// The start of the first missing part.
+    /// The bytes received so far of the first missing part.
     partial: Vec<u8>,
     received_bytes: u64,
     total_bytes: u64,
 }
 
 impl Download {
-    /// Begins the download for the worker `index` of `peers`.
+    /// Plans the download for worker `index` of `peers`.
     pub fn new(manifest: &Manifest, index: usize, peers: usize) -> Download {
         let owned = key::owned(index, peers);
-        let needed = manifest.parts.iter().filter(|part| concerns(part.groups, &owned));
+        let needed = manifest.parts.iter().filter(|part| is_needed(part.groups, &owned));
         let missing: VecDeque<PartPlace> = needed.cloned().collect();
         Download {
             restore: match manifest.epoch {
@@ -39,7 +39,7 @@ impl Download {
         }
     }
 
-    /// The bytes that were received, and those of the whole download.
+    /// Returns the received and the total number of bytes.
     pub fn progress(&self) -> (u64, u64) {
         (self.received_bytes, self.total_bytes)
     }

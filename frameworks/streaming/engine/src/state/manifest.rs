@@ -1,4 +1,4 @@
-//! What makes up the snapshot of an epoch, and when it is complete.
+//! Snapshot manifests, and the collection of worker reports into complete snapshots.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,94 +6,94 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::KeyGroup;
 
-/// Where a part is.
+/// The location and origin of a snapshot part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartPlace {
     /// The participant that wrote it: an operator, a source or a sink.
     pub participant: String,
-    /// The worker that wrote it, from 0.
+    /// The index of the worker that wrote it.
     pub worker: usize,
-    /// The epoch behind whose rows it was written.
+    /// The epoch at whose end it was written.
     pub epoch: u64,
-    /// Whether it replaces all parts before it of this participant and worker.
+    /// True if it replaces all earlier parts of this participant and worker.
     pub base: bool,
-    /// The first and last key group in it. Without any, it has what all workers need.
+    /// Its first and last key group, or `None` if all workers need it.
     pub groups: Option<(KeyGroup, KeyGroup)>,
-    /// The object that it is in.
+    /// The path of the object that contains it.
     pub path: String,
-    /// Where it begins there, in bytes.
+    /// Its byte offset in the object.
     pub offset: u64,
-    /// How many bytes it has.
+    /// Its length in bytes.
     pub length: u64,
 }
 
-/// What a worker says when an epoch is complete there, and durable.
+/// A worker's acknowledgement that its state for an epoch is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The worker, from 0.
+    /// The index of the worker.
     pub worker: usize,
-    /// The epoch; `u64::MAX` when the worker has nothing more to do.
+    /// The epoch, or `u64::MAX` if the worker has finished.
     pub epoch: u64,
-    /// The parts that are new, in the order in which they were written.
+    /// The new parts, in the order of writing.
     pub parts: Vec<PartPlace>,
 }
 
-/// A snapshot: all that a job needs to go on.
+/// The index of a complete snapshot: all parts that a job needs to resume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The job's id.
     pub job: String,
     /// The attempt that wrote it.
     pub attempt: u64,
-    /// The epoch behind which it is; `u64::MAX` if the job has finished.
+    /// The last epoch that it covers, or `u64::MAX` if the job has finished.
     pub epoch: u64,
-    /// How many workers wrote it.
+    /// The number of workers that wrote it.
     pub workers: usize,
-    /// Its parts; those of one participant and worker in the order in which they are to be read.
+    /// Its parts. Those of one participant and worker are in restore order.
     pub parts: Vec<PartPlace>,
 }
 
 impl Manifest {
-    /// Where it is in its store.
+    /// The path of the manifest in its store.
     pub fn path(&self) -> String {
         format!("{}/attempt-{}/{}.json", self.job, self.attempt, self.epoch)
     }
 
-    /// The objects that it is made of.
+    /// The paths of the objects that contain its parts.
     pub fn objects(&self) -> BTreeSet<&str> {
         self.parts.iter().map(|part| &*part.path).collect()
     }
 
-    /// How many bytes it has.
+    /// The total size of its parts.
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.length).sum()
     }
 }
 
-/// The attempt that wrote an object of a store, such as a manifest.
+/// The attempt that wrote the object at `path`.
 pub fn attempt_of(path: &str) -> Option<u64> {
     let directory = path.split('/').nth(1)?;
     directory.strip_prefix("attempt-")?.parse().ok()
 }
 
-/// Gathers the reports of the workers of one attempt.
+/// Collects the reports of an attempt's workers, and detects complete snapshots.
 #[derive(Debug)]
 pub struct Gathering {
     job: String,
     attempt: u64,
-    /// By worker: parts of epochs that are not complete.
+    /// For each worker, the parts of incomplete epochs.
     waiting: Vec<VecDeque<PartPlace>>,
-    /// By worker: the newest epoch that it has reported.
+    /// For each worker, the newest reported epoch.
     reported: Vec<u64>,
     chains: BTreeMap<(String, usize), Vec<PartPlace>>,
     complete: u64,
-    /// All input had been read before.
+    /// True if the restored job had already read all input.
     finished: bool,
 }
 
 impl Gathering {
-    /// The reports of an attempt that began behind the epoch `restored`. Where that is the last one, the workers begin anew, and
-    /// nothing but the end is complete again.
+    /// Creates the collector for an attempt that resumed after the epoch `restored`. If the job had finished, epochs
+    /// restart at zero, and only the final one completes a snapshot.
     pub fn new(job: impl Into<String>, attempt: u64, workers: usize, restored: u64) -> Gathering {
         let finished = restored == u64::MAX;
         let restored = if finished { 0 } else { restored };
@@ -108,7 +108,7 @@ impl Gathering {
         }
     }
 
-    /// Takes a report. If an epoch is complete by it, returns the manifest of the newest that is.
+    /// Adds a report. If that completes epochs, returns the manifest of the newest one.
     pub fn report(&mut self, report: Report) -> Option<Manifest> {
         let worker = report.worker;
         let known = self.reported.get_mut(worker)?;
@@ -194,7 +194,7 @@ mod tests {
         let mut gathering = Gathering::new("job", 1, 2, 0);
         gathering.report(report(0, 1, true));
         gathering.report(report(1, 1, true));
-        // Worker 0 had nothing between 2 and 3, and worker 1 is slower.
+        // Worker 0 had no changes between epochs 2 and 3, and worker 1 is slower.
         gathering.report(report(0, 2, false));
         gathering.report(report(0, 4, false));
         let manifest = gathering.report(report(1, 3, false)).unwrap();

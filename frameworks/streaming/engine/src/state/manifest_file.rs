@@ -1,12 +1,12 @@
-//! The formats of a manifest in a store.
+//! The versioned file format of manifests.
 //!
 //! | format | JSON | state of |
 //! |---|---|---|
 //! | 1 | the fields of a [`Manifest`] | planner version 1 |
 //! | 2 | `planner_version` and `manifest` | later versions |
 //!
-//! Releases that know only format 1 would open any state with their own plans. So format 2 has a text as its `attempt`, which they
-//! fail to parse and quote in their error.
+//! Releases that know only format 1 would open any state with their own plans. So format 2 has a string as its
+//! `attempt`, which they fail to parse and quote in their error.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -29,7 +29,7 @@ pub(super) fn encode(manifest: &Manifest, version: PlannerVersion) -> Vec<u8> {
             "manifest": manifest,
         })),
     };
-    encoded.expect("a manifest can be written as JSON")
+    encoded.expect("a manifest serializes to JSON")
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlannerVersion), String> {
@@ -39,7 +39,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(Manifest, PlannerVersion), String>
         return Ok((serde_json::from_slice(bytes).map_err(invalid)?, PlannerVersion::V1));
     };
     let version = PlannerVersion::from_number(number);
-    let version = version.ok_or_else(|| format!("it has planner version {number}, which needs a newer release"))?;
+    let version =
+        version.ok_or_else(|| format!("it was written with planner version {number}, which needs a newer release"))?;
     Ok((manifest, version))
 }
 

@@ -1,7 +1,8 @@
-//! How operators, sources and sinks write their state.
+//! Snapshots: the state format of operators, sources and sinks, and the store that holds it.
 //!
-//! At a snapshot each of them writes a *part*: a base, or the changes since its last part. A part consists of blocks. A
-//! block belongs to one key group or to all, and only its owner understands its bytes.
+//! At a snapshot, each participant writes a *part*: either a base with its whole state, or a delta since its last part.
+//! A part consists of blocks. A block belongs to one key group or is common to all, and is opaque to everything but its
+//! participant.
 //!
 //! ```text
 //! part:  block ...  · crc32c of all before u32
@@ -9,21 +10,21 @@
 //! ```
 
 pub mod codec;
-mod directory;
 mod download;
-#[cfg(feature = "s3")]
-mod http;
 pub mod manifest;
 mod manifest_file;
+mod permissions;
 pub mod place;
 mod restore;
+#[cfg(feature = "s3")]
+mod s3_client;
 pub mod store;
 mod written;
 
 use std::ops::Range;
 
-pub use self::directory::SHARED_STORE_MODE;
 pub use self::download::Download;
+pub use self::permissions::SHARED_STORE_MODE;
 pub use self::restore::Restore;
 pub use self::written::{LAST, WrittenEpoch, WrittenPart};
 use crate::key::{KEY_GROUPS, KeyGroup};
@@ -31,7 +32,7 @@ use crate::key::{KEY_GROUPS, KeyGroup};
 const COMMON: u16 = KEY_GROUPS as u16;
 const HEAD_BYTES: usize = 6;
 
-/// Writes a part.
+/// Builds one part of a snapshot.
 #[derive(Debug)]
 pub struct Writer {
     base: bool,
@@ -43,7 +44,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A part that is a base, or else holds changes, of the snapshot behind an epoch, of a worker that owns some key groups.
+    /// Starts a base or delta part for the end of `epoch`, on a worker that owns the key groups `owned`.
     pub fn new(base: bool, epoch: u64, owned: Range<usize>) -> Writer {
         Writer {
             base,
@@ -55,7 +56,7 @@ impl Writer {
         }
     }
 
-    /// Whether everything is to be written, and not only what changed.
+    /// Returns true if the whole state must be written, not only the changes.
     pub fn is_base(&self) -> bool {
         self.base
     }
@@ -65,37 +66,37 @@ impl Writer {
         self.owned.clone()
     }
 
-    /// Makes this part a base, though none was asked for.
+    /// Turns this part into a base, although a delta was requested.
     pub fn replace(&mut self) {
         self.base = true;
     }
 
-    /// The epoch behind which the snapshot is.
+    /// The last epoch that the snapshot covers.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Writes a block of a key group. There may be several of one.
+    /// Writes a block of a key group. A key group may have several blocks.
     pub fn block(&mut self, group: KeyGroup, write: impl FnOnce(&mut Vec<u8>)) {
-        self.concern(group);
+        self.include_group(group);
         self.write(group, write);
     }
 
-    /// Writes a block about all key groups of this worker: a common one, for everybody who takes over any of them.
+    /// Writes a common block for every worker that restores any of this worker's key groups.
     pub fn for_owners(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.owned.is_empty() {
-            self.concern(self.owned.start as KeyGroup);
-            self.concern((self.owned.end - 1) as KeyGroup);
+            self.include_group(self.owned.start as KeyGroup);
+            self.include_group((self.owned.end - 1) as KeyGroup);
         }
         self.write(COMMON, write);
     }
 
-    fn concern(&mut self, group: KeyGroup) {
+    fn include_group(&mut self, group: KeyGroup) {
         let (least, most) = self.groups.unwrap_or((group, group));
         self.groups = Some((least.min(group), most.max(group)));
     }
 
-    /// Writes a block that every worker is to see at a restart.
+    /// Writes a common block that all workers restore.
     pub fn common(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         self.common = true;
         self.write(COMMON, write);
@@ -111,12 +112,12 @@ impl Writer {
         self.bytes[head + 2..head + HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Whether nothing was written.
+    /// Returns true if nothing was written.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The part's bytes, and the first and last key group that it concerns; none where it concerns everybody.
+    /// Returns the encoded part with its first and last key group, or with `None` if all workers need it.
     pub fn finish(mut self) -> (Vec<u8>, Option<(KeyGroup, KeyGroup)>) {
         let sum = crc32c::crc32c(&self.bytes);
         self.bytes.extend_from_slice(&sum.to_le_bytes());
@@ -124,35 +125,35 @@ impl Writer {
     }
 }
 
-/// Whether a part that concerns these key groups is to be read by a worker that owns those.
-pub(crate) fn concerns(groups: Option<(KeyGroup, KeyGroup)>, owned: &Range<usize>) -> bool {
+/// Returns true if a worker that owns `owned` needs a part that covers `groups`.
+pub(crate) fn is_needed(groups: Option<(KeyGroup, KeyGroup)>, owned: &Range<usize>) -> bool {
     groups.is_none_or(|(first, last)| usize::from(first) < owned.end && usize::from(last) >= owned.start)
 }
 
-/// What is wrong with the bytes of a part.
+/// A failure to decode a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PartError {
-    /// Bytes were changed or are missing.
-    #[error("its checksum is wrong")]
+    /// The part is corrupt.
+    #[error("checksum mismatch")]
     Checksum,
-    /// The bytes are not a part.
-    #[error("it is cut off")]
+    /// The part is truncated.
+    #[error("the data is truncated")]
     Cut,
 }
 
-/// A part that is read, or those of its blocks that concern one worker.
+/// A decoded part, limited to the blocks that one worker needs.
 #[derive(Debug)]
 pub struct Part<'a> {
-    /// Whether it replaces everything that was before.
+    /// True if it replaces all earlier parts.
     pub base: bool,
-    /// The blocks of key groups, in the order in which they were written.
+    /// The blocks of key groups, in the order of writing.
     pub blocks: Vec<(KeyGroup, &'a [u8])>,
     /// The common blocks.
     pub common: Vec<&'a [u8]>,
 }
 
 impl<'a> Part<'a> {
-    /// Reads the blocks of a range of key groups and the common ones.
+    /// Verifies the checksum, and decodes the common blocks and those of `groups`.
     pub fn read(base: bool, bytes: &'a [u8], groups: &Range<usize>) -> Result<Part<'a>, PartError> {
         let (mut rest, sum) = bytes.split_last_chunk().ok_or(PartError::Cut)?;
         if crc32c::crc32c(rest) != u32::from_le_bytes(*sum) {
@@ -201,7 +202,7 @@ mod tests {
         assert_eq!(part.blocks, [(4_095, &b"last"[..])]);
     }
 
-    /// A worker that took groups over and was not told how far their watermark had come gave out their windows again.
+    /// Without the stored watermark, a worker that restores key groups would emit their windows again.
     #[test]
     fn what_is_said_of_all_groups_is_read_by_everybody_who_takes_over_any() {
         let mut writer = Writer::new(false, 1, 1_000..3_000);

@@ -1,4 +1,4 @@
-//! The places where snapshots may be kept: a directory, or a bucket of a store that speaks the protocol of S3.
+//! Snapshot store locations: a directory, or an S3-compatible bucket.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -10,12 +10,12 @@ use object_store::path::Path;
 
 use super::store::StoreError;
 
-/// A place for snapshots.
+/// The location of a snapshot store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// A directory, made if it is not there.
+    /// A directory, which is created if it is missing.
     Directory(PathBuf),
-    /// What lies under a prefix in a bucket.
+    /// A prefix in an S3 bucket.
     Bucket {
         /// The bucket's name.
         name: String,
@@ -25,26 +25,26 @@ pub enum Place {
 }
 
 impl Place {
-    /// What can be read as a place.
+    /// Describes the accepted syntax, for error messages.
     pub const ACCEPTED: &str = "an absolute path that all agents share, or s3://BUCKET/PREFIX";
 
-    /// Opens it. How to reach a bucket is said by the variables `AWS_*` of the environment, as other programs know them.
+    /// Opens the location. Buckets are configured by the usual `AWS_*` environment variables.
     pub(super) fn open(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
         match self {
             Place::Directory(path) => {
-                super::directory::create_store(path).map_err(|source| StoreError::Directory {
+                super::permissions::create_store(path).map_err(|source| StoreError::Directory {
                     path: path.clone(),
                     source,
                 })?;
-                let objects = LocalFileSystem::new_with_prefix(path).map_err(|source| self.closed(source))?;
-                // What counts is to be there after a power failure as well.
+                let objects = LocalFileSystem::new_with_prefix(path).map_err(|source| self.open_error(source))?;
+                // Committed snapshots must survive a power failure.
                 Ok(Arc::new(objects.with_automatic_cleanup(true).with_fsync(true)))
             }
-            Place::Bucket { name, prefix } => bucket(name, prefix).map_err(|source| self.closed(source)),
+            Place::Bucket { name, prefix } => bucket(name, prefix).map_err(|source| self.open_error(source)),
         }
     }
 
-    fn closed(&self, source: object_store::Error) -> StoreError {
+    fn open_error(&self, source: object_store::Error) -> StoreError {
         let path = match self {
             Place::Directory(path) => path.display().to_string(),
             Place::Bucket { name, prefix } => format!("s3://{name}/{prefix}"),
@@ -62,10 +62,10 @@ fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_stor
     use object_store::aws::AmazonS3Builder;
     use object_store::prefix::PrefixStore;
 
-    // Another one may have been chosen by the program that the engine is in.
+    // The embedding program may already have installed a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = object_store::RetryConfig {
-        // After that the caller reports a trouble, and retries.
+        // After that, the caller reports the failure and retries.
         retry_timeout: std::time::Duration::from_secs(5),
         ..object_store::RetryConfig::default()
     };
@@ -73,9 +73,9 @@ fn bucket(name: &str, prefix: &Path) -> Result<Arc<dyn ObjectStore>, object_stor
     let bucket = AmazonS3Builder::from_env()
         .with_bucket_name(name)
         .with_retry(retry)
-        // Not every store that speaks this protocol can remove several objects by one request.
+        // Not every S3-compatible store supports bulk deletes.
         .with_disable_bulk_delete(true)
-        .with_http_connector(super::http::Connector {
+        .with_http_connector(super::s3_client::S3Connector {
             ca_bundle: ca_bundle.map(PathBuf::from),
         });
     Ok(Arc::new(PrefixStore::new(bucket.build()?, prefix.clone())))

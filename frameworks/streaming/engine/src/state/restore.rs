@@ -1,11 +1,11 @@
-//! What a worker begins with: the parts of a snapshot that concern it.
+//! The downloaded snapshot parts from which a worker restores its state.
 
 use std::collections::HashMap;
 use std::ops::Range;
 
 use super::Part;
 
-/// The parts of a snapshot, as they were written.
+/// The encoded parts of a snapshot, by participant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Restore {
     epoch: u64,
@@ -15,7 +15,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// The beginning: no snapshot.
+    /// No snapshot: the job starts from the beginning.
     pub fn nothing() -> Restore {
         Restore::default()
     }
@@ -30,7 +30,8 @@ impl Restore {
         }
     }
 
-    /// The snapshot of a job that had read all of its input: nothing is left to do but to show what its sinks had staged.
+    /// The snapshot of a job that had read all its input. Only the output that its sinks staged remains to be
+    /// committed.
     pub fn finished(groups: Range<usize>) -> Restore {
         Restore {
             finished: true,
@@ -38,7 +39,7 @@ impl Restore {
         }
     }
 
-    /// Adds a part of a participant. Those of each worker come in the order in which they were written.
+    /// Adds a part of a participant. The parts of each worker must be added in the order of writing.
     pub fn add(&mut self, participant: &str, base: bool, bytes: Vec<u8>) {
         self.parts
             .entry(participant.to_owned())
@@ -51,20 +52,20 @@ impl Restore {
         self.epoch
     }
 
-    /// Whether all input was read before.
+    /// Returns true if the job had read all its input.
     pub(crate) fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// The parts of a participant.
+    /// Decodes the parts of a participant.
     pub(crate) fn parts<'a>(&'a self, participant: &str) -> impl Iterator<Item = Result<Part<'a>, String>> + use<'a> {
         let parts = self.parts.get(participant).into_iter().flatten();
         parts.map(|(base, bytes)| {
-            Part::read(*base, bytes, &self.groups).map_err(|error| format!("a part of its snapshot: {error}"))
+            Part::read(*base, bytes, &self.groups).map_err(|error| format!("failed to decode a snapshot part: {error}"))
         })
     }
 
-    /// How many parts of a participant there are.
+    /// The number of parts of a participant.
     pub fn count(&self, participant: &str) -> usize {
         self.parts.get(participant).map_or(0, Vec::len)
     }

@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 
 use super::manifest::{Manifest, PartPlace, Report, attempt_of};
 use super::place::Place;
-use super::{Download, Restore, WrittenEpoch, directory, manifest_file};
+use super::{Download, Restore, WrittenEpoch, manifest_file, permissions};
 use crate::expr::accepted::PlannerVersion;
 use crate::modes::PRIVATE;
 
@@ -122,7 +122,7 @@ impl Store {
     pub fn protect(&self, job: &str) -> Result<(), StoreError> {
         let Some(store) = &self.directory else { return Ok(()) };
         let path = local_path(store, job);
-        directory::protect(&path).map_err(|source| StoreError::Directory { path, source })
+        permissions::protect(&path).map_err(|source| StoreError::Directory { path, source })
     }
 
     /// Writes what is new of an epoch on a worker. May be repeated.
@@ -345,7 +345,7 @@ impl Store {
             source,
         };
         // The directory is private before a file with the mode of the umask appears in it.
-        directory::create_private(parent).map_err(unusable)?;
+        permissions::create_private(parent).map_err(unusable)?;
         self.put_object(path, bytes)?;
         PRIVATE.apply(&file).map_err(unusable)
     }

@@ -1,12 +1,12 @@
-//! The modes in a snapshot store that is a directory.
+//! File permissions in a snapshot store that is a directory.
 //!
 //! ```text
 //! <store>              1733   every user can add a job, and nobody can list, replace or remove those of others
 //! <store>/<job id>/    0700   and its attempts
 //! <store>/<job id>/**  0600
 //! ```
-//! Workers with images share their user ids across teams, so modes do not separate them. They cannot list the store, and cannot
-//! guess the id of another job.
+//! Workers with images share their user ids across teams, so permissions do not separate them. But they cannot list the
+//! store, or guess the id of another job.
 
 use std::fs::{self, File};
 use std::io;
@@ -20,7 +20,8 @@ use crate::modes::{Mode, PRIVATE};
 /// The mode of a store that several users share.
 pub const SHARED_STORE_MODE: u32 = 0o1733;
 
-/// Creates a missing store. Below a directory that all users share, such as `/var/tmp`, they can share the store, too.
+/// Creates the store if it is missing. Below a world-writable sticky directory such as `/var/tmp`, the store is shared
+/// too.
 pub(super) fn create_store(store: &Path) -> io::Result<()> {
     if store.is_dir() {
         return Ok(());
@@ -31,7 +32,7 @@ pub(super) fn create_store(store: &Path) -> io::Result<()> {
     Mode::Exact(if is_shared { SHARED_STORE_MODE } else { 0o755 }).create_directories(store)
 }
 
-/// Creates a missing directory of a job or an attempt, durably.
+/// Durably creates the private directory of a job or an attempt.
 pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     let missing = directory.ancestors().take_while(|path| !path.is_dir()).count();
     if missing == 0 {
@@ -40,7 +41,8 @@ pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     PRIVATE.for_directories().create_directories(directory)?;
     for path in directory.ancestors().take(missing + 1) {
         match File::open(path) {
-            // The store cannot be listed. Journaling file systems commit its new entry with the directory that it names.
+            // The store cannot be opened for listing. Journaling file systems commit its new entry together with the
+            // child directory.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             opened => opened?.sync_all()?,
         }
@@ -48,7 +50,7 @@ pub(super) fn create_private(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the existing snapshots of a job private, and checks that this process can write more.
+/// Makes the existing snapshots of a job private, and checks that this process can add more.
 pub(super) fn protect(job: &Path) -> io::Result<()> {
     let owner = match fs::metadata(job) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -57,8 +59,8 @@ pub(super) fn protect(job: &Path) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     if owner != user && access(job, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
         let text = format!(
-            "it belongs to the user id {owner}, and this job runs as {user}; run the job as its former user, change the \
-             owner of the directory, or remove the job and submit it again"
+            "the directory belongs to user id {owner}, but this job runs as {user}; run the job as its former \
+             user, change the owner of the directory, or remove the job and submit it again"
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }

@@ -1,5 +1,5 @@
-//! The HTTP client for S3. It replaces the default one of `object_store`, which limits the duration of a request whatever its size,
-//! and takes no certificate verifier. This one limits the time in which no byte moves.
+//! The HTTP client for S3, with an idle timeout. The default client of `object_store` limits the total duration of a
+//! request regardless of its size, and accepts no certificate verifier.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,19 +18,19 @@ use proffer_identity::trust::Trust;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// The unit in which the progress of an upload is noticed.
+/// The granularity at which upload progress is observed.
 const CHUNK_BYTES: usize = 16 << 10;
 /// Socket buffers hide the progress of an upload, so its idle timeout grows with its chunks, up to this factor.
 const UPLOAD_FACTOR_MAX: usize = 10;
 
-/// Makes clients.
+/// Builds the client for `object_store`.
 #[derive(Debug)]
-pub(super) struct Connector {
+pub(super) struct S3Connector {
     /// A PEM file that replaces the host's certificates.
     pub(super) ca_bundle: Option<PathBuf>,
 }
 
-impl HttpConnector for Connector {
+impl HttpConnector for S3Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let client = self.client(options);
         let client = client.map_err(|source| object_store::Error::Generic { store: "S3", source })?;
@@ -38,7 +38,7 @@ impl HttpConnector for Connector {
     }
 }
 
-impl Connector {
+impl S3Connector {
     fn client(&self, options: &ClientOptions) -> Result<Client, Box<dyn std::error::Error + Send + Sync>> {
         let value = |key| options.get_config_value(&key);
         let flag = |key| ["1", "true", "on", "yes", "y"].contains(&&*value(key).unwrap_or_default().to_lowercase());
@@ -97,7 +97,7 @@ impl Client {
         response.map_err(|_| timed_out(self.idle_timeout))?
     }
 
-    /// Sends the contents of an object. Each chunk that the connection takes is progress.
+    /// Uploads an object. Each chunk that the connection accepts resets the idle timeout.
     async fn upload(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let frames: Vec<Bytes> = body.into_data_stream().try_collect().await?;
@@ -181,7 +181,7 @@ mod tests {
         let options = ClientOptions::new()
             .with_allow_http(true)
             .with_timeout(Duration::from_millis(100));
-        let client = Connector { ca_bundle: None }.connect(&options).unwrap();
+        let client = S3Connector { ca_bundle: None }.connect(&options).unwrap();
         let upload = || {
             let body: PutPayload = vec![Bytes::from(vec![0; MIB]); 96].into_iter().collect();
             client.execute(hyper::Request::put(&uri).body(body.into()).unwrap())
@@ -242,7 +242,7 @@ mod tests {
                 .with_secret_access_key("secret")
                 .with_retry(retry)
                 .with_disable_bulk_delete(true)
-                .with_http_connector(Connector {
+                .with_http_connector(S3Connector {
                     ca_bundle: Some(path(bundle)),
                 });
             let deleted = bucket.build().unwrap().delete(&"a".into()).await;

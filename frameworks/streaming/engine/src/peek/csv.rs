@@ -1,18 +1,18 @@
-//! Fields with a character between them: which one that is, where the rows begin, and whether they have names.
+//! Schema inference for CSV: detects the delimiter, title lines and the header.
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::Found;
-use super::column::{Style, is_missing};
+use super::Declaration;
+use super::column::{Notation, is_missing};
 use crate::format::Columns;
 
 const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
-/// How many records are looked at.
+/// The number of records in the sample.
 const RECORDS_MAX: usize = 2_000;
-/// How many lines of a title may be above the header.
+/// The maximum number of title lines before the header.
 const TITLE_LINES_MAX: usize = 20;
 
-/// A record, and how many lines are before it.
+/// A record, with the 0-based number of its first line.
 struct Record {
     line: usize,
     fields: Vec<String>,
@@ -50,12 +50,12 @@ fn records(text: &str, delimiter: char) -> Vec<Record> {
 }
 
 impl Record {
-    /// How many fields are not blank.
+    /// The number of non-blank fields.
     fn filled(&self) -> usize {
         self.fields.iter().filter(|field| !field.trim().is_empty()).count()
     }
 
-    /// The number of fields, without the blank ones at the end.
+    /// The number of fields, without trailing blank ones.
     fn width(&self) -> usize {
         let last = self.fields.iter().rposition(|field| !field.trim().is_empty());
         last.map_or(0, |last| last + 1)
@@ -66,8 +66,8 @@ impl Record {
     }
 }
 
-/// How many fields most records have, and how many of them do.
-fn usual(records: &[Record]) -> (usize, usize) {
+/// The most common number of fields, and the number of records that have it.
+fn most_common_width(records: &[Record]) -> (usize, usize) {
     let mut counts = BTreeMap::new();
     for record in records {
         *counts.entry(record.fields.len()).or_insert(0) += 1;
@@ -76,18 +76,19 @@ fn usual(records: &[Record]) -> (usize, usize) {
     most.unwrap_or((0, 0))
 }
 
-/// The delimiter, the usual number of fields, and the records. Only a file that `is_csv` may have a single column.
+/// Detects the delimiter. Returns it with the usual number of fields and the records. A single column is accepted only
+/// if `is_csv`.
 fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
     let candidates = DELIMITERS.into_iter().map(|delimiter| {
         let mut records = records(text, delimiter);
         records.retain(|record| record.fields.len() > 1 || record.filled() > 0);
-        // The lines of a title do not count.
+        // Ignore title lines.
         let title = records
             .iter()
             .take(TITLE_LINES_MAX)
             .take_while(|record| record.fields.len() == 1)
             .count();
-        let (count, of) = usual(&records[title.min(records.len().saturating_sub(2))..]);
+        let (count, of) = most_common_width(&records[title.min(records.len().saturating_sub(2))..]);
         let is_table = count > 1 && of * 2 >= records.len() - title && (of > 1 || title == 0);
         (is_table || is_csv && delimiter == ',').then_some(((is_table, of, count), delimiter, records))
     });
@@ -95,11 +96,11 @@ fn split(text: &str, is_csv: bool) -> Option<(char, usize, Vec<Record>)> {
     Some((delimiter, count, records))
 }
 
-pub(super) fn found(text: &str, is_csv: bool) -> Option<Found> {
+pub(super) fn infer(text: &str, is_csv: bool) -> Option<Declaration> {
     let (delimiter, count, records) = split(text, is_csv)?;
     let is_regular = |record: &&Record| record.fields.len() == count;
     let width = records.iter().filter(is_regular).map(Record::width).max()?;
-    // A title may have as many delimiters as the rows, but little between them.
+    // A title line may have as many delimiters as a row, but mostly blank fields.
     let is_row = |record: &Record| {
         (record.fields.len() == count || record.width() == width) && record.filled() >= width.clamp(1, 2)
     };
@@ -126,7 +127,7 @@ pub(super) fn found(text: &str, is_csv: bool) -> Option<Found> {
     let count = header.map_or(count, |header| width.max(header.width()).min(header.fields.len()));
     let names = Columns::header_names((0..count).map(|column| header.map_or("", |header| header.field(column))));
     let columns: Vec<Vec<&str>> = (0..count).map(|column| values(&rows, column)).collect();
-    let style = Style::of(&columns);
+    let style = Notation::of(&columns);
     let mut options = vec![("format", "csv".to_owned())];
     match delimiter {
         ',' => {}
@@ -144,7 +145,7 @@ pub(super) fn found(text: &str, is_csv: bool) -> Option<Found> {
     let columns = names
         .iter()
         .zip(&columns)
-        .map(|(name, values)| style.explained(name, values));
+        .map(|(name, values)| style.infer_with_comment(name, values));
     let empty = rows.iter().find(|row| row.filled() == 0);
     let comment = |row: &&Record| {
         format!(
@@ -152,11 +153,11 @@ pub(super) fn found(text: &str, is_csv: bool) -> Option<Found> {
             row.line + 1
         )
     };
-    Some(Found {
+    Some(Declaration {
         columns: columns.collect(),
         options,
         comments: empty.map(comment).into_iter().collect(),
-        ..Found::default()
+        ..Declaration::default()
     })
 }
 
@@ -164,18 +165,18 @@ fn values<'a>(rows: &[&'a Record], column: usize) -> Vec<&'a str> {
     rows.iter().map(|row| row.field(column)).collect()
 }
 
-/// Whether a record has the names of the columns: it has a word above numbers or dates. The first record also counts if all its
-/// fields are distinct words that do not recur in their columns.
+/// Returns true if a record looks like a header: it has words above numbers or dates. The first record also qualifies
+/// if all its fields are distinct words that do not recur in their columns.
 fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
     let names: Vec<&str> = record.fields[..record.width()].iter().map(|name| name.trim()).collect();
     // A header recurs in files that were concatenated.
     let rows: Vec<&Record> = rows.iter().copied().filter(|row| row.fields != record.fields).collect();
     let columns: Vec<Vec<&str>> = (0..names.len()).map(|column| values(&rows, column)).collect();
-    let style = Style::of(&columns);
-    let is_text = |values: &[&str]| style.typed("", values).data_type == "VARCHAR";
+    let style = Notation::of(&columns);
+    let is_text = |values: &[&str]| style.infer_column("", values).data_type == "VARCHAR";
     let is_word = |name: &str| name.contains(char::is_alphabetic) && !is_missing(name) && is_text(&[name]);
     let named = || names.iter().zip(&columns);
-    let typed: Vec<bool> = named()
+    let infer_column: Vec<bool> = named()
         .filter(|(_, values)| !is_text(values))
         .map(|(name, _)| is_word(name))
         .collect();
@@ -188,8 +189,8 @@ fn is_header(record: &Record, rows: &[&Record], is_first: bool) -> bool {
             && seen.insert(name.to_string())
             && values.iter().all(|value| value.trim() != *name)
     };
-    let is_above_values = typed.iter().filter(|is_word| **is_word).count() * 2 > typed.len();
+    let is_above_values = infer_column.iter().filter(|is_word| **is_word).count() * 2 > infer_column.len();
     // Years, for example, may be the names of columns.
-    let begins_with_word = typed.first() == Some(&true) && is_first;
+    let begins_with_word = infer_column.first() == Some(&true) && is_first;
     is_above_values || begins_with_word || is_first && named().all(is_name)
 }
