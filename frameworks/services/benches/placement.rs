@@ -10,7 +10,7 @@ use proffer_sdk::offers::TaskShape;
 use proffer_sdk::proto::v1::{Attribute, Offer, value};
 use proffer_sdk::testing;
 use proffer_services::ServiceSpec;
-use proffer_services::placement::{Machine, Round};
+use proffer_services::placement::{AgentMetadata, Round};
 use proffer_services::plan::{Effect, Gates, Input, InstanceId, Launch, News, Observed, Plan, Put, Verdicts};
 use proffer_services::spec::{Constraint, Operator, PortSpec, Spread};
 
@@ -69,7 +69,7 @@ fn round(agents: u32, ruled: bool) -> Times {
     let begun = Instant::now();
     let missing: Vec<u32> = plan.services()["web"].missing(0).collect();
     let shape = TaskShape::default().cpus(spec.cpus).mem(spec.mem).any_ports(1);
-    let no_one = std::iter::empty::<&Machine>();
+    let no_one = std::iter::empty::<&AgentMetadata>();
     let decisions = Round::new(&offers).decide(&spec, &shape, missing, no_one, |_, _| false);
     let launches: Vec<Launch> = decisions
         .into_iter()

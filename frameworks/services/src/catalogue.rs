@@ -1,4 +1,4 @@
-//! What runs where, for those who want to find it.
+//! The service catalogue: the status of every service and instance, as the HTTP API returns it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,144 +13,144 @@ use crate::proxy_labels::Claimed;
 use crate::spec::ServiceSpec;
 use crate::versions::Versions;
 
-/// All services with their instances. A new one is published whenever something changed.
+/// A snapshot of all services and their instances. The scheduler publishes a new one after each change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Catalogue {
-    /// The id of the framework, once it was registered; part of the paths of sandboxes.
+    /// The framework id, once registered. Sandbox paths contain it.
     pub framework_id: Option<String>,
-    /// Whether the scheduler is subscribed at a master now.
+    /// True while the scheduler is subscribed to a master.
     pub connected: bool,
-    /// Instances that an earlier scheduler launched and of which nothing was heard yet.
+    /// The number of instances from a previous scheduler that have not been reconciled yet.
     pub unheard: u32,
-    /// That most agents with instances are silent: then their endpoints are kept, and replacements wait.
+    /// Set while most agents with instances are unresponsive. Their endpoints are then kept, and replacements are
+    /// postponed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The services by id.
     pub services: BTreeMap<String, ServiceStatus>,
-    /// What was counted.
-    pub counts: Counts,
+    /// Scheduler statistics.
+    pub counts: SchedulerStats,
 }
 
-/// What a scheduler did since it started, and how often instances were replaced.
+/// Launch and restart statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
-    /// Tasks launched.
+pub struct SchedulerStats {
+    /// Tasks launched since this scheduler started.
     pub launched: u64,
-    /// Instances replaced because they ended, were lost or became unreachable, of services that are there now; also before the scheduler
-    /// started.
+    /// The sum of [`ServiceStatus::restarts`] over all existing services.
     pub restarts: u64,
-    /// The latest times from the placement of a task to the news that it runs, in microseconds, oldest first.
+    /// Recent latencies from placement to `TASK_RUNNING`, in microseconds, oldest first.
     pub launch_us: Vec<u64>,
 }
 
-/// One service.
+/// The status of one service.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServiceStatus {
-    /// What is wanted.
+    /// The current specification.
     pub spec: ServiceSpec,
-    /// Its role, also where the specification names none.
+    /// The effective role.
     pub role: String,
     /// Why no instance can start, if the scheduler's credential lacks the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
-    /// The version of what is wanted.
+    /// The version of the specification.
     pub version: u64,
-    /// The version that instances are to have.
+    /// The version that instances should run.
     pub instance_version: u64,
-    /// Grows from one service to the next that is made.
+    /// The creation sequence number. Newer services have higher numbers.
     pub created: u64,
-    /// When it claimed the host names and listeners that it did not have at its creation. The earlier claim wins at a proxy.
+    /// The order of proxy host names and listeners that were claimed after creation. The earlier claim wins at a proxy.
     #[serde(skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
-    /// Where the update to that version stands.
+    /// The progress of the rolling update.
     pub update: Update,
-    /// Whether it is to end.
+    /// True if the service is being removed.
     pub removed: bool,
-    /// How many instances run.
+    /// The number of running instances.
     pub running: u32,
-    /// How many instances take requests, without those on silent agents.
+    /// The number of ready instances, excluding those on unresponsive agents.
     pub ready: u32,
-    /// Instances replaced because they ended, were lost or became unreachable, since the service was made.
+    /// The number of instances replaced since creation because they terminated, were lost or became unreachable.
     pub restarts: u64,
     /// The instances by index.
     pub instances: Vec<Instance>,
-    /// That most agents with instances are silent, where some of this service are there.
+    /// The current outage, if it affects instances of this service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
     /// The persistent volumes of indices that have no instance now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub kept_volumes: Vec<KeptVolumes>,
+    pub kept_volumes: Vec<VolumeLocation>,
 }
 
-/// Where the persistent volumes of an index lie.
+/// The location of an instance's persistent volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct KeptVolumes {
-    /// The index.
+pub struct VolumeLocation {
+    /// The instance index.
     pub index: u32,
-    /// The agent.
+    /// The agent that stores the volumes.
     pub agent_id: String,
-    /// Its host.
+    /// The agent's host name.
     pub host: String,
-    /// Their ids.
+    /// The volume ids.
     pub volumes: Vec<String>,
 }
 
-/// Where an update stands.
+/// The progress of a rolling update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Update {
-    /// What it is doing.
+    /// The state of the update.
     pub state: UpdateState,
-    /// How many instances have an older version.
+    /// The number of instances with an older version.
     pub outdated: u32,
-    /// How long the version has to stay ready, while it has not passed that observation.
+    /// How long the version must stay ready. Set until it has passed this observation period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_ready_ms: Option<Millis>,
-    /// When the observation ends, if an instance is ready and stays so; in milliseconds since the epoch.
+    /// The Unix time in milliseconds at which the observation ends, if an instance stays ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_until_ms: Option<Millis>,
-    /// Why it made no progress.
+    /// Why the update is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Why it goes, or went, back to an older version by itself.
+    /// The reason for an automatic rollback, in progress or complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reverts: Option<String>,
 }
 
-/// What an update is doing.
+/// The state of a rolling update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpdateState {
     /// Instances are being replaced, or started.
     Rolling,
-    /// All instances have the version and were ready.
+    /// All instances have the new version and have been ready.
     Done,
-    /// It made no progress and waits for somebody.
+    /// The update made no progress and needs an operator.
     Paused,
 }
 
-/// One instance.
+/// The status of one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Instance {
     /// Its index within the service.
     pub index: u32,
-    /// What it is doing.
+    /// The life cycle state.
     pub state: State,
-    /// Its task.
+    /// The id of its task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_id: Option<String>,
     /// The agent of its task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent_id: Option<String>,
-    /// The host of its agent; empty where that is not known.
+    /// The agent's host name; empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
-    /// Its own addresses, where no host port leads to it: its ports are reached there.
+    /// The container's IP addresses, if its ports are not mapped to host ports.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Whether it takes requests: it runs, and its checks, where it has any, say so. One on a silent agent does where there is no better
-    /// one.
+    /// True if it runs and passes its checks. On an unresponsive agent it counts as ready only if there is no better
+    /// instance.
     pub ready: bool,
-    /// Whether nothing is heard of its agent, and nothing answers there.
+    /// True if its agent sends no heartbeats and does not answer probes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
     /// Its ports.
@@ -159,73 +159,73 @@ pub struct Instance {
     /// The version of its specification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Since when it runs, in milliseconds since the epoch.
+    /// The Unix time in milliseconds at which it started running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running_since_ms: Option<Millis>,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// Whether it failed so often in a row that it will hardly do by itself.
+    /// True after so many consecutive failures that it is unlikely to recover.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub crash_looping: bool,
-    /// How often it ended by itself after a stable run in the last ten minutes, up to 100.
+    /// The number of exits after a stable run in the last ten minutes, up to 100.
     pub recent_restarts: u32,
-    /// When its back-off ends, in milliseconds since the epoch.
+    /// The Unix time in milliseconds at which its restart backoff ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<Millis>,
-    /// What was said about the end of its last task.
+    /// Why its last task terminated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_end: Option<String>,
-    /// When that was, in milliseconds since the epoch.
+    /// The Unix time in milliseconds at which its last task terminated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_end_ms: Option<Millis>,
-    /// What its last failed check printed. It needs the permission `read`.
+    /// The output of its last failed check. Requires the `read` permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_output: Option<String>,
-    /// What is said of its start, such as how much of its image has come.
+    /// Start-up progress, such as that of the image pull.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// The digest of the image that it runs from.
+    /// The image digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// What it waits for, where it is not ready; told of one service at a time.
+    /// Why it is not ready. Set only in responses about a single service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
-    /// What runs beside it.
+    /// Its sidecars.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sidecars: Vec<SidecarStatus>,
-    /// Where its persistent volumes lie, to which it always comes back.
+    /// Its persistent volumes, which pin it to their agent.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub volumes: Option<KeptVolumes>,
+    pub volumes: Option<VolumeLocation>,
 }
 
-/// A task beside that of an instance.
+/// The status of a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SidecarStatus {
     /// The name of the sidecar.
     pub name: String,
-    /// Its task.
+    /// The id of its task.
     pub task_id: String,
-    /// What it is doing; `missing` when it has ended.
+    /// The life cycle state; `missing` after it has terminated.
     pub state: State,
 }
 
-/// What an instance is doing.
+/// The life cycle state of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It has no task: it waits for its back-off or for an offer.
+    /// It has no task, and is waiting for its backoff or for an offer.
     Missing,
-    /// Its task is on its way.
+    /// Its task was launched and is not running yet.
     Starting,
-    /// It runs.
+    /// Its task is running.
     Running,
-    /// Its agent is away.
+    /// Its agent is unreachable.
     Unreachable,
-    /// It is being ended.
+    /// Its task is being killed.
     Ending,
 }
 
-/// Where one port of an instance that takes requests is reached.
+/// The address of one port of a ready instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Endpoint {
     /// The id of the service.
@@ -234,7 +234,7 @@ pub struct Endpoint {
     pub index: u32,
     /// The name of the port.
     pub name: String,
-    /// The host of the agent, or the instance's own address where no host port leads to it.
+    /// The agent's host name, or the container's IP address if the port is not mapped to the host.
     pub host: String,
     /// The port.
     pub port: u16,
@@ -245,13 +245,13 @@ pub struct Endpoint {
 }
 
 impl Catalogue {
-    pub(crate) fn of(
+    pub(crate) fn build(
         plan: &Plan,
         versions: &BTreeMap<String, Versions>,
         default_role: &str,
         framework_id: Option<String>,
         connected: bool,
-        counts: &Counts,
+        counts: &SchedulerStats,
     ) -> Self {
         let services = plan.services().iter().map(|(id, service)| {
             let instances: Vec<_> = service
@@ -281,7 +281,7 @@ impl Catalogue {
                 blocked: None,
                 version: service.version,
                 instance_version: service.instance_version,
-                // One that is to end has nothing to say any more.
+                // A service that is being removed loses every conflict between claims.
                 created: versions.get(id).map_or(u64::MAX, |versions| versions.created),
                 claimed: versions
                     .get(id)
@@ -307,14 +307,14 @@ impl Catalogue {
             unheard: u32::try_from(unheard).unwrap_or(u32::MAX),
             outage: plan.outage().cloned(),
             services,
-            counts: Counts {
+            counts: SchedulerStats {
                 restarts,
                 ..counts.clone()
             },
         }
     }
 
-    /// The ports of all instances that take requests.
+    /// Returns the endpoints of all ready instances.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let instances = self
             .services
@@ -325,7 +325,7 @@ impl Catalogue {
                 service: id.clone(),
                 index: instance.index,
                 name: port.name.clone(),
-                host: instance.reached_at(),
+                host: instance.host_for_endpoints(),
                 port: port.port,
                 task_id: instance.task_id.clone().unwrap_or_default(),
                 agent_id: instance.agent_id.clone(),
@@ -334,7 +334,7 @@ impl Catalogue {
         endpoints.collect()
     }
 
-    /// Where a named port of those instances of a service is reached, as `host:port`.
+    /// Returns `host:port` of a named port for each ready instance of a service.
     pub fn addresses(&self, service: &str, port_name: &str) -> Vec<String> {
         let endpoints = self.endpoints().into_iter();
         endpoints
@@ -345,8 +345,8 @@ impl Catalogue {
 }
 
 impl Instance {
-    /// The host at which its ports are reached, as in `host:port`.
-    pub(crate) fn reached_at(&self) -> String {
+    /// The host part of its `host:port` addresses.
+    pub(crate) fn host_for_endpoints(&self) -> String {
         match self.addresses.first() {
             Some(IpAddr::V6(address)) => format!("[{address}]"),
             Some(IpAddr::V4(address)) => address.to_string(),
@@ -356,19 +356,19 @@ impl Instance {
 }
 
 impl ServiceStatus {
-    /// The instances that run and are not being ended.
+    /// The instances that are running and not being killed.
     pub fn running(&self) -> impl Iterator<Item = &Instance> {
         self.instances
             .iter()
             .filter(|instance| instance.state == State::Running)
     }
 
-    /// The instances that take requests.
+    /// The ready instances.
     pub fn ready(&self) -> impl Iterator<Item = &Instance> {
         self.instances.iter().filter(|instance| instance.ready)
     }
 
-    /// Whether exactly the wanted instances run, all at the wanted version.
+    /// Returns true if exactly the desired number of instances run, all at the desired version.
     pub fn is_settled(&self) -> bool {
         let wanted = if self.removed { 0 } else { self.spec.instances };
         let current =
@@ -395,8 +395,8 @@ fn update(service: &Service) -> Update {
     }
 }
 
-fn kept_volumes(home: &Home) -> KeptVolumes {
-    KeptVolumes {
+fn kept_volumes(home: &Home) -> VolumeLocation {
+    VolumeLocation {
         index: home.instance.index,
         agent_id: home.machine.agent_id.clone(),
         host: home.machine.hostname.clone(),

@@ -1,22 +1,22 @@
-//! What others ask in order to find instances: which services there are, and where those that take requests are reached.
+//! Service discovery: the addresses of ready instances, for HTTP and DNS clients.
 //!
 //! ```text
-//!  catalogue --> follow (looks host names up) --> directory (pure, numbered) --> http: long poll, server-sent events
+//!  catalogue --> publisher (resolves hosts) ----> directory (pure, indexed)  --> http: long poll, server-sent events
 //!                                                                           \-> dns: A, AAAA, SRV
 //! ```
 //!
-//! The directory leaves out what a finder has no use for, so it changes less often than the catalogue, and every change
-//! has a number. Nothing is told before every instance that an earlier scheduler left was heard of, or before they had
-//! their time: a scheduler that is started again would otherwise say for a moment that there is nothing.
+//! The directory omits what clients do not need, so it changes less often than the catalogue, and each change gets an
+//! index. It is first published when all instances from a previous scheduler are reconciled, or after a timeout.
+//! Otherwise a restarted scheduler would briefly report no instances.
 
 pub mod directory;
-mod echo;
-mod follow;
 pub(crate) mod http;
+mod mirror;
+mod publisher;
 
-pub use directory::{Directory, Entry, Found, View};
-pub(crate) use echo::echo;
-pub(crate) use follow::{Known, follow};
+pub use directory::{Directory, Entry, InstanceEntry, View};
+pub(crate) use mirror::mirror;
+pub(crate) use publisher::{LatestDirectory, follow};
 
 #[cfg(test)]
 mod tests;

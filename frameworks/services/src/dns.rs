@@ -1,13 +1,12 @@
-//! The DNS server: where instances that take requests are, for those who ask by name.
+//! The DNS server for service discovery.
 //!
-//! Authoritative for one zone, and for nothing else; it reads the directory at each query, so an answer is as old as its
-//! time to live at most. Names within the zone are in [`zone`], what a query is answered with, byte by byte, in
-//! [`message`], the sockets in `server`. It runs on a thread of its own: who asks it much does not keep the scheduler
-//! from its work.
+//! It is authoritative for one zone and refuses all other queries. Each query reads the current directory, so a cached
+//! answer is at most one TTL old. [`zone`] defines the names, [`message`] the wire format and `server` the sockets. The
+//! server has its own thread, so that heavy query load cannot delay the scheduler.
 
-mod datagrams;
 pub mod message;
 mod server;
+mod udp;
 pub mod zone;
 
 use std::net::{IpAddr, SocketAddr};
@@ -17,19 +16,19 @@ use proffer_proto::Rejection;
 pub(crate) use server::Server;
 pub use zone::Zone;
 
-/// What the DNS server needs to know.
+/// The configuration of the DNS server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsConfig {
-    /// Where it listens, by UDP and TCP. With port 0 the kernel chooses one port for both.
+    /// The UDP and TCP address. With port 0 the kernel chooses one port for both.
     pub address: SocketAddr,
-    /// Its zone, without a dot at the end.
+    /// The zone name, without a trailing dot.
     pub domain: String,
-    /// How long answers may be kept, in seconds.
+    /// The TTL of all records.
     pub ttl_seconds: u32,
 }
 
 impl DnsConfig {
-    /// A server of the zone `proffer`, whose answers are kept for five seconds.
+    /// Serves the zone `proffer` with a TTL of five seconds.
     pub fn new(address: SocketAddr) -> Self {
         Self {
             address,
@@ -38,18 +37,19 @@ impl DnsConfig {
         }
     }
 
-    /// The zone of a framework of this role, of which a server listens at this address.
+    /// Builds the zone for a scheduler with the default `role`, whose server listens at `listen`.
     pub(crate) fn zone(&self, role: &str, listen: IpAddr) -> Result<Zone, Rejection> {
         Zone::new(&self.domain, role, self.ttl_seconds, own_addresses(listen))
     }
 }
 
-/// The addresses of a server that listens there: all of the host's cannot be told, so those by which it would send.
+/// The addresses for the server's own `ns` record. For a wildcard address, these are the host's default source
+/// addresses.
 fn own_addresses(listen: IpAddr) -> Vec<IpAddr> {
     if !listen.is_unspecified() {
         return vec![listen];
     }
-    // Nothing is sent: the kernel says by which address it would. The networks are those for documentation.
+    // Connecting a UDP socket sends nothing, but selects a source address. The targets are documentation addresses.
     let routes = [("0.0.0.0:0", "192.0.2.1:53"), ("[::]:0", "[2001:db8::1]:53")];
     let routes = routes
         .iter()

@@ -1,57 +1,57 @@
-//! The bundled framework for services: keeps a number of instances of a command running.
+//! The bundled framework for long-running services: keeps the desired number of instances of each service running.
 //!
-//! [`run`] starts the scheduler within a process and returns a [`Handle`]. [`main_with`] is the program around it.
-//! *Pure* modules decide: time and chance are arguments, and they read and write nothing. The *shell* is an ordinary
-//! scheduler on the SDK, which carries out what was decided.
+//! [`run`] starts the scheduler in the current process and returns a [`Handle`]. [`main_with`] is the entry point of
+//! the program. *Pure* modules make the decisions: they do no I/O, and take the time and random seeds as arguments. The
+//! rest is an ordinary SDK scheduler that carries the decisions out.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`machine`] | pure: where an instance runs |
-//! | [`spec`] | pure: what users write, a file for each part, and its JSON schema |
-//! | [`template`] | pure: what an instance is told about itself and the others |
-//! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and which claim came first |
-//! | [`versions`] | pure: what was wanted when, and where one can go back to |
-//! | [`plan`] | pure: which instances are missing, which tasks have to end, when to look again |
-//! | [`placement`] | pure: which agent an instance goes to, and what the master is told so that it offers that |
-//! | [`preview`] | pure: what a change would do, and where instances would go |
-//! | `scheduler` | shell: the loop on the SDK, the message of a task, the meaning of an update |
-//! | [`store`] | shell: what survives the process |
-//! | [`catalogue`] | what runs where, for others |
-//! | `visibility` | pure: what a caller may see of the catalogue and of versions |
-//! | [`dns`] | the DNS server: the pure `dns::zone` and `dns::message`, and their shell |
-//! | [`discovery`] | shell: how clients find instances, with the pure `discovery::directory` |
-//! | [`render`] | for clients: files, such as those of proxies, that follow the directory |
-//! | `subjects` | what the masters are told, for the web pages |
-//! | `remote` | shell: requests to a running scheduler, on behalf of a caller |
-//! | `control`, `refusal` | shell: the HTTP API |
-//! | `seat` | shell: what a scheduler does when it is active, and while another one is |
-//! | `program` | shell: arguments |
+//! | [`agent_metadata`] | pure: the host name and attributes of an agent |
+//! | [`spec`] | pure: the service specification, its validation and its JSON schema |
+//! | [`template`] | pure: placeholders and environment variables of an instance |
+//! | [`proxy_labels`] | pure: the host names and listeners that labels claim, and the order of claims |
+//! | [`versions`] | pure: version history and rollback |
+//! | [`plan`] | pure: the reconciliation state machine: launches, kills, restarts and rolling updates |
+//! | [`placement`] | pure: the choice of an agent, and offer constraints |
+//! | [`preview`] | pure: the dry run of a change |
+//! | `scheduler` | the SDK event loop: offers, task updates and change requests |
+//! | [`store`] | persistent state |
+//! | [`catalogue`] | the status of all services and instances |
+//! | `visibility` | pure: filters the catalogue and versions by the caller's permissions |
+//! | [`dns`] | the DNS server |
+//! | [`discovery`] | the directory of instance addresses |
+//! | [`render`] | client side: generates proxy configurations and other files from the directory |
+//! | `web_ui` | the data that the masters' web UI shows |
+//! | `remote` | a handle for requests to a running scheduler |
+//! | `http_api`, `rejection` | the HTTP API |
+//! | `startup` | activation and standby |
+//! | `program` | command-line arguments |
 
+pub mod agent_metadata;
 pub mod catalogue;
-mod control;
 pub mod discovery;
 pub mod dns;
+mod http_api;
 #[cfg(test)]
 #[path = "../../../tests/imports.rs"]
 mod imports;
-pub mod machine;
 mod metrics;
 pub mod placement;
 pub mod plan;
 pub mod preview;
 mod program;
 pub mod proxy_labels;
-mod refusal;
+mod rejection;
 mod remote;
 pub mod render;
 mod scheduler;
-mod seat;
 pub mod spec;
+mod startup;
 pub mod store;
-mod subjects;
 pub mod template;
 pub mod versions;
 mod visibility;
+mod web_ui;
 
 use std::path::PathBuf;
 
@@ -65,17 +65,17 @@ pub use preview::Preview;
 pub use program::{Args, main_with};
 pub use remote::{Remote, RequestError};
 pub use scheduler::{Accepted, ChangeError};
-pub use seat::{Handle, Seat, ServicesProgram, listen};
 pub use spec::ServiceSpec;
-pub use store::{Namespace, Place, StoreError};
+pub use startup::{Handle, Seat, ServicesProgram, listen};
+pub use store::{Namespace, StateLocation, StoreError};
 
-/// What a scheduler of services needs to know.
+/// The configuration of the services scheduler.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The settings that all schedulers share. The role and user are defaults for services.
     pub program: shell::Config,
     /// The location of the persistent state.
-    pub state: Place,
+    pub state: StateLocation,
     /// The DNS server, if enabled.
     pub dns: Option<DnsConfig>,
 }
@@ -85,20 +85,20 @@ impl Config {
     pub fn new(masters: Masters, state_dir: impl Into<PathBuf>) -> Self {
         Self::with_state(
             shell::Config::new(masters, "services"),
-            Place::Directory(state_dir.into()),
+            StateLocation::Directory(state_dir.into()),
         )
     }
 
     /// The default configuration, with the state stored by the masters under the framework's name.
     pub fn replicated(masters: Masters, name: &str) -> Self {
-        Self::with_state(shell::Config::new(masters, name), Place::replicated(name))
+        Self::with_state(shell::Config::new(masters, name), StateLocation::replicated(name))
     }
 
-    fn with_state(mut program: shell::Config, state: Place) -> Self {
+    fn with_state(mut program: shell::Config, state: StateLocation) -> Self {
         program.is_shared = true;
         match &state {
-            Place::Directory(_) => program.takes_turns = false,
-            Place::Masters(namespace) => program.namespace = namespace.to_string(),
+            StateLocation::Directory(_) => program.takes_turns = false,
+            StateLocation::Masters(namespace) => program.namespace = namespace.to_string(),
         }
         Self {
             program,
@@ -108,16 +108,16 @@ impl Config {
     }
 }
 
-/// Why a scheduler did not start, or ended without being asked to.
+/// A failure to start, or an unexpected stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What survives cannot be kept, or found.
-    #[error("cannot read the state of an earlier scheduler")]
+    /// The persistent state could not be read or written.
+    #[error("failed to load the scheduler's stored state")]
     Store(#[from] StoreError),
-    /// Something in the configuration is not accepted.
+    /// The configuration is invalid.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// A service that the scheduler was to begin with was not made.
+    /// An initial service could not be created.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The scheduler process failed to start, or stopped unexpectedly.
@@ -125,8 +125,9 @@ pub enum Error {
     Program(#[from] shell::Error),
 }
 
-/// Starts a scheduler. It looks for the leading master from then on; requests may be made at once. Where the masters keep
-/// what survives, it first waits until one leads, and until no other scheduler of its name is the active one.
+/// Starts a scheduler, which accepts requests at once and connects to the leading master in the background. If the
+/// masters store the state, this first waits for a leading master, and until no other scheduler with the same name is
+/// active.
 pub async fn run(config: Config) -> Result<Handle, Error> {
     listen(config).await?.lead().await
 }

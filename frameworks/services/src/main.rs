@@ -1,4 +1,4 @@
-//! The services scheduler as a program of its own.
+//! The standalone `proffer-services` program.
 
 fn main() -> anyhow::Result<()> {
     let (args, _) = proffer_settings::parse();

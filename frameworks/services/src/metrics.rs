@@ -1,22 +1,22 @@
-//! Services as Prometheus reads them.
+//! Prometheus metrics of the services scheduler.
 
 use proffer_http::metrics::{Page, process};
 
 use crate::catalogue::{Catalogue, ServiceStatus, UpdateState};
 
-/// So many services have values of their own: a reader keeps a history of each.
+/// The maximum number of services with their own label value, to bound cardinality.
 const SERVICES_MAX: usize = 1000;
 
-/// The label of all others together.
+/// The label value for the sum of the remaining services.
 const OTHERS: &str = "other services";
 
-/// Its name, what it says, and its value.
-type OfService = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
+/// Name, help text and value.
+type ServiceGauge = (&'static str, &'static str, fn(&ServiceStatus) -> u64);
 
-const GAUGES: [OfService; 6] = [
+const GAUGES: [ServiceGauge; 6] = [
     (
         "proffer_services_instances_wanted",
-        "Number of instances that a service should have",
+        "Desired number of instances",
         |service| match service.removed {
             true => 0,
             false => u64::from(service.spec.instances),
@@ -24,17 +24,17 @@ const GAUGES: [OfService; 6] = [
     ),
     (
         "proffer_services_instances_running",
-        "Number of instances that run",
+        "Number of running instances",
         |service| u64::from(service.running),
     ),
     (
         "proffer_services_instances_ready",
-        "Number of instances that take requests",
+        "Number of ready instances",
         |service| u64::from(service.ready),
     ),
     (
         "proffer_services_instances_crash_looping",
-        "Number of instances that fail again and again",
+        "Number of instances in a crash loop",
         |service| {
             let looping = service.instances.iter().filter(|instance| instance.crash_looping);
             looping.count() as u64
@@ -42,24 +42,27 @@ const GAUGES: [OfService; 6] = [
     ),
     (
         "proffer_services_update_paused",
-        "Whether an update made no progress and waits for somebody",
+        "Whether an update is paused because it made no progress",
         |service| u64::from(service.update.state == UpdateState::Paused),
     ),
     (
         "proffer_services_update_reverted",
-        "Whether a service went back to an older version by itself",
+        "Whether the service was rolled back automatically",
         |service| u64::from(service.update.reverts.is_some()),
     ),
 ];
 
-/// All metrics of a scheduler.
+/// Renders all metrics.
 pub(crate) fn page(catalogue: &Catalogue) -> Page {
     let mut page = Page::default();
-    page.gauge("proffer_services_connected", "Whether a master leads this scheduler")
-        .is(u8::from(catalogue.connected));
+    page.gauge(
+        "proffer_services_connected",
+        "Whether the scheduler is subscribed to a master",
+    )
+    .is(u8::from(catalogue.connected));
     page.gauge(
         "proffer_services_outage",
-        "Whether most agents with instances are silent; then replacements wait",
+        "Whether most agents with instances are unresponsive, which postpones replacements",
     )
     .is(u8::from(catalogue.outage.is_some()));
     page.counter(
@@ -84,7 +87,7 @@ pub(crate) fn page(catalogue: &Catalogue) -> Page {
     page
 }
 
-/// A value of each service, by its id.
+/// The value for each service, by id.
 fn values(catalogue: &Catalogue, value: fn(&ServiceStatus) -> u64) -> impl Iterator<Item = (&str, u64)> {
     let own = catalogue.services.iter().take(SERVICES_MAX);
     let own = own.map(move |(id, service)| (id.as_str(), value(service)));

@@ -1,8 +1,7 @@
-//! Which agent an instance goes to: constraints, spread and affinity, without any input or output.
+//! Instance placement: constraints, spread and affinity. No I/O.
 //!
-//! A [`Machine`] is what rules see of an agent. A [`Chooser`] holds the rules of one service and what lies where; it
-//! names the best agent for one instance after the other. A [`Round`] joins this with what is offered: it decides for
-//! all that is missing at once.
+//! [`AgentMetadata`] describes an agent. A [`Chooser`] holds one service's rules and current placement, and picks the best
+//! agent for one instance at a time. A [`Round`] matches all missing instances against the current offers.
 
 mod chooser;
 mod field;
@@ -12,7 +11,7 @@ pub mod residence;
 mod round;
 mod wishes;
 
-pub use crate::machine::Machine;
+pub use crate::agent_metadata::AgentMetadata;
 pub use chooser::Chooser;
 pub(crate) use networks::missing_network;
 pub use ports::FailedPorts;

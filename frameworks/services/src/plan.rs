@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::machine::Machines;
+use crate::agent_metadata::AgentsById;
 use crate::spec::{ScaleDown, ServiceSpec};
 
 pub mod failures;
@@ -42,7 +42,7 @@ pub use rollout::{Rollout, RolloutState};
 pub use service::Service;
 pub use slot::{Phase, Slot};
 
-pub use crate::machine::PortAssignment;
+pub use crate::agent_metadata::PortAssignment;
 
 use homes::{Home, Homes};
 use proffer_sdk::restart_backoff::Jitter;
@@ -382,7 +382,7 @@ impl Plan {
     }
 
     /// Takes the present names and attributes of agents, which may change when an agent restarts. There are effects only if some did.
-    pub fn refresh(&mut self, agents: &Machines, effects: &mut Vec<Effect>) {
+    pub fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         let mut moved = Vec::new();
         for service in self.services.values_mut() {
             service.refresh(agents, &mut moved);

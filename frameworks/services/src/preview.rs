@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::catalogue::{Catalogue, State};
-use crate::placement::{Machine, Round};
+use crate::placement::{AgentMetadata, Round};
 use crate::plan::SIDE;
 use crate::plan::rollout::Bounds;
 use crate::scheduler::shape;
@@ -174,8 +174,8 @@ pub fn preview<'a>(
 
 fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: &[Agent], role: &str) -> Vec<Start> {
     let offers: Vec<Offer> = agents.iter().filter_map(|agent| free(agent, role)).collect();
-    let machines: Vec<Machine> = agents.iter().map(machine).collect();
-    let holds = |service: &str, machine: &Machine| {
+    let machines: Vec<AgentMetadata> = agents.iter().map(machine).collect();
+    let holds = |service: &str, machine: &AgentMetadata| {
         let known = catalogue.services.get(service).filter(|known| known.role == role);
         let mut instances = known.into_iter().flat_map(|service| &service.instances);
         instances.any(|instance| instance.agent_id.as_deref() == Some(machine.agent_id.as_str()))
@@ -195,8 +195,8 @@ fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: 
     starts.collect()
 }
 
-fn machine(agent: &Agent) -> Machine {
-    Machine::of_agent(&agent.agent_info)
+fn machine(agent: &Agent) -> AgentMetadata {
+    AgentMetadata::from_agent_info(&agent.agent_info)
 }
 
 /// What of an agent may be offered to the role, as if it were offered now.

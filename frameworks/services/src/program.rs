@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use proffer_sdk::program;
 
-use crate::seat::{Seat, listen_with};
-use crate::{Config, DnsConfig, Error, Place, ServiceSpec};
+use crate::startup::{Seat, listen_with};
+use crate::{Config, DnsConfig, Error, ServiceSpec, StateLocation};
 
 /// Runs the scheduler of services
 #[derive(Clone, Debug, clap::Parser)]
@@ -89,8 +89,8 @@ fn files(argument: &Path) -> Vec<PathBuf> {
 
 fn config(args: &Args) -> Config {
     let state = match &args.state_dir {
-        Some(directory) => Place::Directory(directory.clone()),
-        None => Place::replicated(&args.program.name),
+        Some(directory) => StateLocation::Directory(directory.clone()),
+        None => StateLocation::replicated(&args.program.name),
     };
     let mut config = Config::with_state(args.program.config(), state);
     config.program.opens_to_hosts = args.open_discovery;

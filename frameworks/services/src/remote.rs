@@ -53,7 +53,7 @@ impl From<ChangeError> for RequestError {
 pub struct Remote {
     sender: Sender<Message>,
     catalogue: watch::Receiver<Catalogue>,
-    directory: watch::Receiver<discovery::Known>,
+    directory: watch::Receiver<discovery::LatestDirectory>,
     masters: Masters,
     role: String,
     asked: Arc<Asked>,
@@ -77,7 +77,7 @@ impl Remote {
     pub(crate) fn new(
         sender: Sender<Message>,
         catalogue: watch::Receiver<Catalogue>,
-        directory: watch::Receiver<discovery::Known>,
+        directory: watch::Receiver<discovery::LatestDirectory>,
         masters: Masters,
         role: String,
     ) -> Self {

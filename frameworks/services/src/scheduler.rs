@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::catalogue::{Catalogue, Counts};
-use crate::machine::Machines;
+use crate::agent_metadata::AgentsById;
+use crate::catalogue::{Catalogue, SchedulerStats};
 use crate::placement::FailedPorts;
 use crate::plan::{Effect, Input, Millis, Observed, Plan};
 use crate::store::{Recovered, Store, StoreError};
@@ -61,7 +61,7 @@ pub struct Services {
     versions: BTreeMap<String, Versions>,
     /// The greatest version that each service has had, also where it was removed and its tasks may still be there.
     numbers: BTreeMap<String, u64>,
-    counts: Counts,
+    counts: SchedulerStats,
     latencies: VecDeque<u64>,
     /// When the tasks that do not run yet were placed.
     placed: HashMap<String, Instant>,
@@ -135,8 +135,8 @@ impl Services {
         }
         plan.step(now, Input::Tick, &mut early);
         // Who asks before there is a master is told of what is wanted, not that there is nothing.
-        let counts = Counts::default();
-        catalogue.send_replace(Catalogue::of(
+        let counts = SchedulerStats::default();
+        catalogue.send_replace(Catalogue::build(
             &plan,
             &versions,
             roles.own(),
@@ -210,7 +210,7 @@ impl Services {
     }
 
     /// Takes the present names and attributes of agents. Publishes only if some changed.
-    fn refresh(&mut self, context: &mut Context<Message>, agents: &Machines) {
+    fn refresh(&mut self, context: &mut Context<Message>, agents: &AgentsById) {
         let mut effects = Vec::new();
         self.plan.refresh(agents, &mut effects);
         if !effects.is_empty() {

@@ -27,14 +27,14 @@ pub use replicated::Replicated;
 
 /// Where it is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum StateLocation {
     /// In a directory of this host.
     Directory(PathBuf),
     /// By the masters.
     Masters(Namespace),
 }
 
-impl Place {
+impl StateLocation {
     /// The masters' namespace for the framework `name`.
     pub(crate) fn replicated(name: &str) -> Self {
         Self::Masters(proffer_sdk::program::namespace("services/", name).into())

@@ -14,7 +14,7 @@
 
 use proffer_proto::Rejection;
 
-use crate::machine::{Machine, PortAssignment};
+use crate::agent_metadata::{AgentMetadata, PortAssignment};
 
 /// What templates are filled with.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub struct Facts<'a> {
     /// How many instances are wanted.
     pub instances: u32,
     /// Where it runs.
-    pub machine: &'a Machine,
+    pub machine: &'a AgentMetadata,
     /// Its ports.
     pub ports: &'a [PortAssignment],
     /// The indices, hosts and ports of all instances, by index; this one may be among them.
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_template_is_filled_with_what_is_known_at_the_launch() {
-        let machine = Machine {
+        let machine = AgentMetadata {
             agent_id: "a7".to_owned(),
             hostname: "h7".to_owned(),
             attributes: [("rack".to_owned(), "r1".to_owned())].into(),

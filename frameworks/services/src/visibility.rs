@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proffer_sdk::Asker;
 
-use crate::catalogue::{Catalogue, Counts, ServiceStatus};
+use crate::catalogue::{Catalogue, SchedulerStats, ServiceStatus};
 use crate::versions::Versions;
 
 impl Catalogue {
@@ -18,7 +18,7 @@ impl Catalogue {
             connected: self.connected,
             unheard: self.unheard,
             outage: self.outage.clone(),
-            counts: Counts {
+            counts: SchedulerStats {
                 restarts: services.values().map(|service| service.restarts).sum(),
                 ..self.counts.clone()
             },

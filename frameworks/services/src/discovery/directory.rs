@@ -1,4 +1,4 @@
-//! Pure: the services and their instances as finders see them, under one number that grows with every change.
+//! The discovery directory: services and their instance addresses, with an index that grows at each change. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,39 +9,39 @@ use serde::{Deserialize, Serialize};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
 use crate::proxy_labels::Claimed;
 
-/// All services at one moment.
+/// A snapshot of all services.
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
-    /// With the instances that take requests alone.
+    /// Only ready instances.
     pub ready: View,
-    /// With all that have a task.
+    /// All instances that have a task.
     pub all: View,
-    /// The number of the latest change of either.
+    /// The index of the latest change to either view.
     index: u64,
 }
 
-/// The services with some of their instances.
+/// The services with a subset of their instances.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// The number of the latest change.
+    /// The index of the latest change.
     pub index: u64,
     /// By id.
     pub services: BTreeMap<String, Arc<Entry>>,
     /// The roles of the services.
     pub(crate) roles: BTreeSet<String>,
-    /// The number of the latest change by which a service went, or left its role.
+    /// The index of the latest change that removed a service or changed its role.
     removed: u64,
 }
 
-/// One service.
+/// The directory entry of one service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The number of the latest change of it.
+    /// The index of its latest change.
     pub index: u64,
-    /// Tells how old it is beside others: greater than that of all older services.
+    /// The creation sequence number. Newer services have higher numbers.
     #[serde(default)]
     pub created: u64,
-    /// When it claimed the host names and listeners that it did not have at its creation.
+    /// The order of proxy host names and listeners that were claimed after creation.
     #[serde(default, skip_serializing_if = "Claimed::is_empty")]
     pub claimed: Claimed,
     /// Its role. Empty if it comes from an older scheduler, whose services all have the scheduler's role.
@@ -52,45 +52,45 @@ pub struct Entry {
     /// The names of its ports, in the order of its specification.
     pub ports: Vec<String>,
     /// Its instances, by index.
-    pub instances: Vec<Found>,
-    /// The addresses of their hosts, each once.
+    pub instances: Vec<InstanceEntry>,
+    /// The distinct IP addresses of the instances.
     #[serde(skip)]
     pub addresses: Vec<IpAddr>,
-    /// All of this as JSON.
+    /// This entry, serialized.
     #[serde(skip)]
     pub json: String,
 }
 
-/// One instance.
+/// The directory entry of one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct InstanceEntry {
     /// Its index within the service.
     pub index: u32,
-    /// Its task.
+    /// The id of its task.
     pub task_id: String,
-    /// Its agent, where that is known.
+    /// The id of its agent, if known.
     pub agent_id: Option<String>,
-    /// The host of its agent.
+    /// The agent's host name.
     pub host: String,
-    /// The first address at which its ports are reached; the name of its host where there is none.
+    /// The first of `addresses`, or the host name if there is none.
     pub address: String,
-    /// All of them: those of its host, or its own where no host port leads to it.
+    /// The host's IP addresses, or the container's if its ports are not mapped to the host.
     pub addresses: Vec<IpAddr>,
     /// Its ports by name.
     pub ports: BTreeMap<String, u16>,
     /// The version of its specification.
     pub version: u64,
-    /// What it is doing.
+    /// The life cycle state.
     pub state: State,
-    /// Whether it takes requests.
+    /// True if it is ready for requests.
     pub ready: bool,
 }
 
-/// The addresses of hosts. A host that is not among them is being looked up; one that has no address has none.
+/// IP addresses by host name. A missing host is still being resolved; an empty list means that resolution failed.
 pub type Addresses = BTreeMap<String, Arc<[IpAddr]>>;
 
 impl Directory {
-    /// One that says nothing yet. Numbers begin behind `index`.
+    /// Creates an empty directory whose first change gets `index + 1`.
     pub fn new(index: u64) -> Self {
         let view = View {
             index,
@@ -105,9 +105,9 @@ impl Directory {
         }
     }
 
-    /// What another scheduler told of all instances.
-    pub(crate) fn of(index: u64, services: BTreeMap<String, Entry>) -> Self {
-        let view = |wanted: fn(&Found) -> bool| {
+    /// Builds a directory from another scheduler's response with all instances.
+    pub(crate) fn from_response(index: u64, services: BTreeMap<String, Entry>) -> Self {
+        let view = |wanted: fn(&InstanceEntry) -> bool| {
             let entries = services.iter().map(|(id, entry)| {
                 let instances = entry.instances.iter().filter(|found| wanted(found));
                 let instances = instances.cloned().collect();
@@ -115,7 +115,7 @@ impl Directory {
                     instances,
                     ..entry.clone()
                 };
-                (id.clone(), Arc::new(entry.finished()))
+                (id.clone(), Arc::new(entry.with_derived_fields()))
             });
             View {
                 index,
@@ -131,8 +131,8 @@ impl Directory {
         }
     }
 
-    /// Takes over what the catalogue says. Instances on hosts that are being looked up are left out. Tells whether
-    /// something changed.
+    /// Updates from the catalogue, omitting instances on hosts that are still being resolved. Returns true if anything
+    /// changed.
     pub fn update(&mut self, catalogue: &Catalogue, addresses: &Addresses) -> bool {
         let next = self.index + 1;
         let ready = self.ready.update(next, catalogue, addresses, |instance| instance.ready);
@@ -153,16 +153,16 @@ impl View {
         wanted: impl Fn(&Instance) -> bool,
     ) -> bool {
         let before = self.services.len();
-        self.services.retain(|id, _| is_there(catalogue, id));
+        self.services.retain(|id, _| is_visible(catalogue, id));
         let mut changed = self.services.len() != before;
         if changed {
             self.removed = next;
         }
         for (id, status) in &catalogue.services {
-            let found: Vec<_> = findable(status, addresses)
+            let found: Vec<_> = discoverable(status, addresses)
                 .filter(|(instance, _)| wanted(instance))
                 .collect();
-            if !is_there(catalogue, id) || self.services.get(id).is_some_and(|entry| entry.is(status, &found)) {
+            if !is_visible(catalogue, id) || self.services.get(id).is_some_and(|entry| entry.matches(status, &found)) {
                 continue;
             }
             changed = true;
@@ -180,8 +180,8 @@ impl View {
         changed
     }
 
-    /// The services of some roles. Its index does not follow the instances of other roles.
-    pub(crate) fn of_roles(&self, is_listed: impl Fn(&str) -> bool) -> Self {
+    /// Filters by role. Changes to instances of other roles do not affect the result's index.
+    pub(crate) fn filter_roles(&self, is_listed: impl Fn(&str) -> bool) -> Self {
         let mut view = self.clone();
         view.services.retain(|_, entry| is_listed(&entry.role));
         view.roles.retain(|role| is_listed(role));
@@ -193,19 +193,19 @@ impl View {
         view
     }
 
-    /// The number of the latest change of some services, or of all.
+    /// The index of the latest change to the given services, or to any service.
     pub fn index_of(&self, services: Option<&[String]>) -> u64 {
         let Some(services) = services else { return self.index };
         let of_one = |id: &String| self.services.get(id).map_or(self.removed, |entry| entry.index);
         services.iter().map(of_one).max().unwrap_or(self.index)
     }
 
-    /// Some services, or all, as JSON.
+    /// Serializes the given services, or all.
     pub fn json(&self, services: Option<&[String]>) -> String {
         let mut text = format!("{{\"index\":{},\"services\":{{", self.index_of(services));
         let wanted = |id: &String| services.is_none_or(|wanted| wanted.contains(id));
         for (number, (id, entry)) in self.services.iter().filter(|(id, _)| wanted(id)).enumerate() {
-            // The id is a DNS label: nothing in it has to be escaped.
+            // An id is a DNS label, so it needs no escaping.
             text.push_str(if number == 0 { "\"" } else { ",\"" });
             text.push_str(id);
             text.push_str("\":");
@@ -228,15 +228,15 @@ impl Entry {
             ports: status.spec.ports.iter().map(|port| port.name.clone()).collect(),
             instances: found
                 .iter()
-                .map(|(instance, known)| Found::of(instance, known))
+                .map(|(instance, known)| InstanceEntry::of(instance, known))
                 .collect(),
             json: String::new(),
         };
-        entry.finished()
+        entry.with_derived_fields()
     }
 
-    /// The same with what follows from the rest.
-    fn finished(mut self) -> Self {
+    /// Fills in `addresses` and `json`.
+    fn with_derived_fields(mut self) -> Self {
         let addresses: BTreeSet<IpAddr> = self
             .instances
             .iter()
@@ -247,8 +247,8 @@ impl Entry {
         self
     }
 
-    /// Whether this is what is to be told of the service. Asked at every change of the catalogue, so it makes nothing.
-    fn is(&self, status: &ServiceStatus, found: &[(&Instance, &[IpAddr])]) -> bool {
+    /// Returns true if the entry is up to date. Runs at every catalogue change, so it does not allocate.
+    fn matches(&self, status: &ServiceStatus, found: &[(&Instance, &[IpAddr])]) -> bool {
         let names = || status.spec.ports.iter().map(|port| &port.name);
         self.instances.len() == found.len()
             && self.created == status.created
@@ -260,11 +260,11 @@ impl Entry {
                 .instances
                 .iter()
                 .zip(found)
-                .all(|(known, (instance, addresses))| known.is(instance, addresses))
+                .all(|(known, (instance, addresses))| known.matches(instance, addresses))
     }
 }
 
-impl Found {
+impl InstanceEntry {
     fn of(instance: &Instance, addresses: &[IpAddr]) -> Self {
         Self {
             index: instance.index,
@@ -286,8 +286,8 @@ impl Found {
         }
     }
 
-    /// The ports of a task never change.
-    fn is(&self, instance: &Instance, addresses: &[IpAddr]) -> bool {
+    /// Ports are not compared, because a task's ports never change.
+    fn matches(&self, instance: &Instance, addresses: &[IpAddr]) -> bool {
         self.index == instance.index
             && Some(&self.task_id) == instance.task_id.as_ref()
             && self.agent_id == instance.agent_id
@@ -299,14 +299,14 @@ impl Found {
     }
 }
 
-/// A service that is to end is there as long as it has instances.
-fn is_there(catalogue: &Catalogue, id: &str) -> bool {
+/// A removed service stays listed while it has instances.
+fn is_visible(catalogue: &Catalogue, id: &str) -> bool {
     let status = catalogue.services.get(id);
     status.is_some_and(|status| !status.removed || !status.instances.is_empty())
 }
 
-/// The instances that have a task, with their own addresses or those of their host, if that was looked up.
-fn findable<'a>(
+/// The instances that have a task and either their own addresses or a resolved host.
+fn discoverable<'a>(
     status: &'a ServiceStatus,
     addresses: &'a Addresses,
 ) -> impl Iterator<Item = (&'a Instance, &'a [IpAddr])> {

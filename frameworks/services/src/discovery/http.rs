@@ -1,7 +1,7 @@
-//! The directory over HTTP: as it is, at its next change, or as a stream of server-sent events.
+//! `GET /v1/discovery`: the directory as a snapshot, a long poll or a stream of server-sent events.
 //!
-//! Who watches is told of what is there, not of every change in between: a slow reader costs the room of one answer, and
-//! is left when it takes nothing for [`STALL`].
+//! A watcher gets the latest state, not every change. So a slow reader costs the memory of one response, and is
+//! disconnected after it reads nothing for [`WRITE_TIMEOUT`].
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,35 +21,33 @@ use proffer_sdk::Asker;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::{Directory, Known, View};
-use crate::refusal::rejected;
+use super::{Directory, LatestDirectory, View};
+use crate::rejection::rejected;
 
-/// So many may wait for changes at a time.
+/// The maximum number of concurrent watchers.
 const WATCHERS_MAX: usize = 1_024;
 
-/// How long a request waits for a change unless it says so itself, in seconds.
+/// The default long-poll timeout, in seconds.
 const WAIT: f64 = 60.0;
 
-/// The longest wait that is accepted, in seconds.
+/// The maximum long-poll timeout, in seconds.
 const WAIT_MAX: f64 = 600.0;
 
-/// How often a stream without changes says that it is there.
+/// The keep-alive interval of an idle event stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// How long a connection may take nothing of what is sent to it.
-pub(crate) const STALL: Duration = Duration::from_secs(30);
+/// The write timeout of a connection.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the requests share.
 #[derive(Clone)]
 struct Shared {
-    known: watch::Receiver<Known>,
+    known: watch::Receiver<LatestDirectory>,
     watchers: Arc<Semaphore>,
     /// For callers who may list only some roles, so that they cannot lock proxies out.
     limited_watchers: Arc<Semaphore>,
 }
 
-/// The routes.
-pub(crate) fn router(known: watch::Receiver<Known>) -> Router {
+pub(crate) fn router(known: watch::Receiver<LatestDirectory>) -> Router {
     let permits = || Arc::new(Semaphore::new(WATCHERS_MAX));
     Router::new().route("/v1/discovery", get(discovery)).with_state(Shared {
         known,
@@ -58,60 +56,61 @@ pub(crate) fn router(known: watch::Receiver<Known>) -> Router {
     })
 }
 
-/// What is asked for.
+/// A parsed discovery request.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Asked {
-    /// Some services; all where it is not said.
+struct DiscoveryRequest {
+    /// The requested services; `None` for all.
     services: Option<Vec<String>>,
-    /// Instances that take no requests, too.
+    /// Include instances that are not ready.
     all: bool,
-    /// What the asker knows already.
+    /// The index that the client has already seen.
     index: Option<u64>,
-    /// How long it waits for more.
+    /// The long-poll timeout.
     wait: Duration,
     /// The caller, if it may list only some roles.
     limited: Option<Asker>,
 }
 
-impl Asked {
+impl DiscoveryRequest {
     fn read(query: &BTreeMap<String, String>) -> Result<Self, Rejection> {
-        let mut asked = Self {
+        let mut request = Self {
             wait: Duration::from_secs_f64(WAIT),
             ..Self::default()
         };
         for (name, value) in query {
             let not = |accepted: &str| Rejection::new(name, format!("is {value:?}"), accepted);
             match name.as_str() {
-                "service" => asked.services = Some(value.split(',').map(str::to_owned).collect()),
-                "all" => asked.all = value.parse().map_err(|_| not("true or false"))?,
-                "index" => asked.index = Some(value.parse().map_err(|_| not("the index of an earlier answer"))?),
+                "service" => request.services = Some(value.split(',').map(str::to_owned).collect()),
+                "all" => request.all = value.parse().map_err(|_| not("true or false"))?,
+                "index" => request.index = Some(value.parse().map_err(|_| not("the index of an earlier response"))?),
                 "wait" => {
                     let seconds = value.parse().ok().filter(|seconds| (0.0..=WAIT_MAX).contains(seconds));
                     let accepted = format!("seconds from 0 to {WAIT_MAX}");
-                    asked.wait = Duration::from_secs_f64(seconds.ok_or_else(|| not(&accepted))?);
+                    request.wait = Duration::from_secs_f64(seconds.ok_or_else(|| not(&accepted))?);
                 }
                 _ => {
                     return Err(Rejection::new(
                         name,
-                        "is not a parameter",
+                        "is an unknown parameter",
                         "service, all, index and wait",
                     ));
                 }
             }
         }
-        Ok(asked)
+        Ok(request)
     }
 
     fn view<'a>(&self, directory: &'a Directory) -> Cow<'a, View> {
         let view = if self.all { &directory.all } else { &directory.ready };
         match &self.limited {
-            Some(asker) => Cow::Owned(view.of_roles(|role| asker.lists_in(role))),
+            Some(asker) => Cow::Owned(view.filter_roles(|role| asker.lists_in(role))),
             None => Cow::Borrowed(view),
         }
     }
 
-    /// Whether there is something that the asker does not know. Numbers only grow, but for a clock that was set back.
-    fn is_news(&self, known: &Known) -> bool {
+    /// Returns true if the client has not seen the current index. Tests for inequality, because a clock that is set
+    /// back lowers the index.
+    fn has_changed(&self, known: &LatestDirectory) -> bool {
         let services = self.services.as_deref();
         let index = known.as_ref().map(|known| self.view(known).index_of(services));
         index.is_some_and(|index| self.index != Some(index))
@@ -129,64 +128,64 @@ async fn discovery(
     asker: Asker,
     headers: HeaderMap,
 ) -> Response {
-    let asked = match Asked::read(&query) {
-        Ok(asked) => Asked {
+    let request = match DiscoveryRequest::read(&query) {
+        Ok(request) => DiscoveryRequest {
             limited: Some(asker).filter(|asker| !asker.lists_in(ALL)),
-            ..asked
+            ..request
         },
         Err(rejection) => return rejected(&rejection),
     };
-    let watchers = match asked.limited {
+    let watchers = match request.limited {
         Some(_) => shared.limited_watchers,
         None => shared.watchers,
     };
     let Ok(permit) = watchers.try_acquire_owned() else {
-        return unavailable(&format!("{WATCHERS_MAX} watchers wait already"));
+        return unavailable(&format!("too many watchers: the limit is {WATCHERS_MAX}"));
     };
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains("text/event-stream")) {
         let last = headers
             .get("last-event-id")
             .and_then(|id| id.to_str().ok()?.parse().ok());
-        let asked = Asked {
-            index: last.or(asked.index),
-            ..asked
+        let request = DiscoveryRequest {
+            index: last.or(request.index),
+            ..request
         };
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE);
-        return Sse::new(events(shared.known, asked, permit))
+        return Sse::new(events(shared.known, request, permit))
             .keep_alive(keep_alive)
             .into_response();
     }
     let mut known = shared.known;
-    let wait = if asked.index.is_some() {
-        asked.wait
+    let wait = if request.index.is_some() {
+        request.wait
     } else {
         Duration::ZERO
     };
-    // When the time is up, what there is is told.
-    let _ = tokio::time::timeout(wait, known.wait_for(|known| asked.is_news(known))).await;
+    // On timeout, respond with the current state.
+    let _ = tokio::time::timeout(wait, known.wait_for(|known| request.has_changed(known))).await;
     let directory = known.borrow().clone();
     match directory {
         Some(directory) => {
             let kind = [(header::CONTENT_TYPE, "application/json")];
-            (kind, asked.answer(&directory).1).into_response()
+            (kind, request.answer(&directory).1).into_response()
         }
-        None => unavailable("not all instances were heard of yet, since the scheduler was started"),
+        None => unavailable("the scheduler has just started and is still reconciling its instances; retry shortly"),
     }
 }
 
-/// What is there, and again whenever that has changed by the time the one before was taken.
+/// Streams the current state, then the latest state whenever it has changed since the previous event was sent.
 fn events(
-    known: watch::Receiver<Known>,
-    asked: Asked,
+    known: watch::Receiver<LatestDirectory>,
+    request: DiscoveryRequest,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Event, Infallible>> {
-    stream::unfold((known, asked, permit), async |(mut known, mut asked, permit)| {
-        let directory = known.wait_for(|known| asked.is_news(known)).await.ok()?.clone();
-        let (index, json) = asked.answer(directory.as_deref()?);
-        asked.index = Some(index);
+    stream::unfold((known, request, permit), async |(mut known, mut request, permit)| {
+        let directory = known.wait_for(|known| request.has_changed(known)).await.ok()?.clone();
+        let (index, json) = request.answer(directory.as_deref()?);
+        request.index = Some(index);
         let event = Event::default().event("state").id(index.to_string()).data(json);
-        Some((Ok(event), (known, asked, permit)))
+        Some((Ok(event), (known, request, permit)))
     })
 }
 

@@ -132,7 +132,8 @@ async fn one_that_stands_by_repeats_what_the_active_one_tells() {
         directory.update(&web(ready), &addresses());
         tell.send_replace(Some(Arc::new(directory.clone())));
         let index = directory.all.index;
-        let same = heard.wait_for(|known: &Known| known.as_ref().is_some_and(|known| known.all.index == index));
+        let same =
+            heard.wait_for(|known: &LatestDirectory| known.as_ref().is_some_and(|known| known.all.index == index));
         let same = tokio::time::timeout(Duration::from_secs(20), same)
             .await
             .unwrap()

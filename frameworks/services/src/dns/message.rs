@@ -1,7 +1,7 @@
-//! Pure: the bytes of a query in, the bytes of its response out.
+//! DNS message handling: parses a query and encodes the response. No I/O.
 //!
-//! What cannot be understood is answered with an error, or not at all where there is nothing to answer to; nothing that
-//! comes can do harm. RFC 1035, with 2181 (truncation), 2308 (negative answers), 2782 (SRV) and 6891 (EDNS).
+//! A malformed query gets an error response, or none if it has no usable header. Implements RFC 1035, with 2181
+//! (truncation), 2308 (negative answers), 2782 (SRV) and 6891 (EDNS).
 
 use std::net::IpAddr;
 use std::str::FromStr as _;
@@ -12,45 +12,45 @@ use domain::base::opt::{Opt, OptRecord};
 use domain::base::{HashCompressor, Message, MessageBuilder, Name, Rtype, Serial, ToName, Ttl};
 use domain::rdata::{A, Aaaa, Ns, Soa, Srv};
 
-use super::zone::{Answer, Kind, Record, Zone};
+use super::zone::{Answer, QueryType, Record, Zone};
 use crate::discovery::View;
 
-/// The most that is sent in one datagram, to whoever takes more: what passes everywhere undivided.
+/// The size limit of a UDP response with EDNS. Datagrams of this size are not fragmented.
 const DATAGRAM_BYTES_MAX: u16 = 1_232;
 
-/// The most that is sent in one to who does not say what it takes.
+/// The size limit of a UDP response without EDNS.
 const DATAGRAM_BYTES: u16 = 512;
 
 /// The bytes of an OPT record without options.
 const OPT_BYTES: usize = 11;
 
-/// How a query came.
+/// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// As a datagram.
+    /// A UDP datagram.
     Udp,
-    /// On a connection.
+    /// A TCP connection.
     Tcp,
 }
 
-/// A message that is being made.
+/// The buffer of a response.
 type Target = HashCompressor<Vec<u8>>;
 
-/// What the asker says of itself.
+/// The client's EDNS parameters.
 #[derive(Clone, Copy, Debug)]
 struct Edns {
     version: u8,
     datagram_bytes: u16,
 }
 
-/// The response to a query; nothing where there is nothing to answer to. Without a view nothing is known yet. `chance`
-/// gives any number.
+/// Encodes the response to a query, or returns `None` if none is due. `view` is `None` until the directory is
+/// published. `random` shuffles the records.
 pub fn respond(
     query: &[u8],
     transport: Transport,
     zone: &Zone,
     view: Option<&View>,
-    chance: impl FnMut() -> u64,
+    random: impl FnMut() -> u64,
 ) -> Option<Vec<u8>> {
     let message = Message::from_octets(query).ok()?;
     let header = message.header();
@@ -71,7 +71,7 @@ pub fn respond(
     };
     let reserve = if edns.is_some() { OPT_BYTES } else { 0 };
     let mut builder = MessageBuilder::from_target(HashCompressor::new(Vec::new())).ok()?;
-    // One that is as long as the limit is refused by the builder, hence one more.
+    // The builder's limit is exclusive.
     builder.set_push_limit(limit + 1 - reserve);
     let answer = builder.start_error(&message, Rcode::NOERROR);
     let response = Response {
@@ -91,30 +91,30 @@ pub fn respond(
         .collect();
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let wanted = kind(question.qtype()).filter(|_| matches!(question.qclass(), Class::IN | Class::ANY));
-    let Some(wanted) = wanted.filter(|_| zone.holds(&labels)) else {
+    let Some(wanted) = wanted.filter(|_| zone.contains(&labels)) else {
         return response.end(answer.additional(), OptRcode::REFUSED);
     };
     let Some(view) = view else {
         return response.end(answer.additional(), OptRcode::SERVFAIL);
     };
-    response.fill(answer, &name, view, &zone.answer(view, &labels, wanted), chance)
+    response.fill(answer, &name, view, &zone.answer(view, &labels, wanted), random)
 }
 
-/// What is asked for; nothing for what is refused.
-fn kind(rtype: Rtype) -> Option<Kind> {
+/// Maps the query type. Returns `None` for zone transfers, which are refused.
+fn kind(rtype: Rtype) -> Option<QueryType> {
     Some(match rtype {
-        Rtype::A => Kind::A,
-        Rtype::AAAA => Kind::Aaaa,
-        Rtype::SRV => Kind::Srv,
-        Rtype::SOA => Kind::Soa,
-        Rtype::NS => Kind::Ns,
-        Rtype::ANY => Kind::Any,
+        Rtype::A => QueryType::A,
+        Rtype::AAAA => QueryType::Aaaa,
+        Rtype::SRV => QueryType::Srv,
+        Rtype::SOA => QueryType::Soa,
+        Rtype::NS => QueryType::Ns,
+        Rtype::ANY => QueryType::Any,
         Rtype::AXFR | Rtype::IXFR => return None,
-        _ => Kind::Other,
+        _ => QueryType::Other,
     })
 }
 
-/// A response of nothing but a header.
+/// Encodes a response that has only a header.
 fn bare(message: &Message<&[u8]>, rcode: Rcode) -> Vec<u8> {
     let mut builder = MessageBuilder::new_vec();
     let (header, asked) = (builder.header_mut(), message.header());
@@ -126,7 +126,7 @@ fn bare(message: &Message<&[u8]>, rcode: Rcode) -> Vec<u8> {
     builder.finish()
 }
 
-/// What the asker says of itself; an outer nothing where the message cannot be read, or says it twice.
+/// Parses the OPT record. The outer `None` means a malformed message or a second OPT record.
 #[allow(clippy::option_option)]
 fn edns(message: &Message<&[u8]>) -> Option<Option<Edns>> {
     let mut found = None;
@@ -147,7 +147,7 @@ fn edns(message: &Message<&[u8]>) -> Option<Option<Edns>> {
     Some(found)
 }
 
-/// What a response is made by.
+/// The parameters for encoding a response.
 struct Response<'z> {
     zone: &'z Zone,
     limit: usize,
@@ -161,14 +161,14 @@ impl Response<'_> {
         mut answer: AnswerBuilder<Target>,
         name: &Name<Vec<u8>>,
         view: &View,
-        said: &Answer<'_>,
-        mut chance: impl FnMut() -> u64,
+        result: &Answer<'_>,
+        mut random: impl FnMut() -> u64,
     ) -> Option<Vec<u8>> {
         answer.header_mut().set_aa(true);
-        let records = match said {
+        let records = match result {
             Answer::Records(records) if !records.is_empty() => records,
             _ => {
-                let rcode = match said {
+                let rcode = match result {
                     Answer::Records(_) => Rcode::NOERROR,
                     Answer::NoName | Answer::Outside => Rcode::NXDOMAIN,
                 };
@@ -180,19 +180,19 @@ impl Response<'_> {
             }
         };
         let mut order: Vec<&Record<'_>> = records.iter().collect();
-        shuffle(&mut order, &mut chance);
-        let mut told = 0;
+        shuffle(&mut order, &mut random);
+        let mut written = 0;
         for record in &order {
             if self.push(&mut answer, name, record, view).is_err() {
-                // On a connection there is no room for more than fits, and no other way to ask.
+                // Truncation tells the client to retry over TCP, so it is pointless on TCP.
                 let cut = self.transport == Transport::Udp;
                 answer.header_mut().set_tc(cut);
                 break;
             }
-            told += 1;
+            written += 1;
         }
         let mut additional = answer.additional();
-        for record in &order[..told] {
+        for record in &order[..written] {
             let pushed = match record {
                 Record::Srv(service, found, _) => {
                     let target = name_of(&self.zone.instance_name(view, service, found.index))?;
@@ -204,7 +204,7 @@ impl Response<'_> {
                 }
                 Record::Soa | Record::Address(_) => Ok(()),
             };
-            // What is only for convenience may be missing.
+            // Additional records are optional.
             if pushed.is_err() {
                 break;
             }
@@ -236,7 +236,7 @@ impl Response<'_> {
             Record::Address(IpAddr::V4(address)) => section.push((name, ttl, A::new(*address))),
             Record::Address(IpAddr::V6(address)) => section.push((name, ttl, Aaaa::new(*address))),
             Record::Srv(service, found, port) => {
-                // Of a host that was not found by this server, others may know more.
+                // The client may be able to resolve a host name that this server could not.
                 let target = match found.addresses.is_empty() {
                     true => within(&found.host).unwrap_or_else(|_| Name::root_vec()),
                     false => within(&self.zone.instance_name(view, service, found.index))?,
@@ -259,17 +259,17 @@ impl Response<'_> {
         }
     }
 
-    /// Ends a message, with what this side says of itself where the other did.
+    /// Finishes the message, with an OPT record if the query had one.
     fn end(&self, mut additional: AdditionalBuilder<Target>, rcode: OptRcode) -> Option<Vec<u8>> {
         additional.header_mut().set_rcode(rcode.rcode());
         if self.edns.is_some() {
             additional.as_builder_mut().set_push_limit(self.limit + 1);
-            let said = additional.opt(|opt| {
+            let result = additional.opt(|opt| {
                 opt.set_udp_payload_size(DATAGRAM_BYTES_MAX);
                 opt.set_rcode(rcode);
                 Ok(())
             });
-            said.ok()?;
+            result.ok()?;
         }
         Some(additional.finish().into_target())
     }
@@ -279,10 +279,10 @@ fn name_of(text: &str) -> Option<Name<Vec<u8>>> {
     Name::from_str(text).ok()
 }
 
-/// Brings things into any order.
-fn shuffle<T>(things: &mut [T], chance: &mut impl FnMut() -> u64) {
+/// Fisher-Yates shuffle.
+fn shuffle<T>(things: &mut [T], random: &mut impl FnMut() -> u64) {
     for last in (1..things.len()).rev() {
-        let other = chance() % (last as u64 + 1);
+        let other = random() % (last as u64 + 1);
         things.swap(last, other as usize);
     }
 }

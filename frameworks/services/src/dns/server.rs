@@ -1,4 +1,4 @@
-//! The sockets of the DNS server: datagrams, and connections with a limit of their number and of their patience.
+//! The UDP and TCP listeners of the DNS server.
 
 use std::net::{SocketAddr, TcpListener as StdListener, UdpSocket as StdSocket};
 use std::sync::Arc;
@@ -10,56 +10,60 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::DnsConfig;
-use super::datagrams::Datagrams;
 use super::message::{Transport, respond};
+use super::udp::UdpEndpoint;
 use super::zone::Zone;
 use crate::Error;
-use crate::discovery::Known;
-use crate::plan::failures::Jitter;
+use crate::discovery::LatestDirectory;
+use proffer_sdk::restart_backoff::Jitter;
 
-/// The longest query that is read from a datagram, in bytes.
+/// The size limit of a UDP query.
 const QUERY_BYTES_MAX: usize = 4_096;
 
-/// Connections served at a time; more wait in the kernel's backlog.
+/// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
 
-/// How long a connection may idle, or take to give a query or take a response.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The idle, read and write timeout of a connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often sockets with one number are looked for where any number will do.
+/// The number of attempts to find a port that is free for both UDP and TCP.
 const PORTS_TRIED: usize = 32;
 
-/// Between a failure of a socket and the next attempt.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The delay after a socket error.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A running server. Dropping it ends it.
+/// A running server, which stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Server {
     address: SocketAddr,
     _ends_when_dropped: oneshot::Sender<()>,
 }
 
-/// For datagrams and for connections, of one number.
+/// A UDP and a TCP socket on the same port.
 type Sockets = (StdSocket, StdListener);
 
-/// What queries are answered from.
+/// The data that queries are answered from.
 #[derive(Debug)]
 struct Source {
     zone: Zone,
-    known: watch::Receiver<Known>,
+    known: watch::Receiver<LatestDirectory>,
 }
 
 impl Source {
     fn respond(&self, query: &[u8], transport: Transport, jitter: &mut Jitter) -> Option<Vec<u8>> {
         let known = self.known.borrow().clone();
         let view = known.as_deref().map(|directory| &directory.ready);
-        respond(query, transport, &self.zone, view, || jitter.next())
+        respond(query, transport, &self.zone, view, || jitter.next_u64())
     }
 }
 
 impl Server {
-    /// Listens, and answers from what is known on a thread of its own.
-    pub(crate) fn start(config: &DnsConfig, role: &str, known: watch::Receiver<Known>) -> Result<Self, Error> {
+    /// Binds the sockets and serves on a new thread.
+    pub(crate) fn start(
+        config: &DnsConfig,
+        role: &str,
+        known: watch::Receiver<LatestDirectory>,
+    ) -> Result<Self, Error> {
         let zone = config.zone(role, config.address.ip())?;
         let started = listen(config.address).and_then(|sockets| Self::serve(sockets, zone, known));
         started.map_err(|source| {
@@ -68,7 +72,7 @@ impl Server {
         })
     }
 
-    fn serve(sockets: Sockets, zone: Zone, known: watch::Receiver<Known>) -> std::io::Result<Self> {
+    fn serve(sockets: Sockets, zone: Zone, known: watch::Receiver<LatestDirectory>) -> std::io::Result<Self> {
         let (datagrams, connections) = sockets;
         let address = connections.local_addr()?;
         datagrams.set_nonblocking(true)?;
@@ -77,7 +81,7 @@ impl Server {
         let (end, ended) = oneshot::channel();
         let source = Arc::new(Source { zone, known });
         let serving = async move {
-            let datagrams = Datagrams::new(datagrams)?;
+            let datagrams = UdpEndpoint::new(datagrams)?;
             let connections = TcpListener::from_std(connections)?;
             tokio::select! {
                 () = answer_datagrams(datagrams, source.clone()) => {}
@@ -91,20 +95,18 @@ impl Server {
                 tracing::error!(%error, "dns server failed");
             }
         })?;
-        tracing::info!(%address, "dns server listens");
+        tracing::info!(%address, "dns server is listening");
         Ok(Self {
             address,
             _ends_when_dropped: end,
         })
     }
 
-    /// Where it listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Binds the sockets.
 fn listen(address: SocketAddr) -> std::io::Result<Sockets> {
     let mut tried = 0;
     loop {
@@ -117,22 +119,22 @@ fn listen(address: SocketAddr) -> std::io::Result<Sockets> {
     }
 }
 
-async fn answer_datagrams(socket: Datagrams, source: Arc<Source>) {
+async fn answer_datagrams(socket: UdpEndpoint, source: Arc<Source>) {
     let mut buffer = vec![0; QUERY_BYTES_MAX];
-    let mut jitter = chance();
+    let mut jitter = new_rng();
     loop {
         let (length, asker) = match socket.receive(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                tracing::debug!(%error, "datagram not received");
-                tokio::time::sleep(PAUSE).await;
+                tracing::debug!(%error, "failed to receive a dns query");
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
         if let Some(response) = source.respond(&buffer[..length], Transport::Udp, &mut jitter)
             && let Err(error) = socket.answer(&response, asker).await
         {
-            tracing::debug!(%error, asker = %asker.address, "response not sent");
+            tracing::debug!(%error, asker = %asker.address, "failed to send a dns response");
         }
     }
 }
@@ -147,25 +149,25 @@ async fn accept(listener: TcpListener, source: Arc<Source>) {
             Ok((stream, _)) => {
                 let source = source.clone();
                 tokio::spawn(async move {
-                    // Whoever went, or was too slow, is not to be told.
+                    // A disconnected or slow client needs no error report.
                     let _ = answer_connection(stream, &source).await;
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "accept failed");
-                tokio::time::sleep(PAUSE).await;
+                tracing::warn!(%error, "failed to accept a dns connection");
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Queries and responses with their lengths before them (RFC 1035, 4.2.2), one after the other.
+/// Serves length-prefixed queries one at a time (RFC 1035, 4.2.2).
 async fn answer_connection(mut stream: TcpStream, source: &Source) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut jitter = chance();
+    let mut jitter = new_rng();
     loop {
-        let query = tokio::time::timeout(PATIENCE, async {
+        let query = tokio::time::timeout(CONNECTION_TIMEOUT, async {
             let mut query = vec![0; usize::from(stream.read_u16().await?)];
             stream.read_exact(&mut query).await?;
             std::io::Result::Ok(query)
@@ -176,11 +178,11 @@ async fn answer_connection(mut stream: TcpStream, source: &Source) -> std::io::R
         };
         let mut framed = u16::try_from(response.len()).unwrap_or(u16::MAX).to_be_bytes().to_vec();
         framed.extend(response);
-        tokio::time::timeout(PATIENCE, stream.write_all(&framed)).await??;
+        tokio::time::timeout(CONNECTION_TIMEOUT, stream.write_all(&framed)).await??;
     }
 }
 
-fn chance() -> Jitter {
+fn new_rng() -> Jitter {
     Jitter::new(uuid::Uuid::new_v4().as_u64_pair().0)
 }
 

@@ -1,6 +1,6 @@
-//! Pure: which names there are in the zone, and what each has.
+//! The DNS zone: its names and their records. No I/O.
 //!
-//! | name | has |
+//! | name | records |
 //! |---|---|
 //! | `DOMAIN` | SOA, NS |
 //! | `ns.DOMAIN` | A, AAAA: this server |
@@ -8,22 +8,22 @@
 //! | `N.SERVICE.GROUP.DOMAIN` | A, AAAA: the host of one instance |
 //! | `_PORT._tcp.SERVICE.GROUP.DOMAIN`, `_PORT._tcp.N.SERVICE.GROUP.DOMAIN` | SRV: port and host of the instances, or of one; the same with `_udp` |
 //!
-//! `GROUP` is the role of the service, from the inside out (`eng/web` is `web.eng`), and `default` for `*`.
+//! `GROUP` is the service's role in reverse order (`eng/web` becomes `web.eng`), or `default` for `*`.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
 
 use proffer_proto::Rejection;
 
-use crate::discovery::{Entry, Found, View};
+use crate::discovery::{Entry, InstanceEntry, View};
 
-/// Bytes that group and domain may have together, so that every name fits.
+/// The limit for group and domain together, so that every name fits.
 const SUFFIX_BYTES_MAX: usize = 100;
 
-/// The longest time to live, in seconds (RFC 2181).
+/// The maximum TTL, in seconds (RFC 2181).
 const TTL_MAX: u32 = i32::MAX as u32;
 
-/// One zone.
+/// The DNS zone of one scheduler.
 #[derive(Clone, Debug)]
 pub struct Zone {
     domain: String,
@@ -34,51 +34,51 @@ pub struct Zone {
     servers: Vec<IpAddr>,
 }
 
-/// What there is to say of a name.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer<'a> {
     /// The name is not in the zone.
     Outside,
-    /// There is no such name.
+    /// The name does not exist.
     NoName,
-    /// The name is there and has these records, or none of those that were asked for.
+    /// The name exists. The list is empty if it has no records of the requested type.
     Records(Vec<Record<'a>>),
 }
 
-/// One record of the name that was asked for.
+/// A resource record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record<'a> {
-    /// The beginning of the zone.
+    /// Start of authority.
     Soa,
-    /// The server of the zone.
+    /// The name server.
     Ns,
-    /// An address.
+    /// An A or AAAA record.
     Address(IpAddr),
-    /// A port of an instance, with the name of its service.
-    Srv(&'a str, &'a Found, u16),
+    /// An SRV record: service id, instance and port.
+    Srv(&'a str, &'a InstanceEntry, u16),
 }
 
-/// Which records are asked for.
+/// The requested record type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Addresses of IPv4.
+pub enum QueryType {
+    /// IPv4 addresses.
     A,
-    /// Addresses of IPv6.
+    /// IPv6 addresses.
     Aaaa,
-    /// Ports with hosts.
+    /// Hosts and ports.
     Srv,
-    /// The beginning of the zone.
+    /// Start of authority.
     Soa,
-    /// The servers of the zone.
+    /// Name servers.
     Ns,
-    /// All of them.
+    /// All records.
     Any,
-    /// Something that no name here has.
+    /// A type that this zone never has.
     Other,
 }
 
-impl Kind {
-    fn takes(self, record: &Record<'_>) -> bool {
+impl QueryType {
+    fn matches(self, record: &Record<'_>) -> bool {
         match record {
             Record::Soa => matches!(self, Self::Soa | Self::Any),
             Record::Ns => matches!(self, Self::Ns | Self::Any),
@@ -90,7 +90,7 @@ impl Kind {
 }
 
 impl Zone {
-    /// A zone for the services of a framework. `servers` are the addresses of the server itself.
+    /// Validates and creates a zone. `servers` are the DNS server's own addresses.
     pub fn new(domain: &str, role: &str, ttl_seconds: u32, servers: Vec<IpAddr>) -> Result<Self, Rejection> {
         let domain = domain.trim_end_matches('.').to_ascii_lowercase();
         let group = group(role);
@@ -100,7 +100,8 @@ impl Zone {
         };
         if domain.len() + group.len() > SUFFIX_BYTES_MAX || !domain.split('.').all(is_label) {
             let accepted = format!(
-                "labels of `a-z 0-9 - _` with dots between them; with the group `{group}` up to {SUFFIX_BYTES_MAX} bytes"
+                "dot-separated labels of `a-z 0-9 - _`, up to {SUFFIX_BYTES_MAX} bytes together with the group \
+                 `{group}`"
             );
             return Err(Rejection::new("dns-domain", format!("is {domain:?}"), accepted));
         }
@@ -122,17 +123,17 @@ impl Zone {
         &self.domain
     }
 
-    /// How long answers may be kept, in seconds.
+    /// The TTL of all records.
     pub fn ttl_seconds(&self) -> u32 {
         self.ttl_seconds
     }
 
-    /// The name of its server.
+    /// The name of the name server.
     pub fn server_name(&self) -> String {
         format!("ns.{}", self.domain)
     }
 
-    /// The addresses of its server.
+    /// The addresses of the name server.
     pub fn servers(&self) -> &[IpAddr] {
         &self.servers
     }
@@ -152,7 +153,8 @@ impl Zone {
 
     /// The records of a name at or below a service.
     ///
-    /// `0.web.eng` may be an instance of `web` in the role `eng`, or a service `0` in `eng/web`. The shorter group has the name.
+    /// `0.web.eng` may be an instance of `web` in the role `eng`, or a service `0` in `eng/web`. The shorter group
+    /// wins.
     fn below_service<'a>(&self, view: &'a View, inside: &[&str]) -> Option<Vec<Record<'a>>> {
         (0..inside.len()).rev().find_map(|at| {
             let (id, entry) = view.services.get_key_value(inside[at])?;
@@ -162,7 +164,7 @@ impl Zone {
         })
     }
 
-    /// Whether a name is a group, or lies above one. It exists then, without records.
+    /// Returns true if the name is a group or an ancestor of one. Such a name exists, without records.
     fn is_group(&self, view: &View, inside: &[&str]) -> bool {
         view.roles.iter().chain([&self.role]).any(|role| {
             let group = self.group_of(role);
@@ -171,18 +173,18 @@ impl Zone {
         })
     }
 
-    /// Whether the labels of a name, in lower case and from the left, are those of a name in the zone.
-    pub fn holds(&self, labels: &[&str]) -> bool {
+    /// Returns true if the name, given as lower-case labels, is in the zone.
+    pub fn contains(&self, labels: &[&str]) -> bool {
         self.inside(labels).is_some()
     }
 
-    /// The labels before those of the zone.
+    /// Strips the zone's domain from a name.
     fn inside<'l, 'n>(&self, labels: &'l [&'n str]) -> Option<&'l [&'n str]> {
         strip(labels, &self.domain)
     }
 
-    /// What there is to say of a name, given by its labels in lower case and from the left.
-    pub fn answer<'a>(&self, view: &'a View, labels: &[&str], kind: Kind) -> Answer<'a> {
+    /// Looks up a name, given as lower-case labels.
+    pub fn answer<'a>(&self, view: &'a View, labels: &[&str], kind: QueryType) -> Answer<'a> {
         let Some(inside) = self.inside(labels) else {
             return Answer::Outside;
         };
@@ -193,7 +195,7 @@ impl Zone {
         };
         match records {
             Some(mut records) => {
-                records.retain(|record| kind.takes(record));
+                records.retain(|record| kind.matches(record));
                 Answer::Records(records)
             }
             None => Answer::NoName,
@@ -201,7 +203,7 @@ impl Zone {
     }
 }
 
-/// The records of a name with these labels before the service's; nothing where there is no such name.
+/// The records of the name `rest.SERVICE`, or `None` if it does not exist.
 fn of_service<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Record<'a>>> {
     let (instance, rest) = match rest {
         [rest @ .., index] if !index.starts_with('_') => (Some(instance(entry, index)?), rest),
@@ -220,15 +222,15 @@ fn of_service<'a>(id: &'a str, entry: &'a Entry, rest: &[&str]) -> Option<Vec<Re
                 Some(found) => std::slice::from_ref(found),
                 None => &entry.instances[..],
             };
-            let srv = |found: &'a Found| Some(Record::Srv(id, found, *found.ports.get(port)?));
+            let srv = |found: &'a InstanceEntry| Some(Record::Srv(id, found, *found.ports.get(port)?));
             Some(instances.iter().filter_map(srv).collect())
         }
         _ => None,
     }
 }
 
-/// The instance of an index that is written as it would be.
-fn instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a Found> {
+/// Finds an instance by its index in canonical decimal form.
+fn instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a InstanceEntry> {
     let number = index.parse::<u32>().ok().filter(|number| number.to_string() == index)?;
     let place = entry
         .instances
@@ -237,7 +239,6 @@ fn instance<'a>(entry: &'a Entry, index: &str) -> Option<&'a Found> {
     Some(&entry.instances[place])
 }
 
-/// The labels before those of a suffix.
 fn strip<'l, 'n>(labels: &'l [&'n str], suffix: &str) -> Option<&'l [&'n str]> {
     let mut rest = labels;
     for wanted in suffix.split('.').rev() {
@@ -250,7 +251,7 @@ fn strip<'l, 'n>(labels: &'l [&'n str], suffix: &str) -> Option<&'l [&'n str]> {
     Some(rest)
 }
 
-/// The labels of a role, from the inside out.
+/// Converts a role to DNS labels, in reverse order.
 fn group(role: &str) -> String {
     if role == "*" {
         return "default".to_owned();

@@ -11,7 +11,7 @@ use std::collections::{BinaryHeap, HashMap};
 use crate::spec::constraints::regex;
 use crate::spec::{AffinityTo, Operator, ServiceSpec};
 
-use super::Machine;
+use super::AgentMetadata;
 use super::field::Field;
 
 /// A rule that what lies elsewhere decides on.
@@ -60,12 +60,12 @@ impl Chooser {
     /// alive; `neighbours` says whether instances of another service are on an agent.
     pub fn new<'a>(
         spec: &ServiceSpec,
-        machines: &[Machine],
+        machines: &[AgentMetadata],
         room: Vec<u64>,
-        here: impl IntoIterator<Item = &'a Machine>,
-        neighbours: impl Fn(&str, &Machine) -> bool,
+        here: impl IntoIterator<Item = &'a AgentMetadata>,
+        neighbours: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Self {
-        let here: Vec<&Machine> = here.into_iter().collect();
+        let here: Vec<&AgentMetadata> = here.into_iter().collect();
         let mut chooser = Self {
             open: vec![true; machines.len()],
             rules: Vec::new(),
@@ -85,7 +85,7 @@ impl Chooser {
             chooser.spread.push((field, wish.weight.into()));
         }
         for wish in &spec.affinity {
-            let holds: Box<dyn Fn(&Machine) -> bool + '_> = match &wish.to {
+            let holds: Box<dyn Fn(&AgentMetadata) -> bool + '_> = match &wish.to {
                 AffinityTo::Attribute { attribute, like } => Box::new(matches(attribute, like)),
                 AffinityTo::Service { service } => Box::new(|machine| neighbours(service, machine)),
             };
@@ -97,7 +97,7 @@ impl Chooser {
         chooser
     }
 
-    fn rule(&mut self, attribute: &str, operator: &Operator, machines: &[Machine], here: &[&Machine]) {
+    fn rule(&mut self, attribute: &str, operator: &Operator, machines: &[AgentMetadata], here: &[&AgentMetadata]) {
         let field = || Field::new(attribute, machines, here);
         match operator {
             Operator::Unique => self.rules.push(Rule::AtMost(field(), 1)),
@@ -120,7 +120,7 @@ impl Chooser {
         self.keep(machines, |machine| machine.value(attribute).is_some());
     }
 
-    fn keep(&mut self, machines: &[Machine], holds: impl Fn(&Machine) -> bool) {
+    fn keep(&mut self, machines: &[AgentMetadata], holds: impl Fn(&AgentMetadata) -> bool) {
         for (open, machine) in self.open.iter_mut().zip(machines) {
             *open = *open && holds(machine);
         }
@@ -239,7 +239,7 @@ impl Evenly {
 }
 
 /// Whether the whole of an attribute matches. A valid specification has only patterns that can be compiled.
-fn matches(attribute: &str, pattern: &str) -> impl Fn(&Machine) -> bool + use<> {
+fn matches(attribute: &str, pattern: &str) -> impl Fn(&AgentMetadata) -> bool + use<> {
     let (attribute, pattern) = (attribute.to_owned(), regex("", pattern));
     move |machine| {
         let value = machine.value(&attribute);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::Machine;
+use super::AgentMetadata;
 
 /// Where each agent stands with one attribute, and how many instances lie on each value.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    pub(super) fn new(attribute: &str, machines: &[Machine], here: &[&Machine]) -> Self {
+    pub(super) fn new(attribute: &str, machines: &[AgentMetadata], here: &[&AgentMetadata]) -> Self {
         let mut numbers: HashMap<Option<&str>, u32> = HashMap::new();
         let mut number = |value| {
             let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);

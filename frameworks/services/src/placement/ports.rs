@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use proffer_proto::v1::{Offer, value};
 
-use crate::machine::PortAssignment;
+use crate::agent_metadata::PortAssignment;
 use crate::plan::Millis;
 
 /// For so long after a failure other ports are taken.

@@ -12,7 +12,7 @@ use crate::plan::InstanceId;
 use crate::plan::homes::{Home, HomeVolume};
 use crate::spec::{Mode, ServiceSpec, VolumeSpec};
 
-use super::Machine;
+use super::AgentMetadata;
 
 /// Less is none: as masters count.
 const LEAST_GROWTH_MIB: f64 = 0.001;
@@ -61,7 +61,7 @@ pub fn reside(
         id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         instance: instance.clone(),
         role: None,
-        machine: Machine::default(),
+        machine: AgentMetadata::default(),
         volumes: Vec::new(),
         made: false,
         doomed: false,
@@ -69,7 +69,7 @@ pub fn reside(
     });
     home.role = Some(role.to_owned());
     // The agent may have another name or other attributes by now.
-    home.machine = Machine::of(offers[0]);
+    home.machine = AgentMetadata::from_offer(offers[0]);
     let (mut taken, mut growing) = (Vec::new(), Vec::new());
     let mut missing: Vec<(&VolumeSpec, HomeVolume)> = Vec::new();
     for (number, (wanted, size)) in persistent(spec).enumerate() {

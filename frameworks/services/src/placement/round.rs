@@ -7,7 +7,7 @@ use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use crate::spec::ServiceSpec;
 
-use super::{Chooser, Machine, missing_network};
+use super::{AgentMetadata, Chooser, missing_network};
 
 /// Where an instance goes.
 #[derive(Clone, Debug)]
@@ -17,14 +17,14 @@ pub struct Decision {
     /// What of which offers it takes.
     pub placement: Placement,
     /// The agent.
-    pub machine: Machine,
+    pub machine: AgentMetadata,
 }
 
 /// Places instances on what is left of some offers, one service after the other.
 #[derive(Debug)]
 pub struct Round {
-    machines: Vec<Machine>,
-    /// The attributes of each agent that are sets, which a [`Machine`] lacks.
+    machines: Vec<AgentMetadata>,
+    /// The attributes of each agent that are sets, which a [`AgentMetadata`] lacks.
     sets: Vec<Vec<Attribute>>,
     matchers: Vec<Matcher>,
     /// Thousandths of processors that are left of each agent.
@@ -34,17 +34,20 @@ pub struct Round {
 impl Round {
     /// Begins with these offers.
     pub fn new(offers: &[Offer]) -> Self {
-        let mut of_agent: HashMap<&str, usize> = HashMap::new();
+        let mut from_agent_info: HashMap<&str, usize> = HashMap::new();
         let mut grouped: Vec<Vec<&Offer>> = Vec::new();
         for offer in offers {
-            let index = *of_agent.entry(&offer.agent_id.value).or_insert_with(|| {
+            let index = *from_agent_info.entry(&offer.agent_id.value).or_insert_with(|| {
                 grouped.push(Vec::new());
                 grouped.len() - 1
             });
             grouped[index].push(offer);
         }
         Self {
-            machines: grouped.iter().map(|offers| Machine::of(offers[0])).collect(),
+            machines: grouped
+                .iter()
+                .map(|offers| AgentMetadata::from_offer(offers[0]))
+                .collect(),
             sets: grouped.iter().map(|offers| sets(offers[0])).collect(),
             room: grouped.iter().map(|offers| cpus(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
@@ -58,8 +61,8 @@ impl Round {
         spec: &ServiceSpec,
         shape: &TaskShape,
         indices: impl IntoIterator<Item = u32>,
-        here: impl IntoIterator<Item = &'a Machine>,
-        neighbours: impl Fn(&str, &Machine) -> bool,
+        here: impl IntoIterator<Item = &'a AgentMetadata>,
+        neighbours: impl Fn(&str, &AgentMetadata) -> bool,
     ) -> Vec<Decision> {
         let mut chooser = Chooser::new(spec, &self.machines, self.room.clone(), here, neighbours);
         for (machine, sets) in self.sets.iter().enumerate() {

@@ -5,17 +5,17 @@ use proptest::prelude::*;
 use super::*;
 use crate::spec::{Affinity, AffinityTo, Constraint, Operator, ServiceSpec, Spread};
 
-fn machine(number: usize, rack: Option<u8>, disk: Option<u8>) -> Machine {
+fn machine(number: usize, rack: Option<u8>, disk: Option<u8>) -> AgentMetadata {
     let attributes = [("rack", rack), ("disk", disk)].into_iter();
     let attributes = attributes.filter_map(|(name, value)| Some((name.to_owned(), format!("{name}{}", value?))));
-    Machine {
+    AgentMetadata {
         agent_id: format!("a{number}"),
         hostname: format!("host{}", number / 2),
         attributes: attributes.collect(),
     }
 }
 
-fn machines() -> impl Strategy<Value = Vec<Machine>> {
+fn machines() -> impl Strategy<Value = Vec<AgentMetadata>> {
     let values = (proptest::option::weighted(0.8, 0..3_u8), proptest::option::of(0..2_u8));
     proptest::collection::vec(values, 1..8).prop_map(|values| {
         let numbered = values.into_iter().enumerate();
@@ -65,13 +65,13 @@ fn spec() -> impl Strategy<Value = ServiceSpec> {
 }
 
 /// How many of these have the value that the machine has.
-fn alike(attribute: &str, machine: &Machine, placed: &[&Machine]) -> usize {
-    let same = |other: &&&Machine| other.value(attribute) == machine.value(attribute);
+fn alike(attribute: &str, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> usize {
+    let same = |other: &&&AgentMetadata| other.value(attribute) == machine.value(attribute);
     placed.iter().filter(same).count()
 }
 
 /// What the words of the documentation say, by counting everything anew.
-fn allowed(constraint: &Constraint, machine: &Machine, placed: &[&Machine]) -> bool {
+fn allowed(constraint: &Constraint, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> bool {
     let name = constraint.attribute.as_str();
     let matches = |pattern: &str| {
         let pattern = regex::Regex::new(&format!("^(?:{pattern})$")).unwrap();
@@ -101,7 +101,7 @@ fn allowed(constraint: &Constraint, machine: &Machine, placed: &[&Machine]) -> b
 }
 
 /// What a machine costs beyond the rules: the documentation's sum.
-fn cost(spec: &ServiceSpec, machine: &Machine, placed: &[&Machine]) -> (usize, i64, usize) {
+fn cost(spec: &ServiceSpec, machine: &AgentMetadata, placed: &[&AgentMetadata]) -> (usize, i64, usize) {
     let groups = spec
         .constraints
         .iter()
@@ -123,7 +123,7 @@ fn cost(spec: &ServiceSpec, machine: &Machine, placed: &[&Machine]) -> (usize, i
     )
 }
 
-fn cached(machine: &Machine) -> bool {
+fn cached(machine: &AgentMetadata) -> bool {
     machine.agent_id.ends_with(['1', '4'])
 }
 
@@ -138,7 +138,7 @@ proptest! {
             (Just(machines), Just(spec), some, any, 1..8_usize)
         })
     ) {
-        let mut placed: Vec<&Machine> = here.iter().map(|index| &machines[*index]).collect();
+        let mut placed: Vec<&AgentMetadata> = here.iter().map(|index| &machines[*index]).collect();
         let room = vec![7; machines.len()];
         let mut chooser = Chooser::new(&spec, &machines, room, placed.clone(), |_, machine| cached(machine));
         chooser.close(full);

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Machine, Machines};
+use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
@@ -38,7 +38,7 @@ pub struct Home {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     /// The agent.
-    pub machine: Machine,
+    pub machine: AgentMetadata,
     /// The volumes.
     pub volumes: Vec<HomeVolume>,
     /// Whether the volumes are certainly there.
@@ -142,7 +142,7 @@ impl Homes {
     }
 
     /// Takes the present names and attributes of agents.
-    pub(super) fn refresh(&mut self, agents: &Machines, effects: &mut Vec<Effect>) {
+    pub(super) fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         for home in self.known.values_mut() {
             if home.machine.refresh(agents) {
                 effects.push(Effect::KeepHome(Box::new(home.clone())));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Machine, PortAssignment};
+use crate::agent_metadata::{AgentMetadata, PortAssignment};
 use crate::spec::ServiceSpec;
 
 /// Milliseconds since the epoch.
@@ -66,7 +66,7 @@ pub struct Launch {
     pub version: u64,
     /// The agent on which it is launched.
     #[serde(default)]
-    pub machine: Machine,
+    pub machine: AgentMetadata,
     /// What has to be heard of it before it takes requests.
     #[serde(default)]
     pub gates: Gates,
@@ -110,9 +110,9 @@ impl Launch {
             task_id: task_id.to_owned(),
             instance,
             version,
-            machine: Machine {
+            machine: AgentMetadata {
                 agent_id: agent_id.unwrap_or_default(),
-                ..Machine::default()
+                ..AgentMetadata::default()
             },
             gates: Gates::default(),
             ports: Vec::new(),

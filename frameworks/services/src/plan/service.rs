@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::machine::Machines;
+use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
 use super::indices::{Reach, SIDE, Sides};
@@ -269,7 +269,7 @@ impl Service {
     }
 
     /// Takes the present names and attributes of agents. The launches that changed are appended to `moved`.
-    pub(super) fn refresh(&mut self, agents: &Machines, moved: &mut Vec<Launch>) {
+    pub(super) fn refresh(&mut self, agents: &AgentsById, moved: &mut Vec<Launch>) {
         for launch in self.slots.values_mut().filter_map(|slot| slot.task.as_mut()) {
             if launch.machine.refresh(agents) {
                 moved.push(launch.clone());

@@ -9,7 +9,7 @@ use proffer_sdk::unschedulable::{Obstacle, Summary};
 
 use super::{Cluster, Scope, free, machine, touches};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
-use crate::placement::{Machine, missing_network, residence};
+use crate::placement::{AgentMetadata, missing_network, residence};
 use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::constraints::regex;
@@ -124,11 +124,11 @@ pub(super) fn places<'a>(
             quota.role, quota.used, quota.more
         );
     }
-    let machines: Vec<Machine> = cluster.agents.iter().map(machine).collect();
+    let machines: Vec<AgentMetadata> = cluster.agents.iter().map(machine).collect();
     let own = catalogue.services.get(&spec.id);
     let own = own.into_iter().flat_map(|service| &service.instances);
     let own = own.filter_map(|instance| instance.agent_id.as_deref());
-    let here: Vec<&Machine> = own
+    let here: Vec<&AgentMetadata> = own
         .filter_map(|agent| machines.iter().find(|machine| machine.agent_id == agent))
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
@@ -210,7 +210,7 @@ fn user(catalogue: &Catalogue, agent_id: &str, port: u16) -> Option<String> {
 }
 
 /// What is said of one agent, and of several, where a rule keeps instances from them.
-fn broken(rule: &Constraint, machine: &Machine, here: &[&Machine]) -> Option<(String, String)> {
+fn broken(rule: &Constraint, machine: &AgentMetadata, here: &[&AgentMetadata]) -> Option<(String, String)> {
     let attribute = rule.attribute.as_str();
     let value = machine.value(attribute);
     let both = |one: &str, several: &str, rest: String| Some((format!("{one} {rest}"), format!("{several} {rest}")));

@@ -9,7 +9,7 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers, operations};
 
 use super::{Message, Services, task};
-use crate::placement::{Decision, Machine, Round, residence};
+use crate::placement::{AgentMetadata, Decision, Round, residence};
 use crate::plan::homes::Home;
 use crate::plan::{Beside, Gates, Input, InstanceId, Launch, News, Observed, PortAssignment, Service};
 use crate::spec::ServiceSpec;
@@ -150,7 +150,7 @@ impl Services {
     }
 
     /// Whether instances of a service of this role are on an agent.
-    fn neighbours(&self, role: &str) -> impl Fn(&str, &Machine) -> bool {
+    fn neighbours(&self, role: &str) -> impl Fn(&str, &AgentMetadata) -> bool {
         move |id, machine| {
             let other = self.plan.services().get(id).filter(|other| self.role_of(other) == role);
             other.is_some_and(|other| machines(other).any(|known| known.agent_id == machine.agent_id))
@@ -215,7 +215,7 @@ impl Services {
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
         let whole = residence::shape_with(&shape, volumes_mib);
-        let mut here: Vec<Machine> = machines(service).cloned().collect();
+        let mut here: Vec<AgentMetadata> = machines(service).cloned().collect();
         for instance in fresh {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
             let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) = all.into_iter().partition(|offer| self.stays(offer));
@@ -312,7 +312,7 @@ impl Services {
 }
 
 /// Where the instances of a service are.
-fn machines(service: &Service) -> impl Iterator<Item = &Machine> {
+fn machines(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
     let tasks = service.slots.values().filter_map(|slot| slot.task.as_ref());
     tasks.filter(|task| task.agent_id().is_some()).map(|task| &task.machine)
 }

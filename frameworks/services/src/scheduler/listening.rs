@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Message;
+use crate::agent_metadata::{AgentMetadata, AgentsById};
 use crate::catalogue::Catalogue;
-use crate::machine::{Machine, Machines};
 use crate::plan::silence::Heard;
 
 /// The shortest time between two questions.
@@ -113,10 +113,10 @@ fn homes(catalogue: &Catalogue) -> BTreeSet<String> {
     volumes.map(|volumes| volumes.agent_id.clone()).collect()
 }
 
-fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> Machines {
+fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
     let infos = agents.agents.iter().map(|agent| &agent.agent_info);
     let used = infos.filter(|info| info.id.as_ref().is_some_and(|id| is_used(&id.value)));
-    let machines = used.map(Machine::of_agent);
+    let machines = used.map(AgentMetadata::from_agent_info);
     machines.map(|machine| (machine.agent_id.clone(), machine)).collect()
 }
 

@@ -4,7 +4,7 @@ use proffer_proto::Rejection;
 use proffer_sdk::{Asker, Forbidden};
 use tokio::sync::oneshot;
 
-use crate::machine::Machines;
+use crate::agent_metadata::AgentsById;
 use crate::plan::silence::Heard;
 use crate::spec::ServiceSpec;
 use crate::store::StoreError;
@@ -38,7 +38,7 @@ pub enum Message {
     /// Something else than before is heard of the agents that have instances.
     Heard(Heard),
     /// The present names and attributes of the agents that have instances or volumes.
-    Agents(Machines),
+    Agents(AgentsById),
     /// Shows that the event loop runs.
     Heartbeat,
     /// Time has come to look at the plan.

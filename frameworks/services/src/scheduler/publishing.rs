@@ -42,7 +42,7 @@ impl Services {
     pub(super) fn publish(&mut self, context: &mut Context<Message>) {
         self.counts.launch_us = self.latencies.iter().copied().collect();
         let framework_id = context.framework_id().map(|id| id.value.clone());
-        let mut catalogue = Catalogue::of(
+        let mut catalogue = Catalogue::build(
             &self.plan,
             &self.versions,
             self.roles.own(),

@@ -12,7 +12,7 @@ use super::fields::Fields;
 use super::ports::{PortSpec, named};
 use super::problems::Problems;
 use super::values::{at_most, text};
-use crate::machine::PortAssignment;
+use crate::agent_metadata::PortAssignment;
 
 /// The network that containers share with their host.
 const HOST: &str = "host";

@@ -365,7 +365,7 @@ mod tests {
             task_id: task_id.to_owned(),
             instance: InstanceId::of_task(task_id).unwrap(),
             version: 1,
-            machine: crate::placement::Machine {
+            machine: crate::placement::AgentMetadata {
                 agent_id: "a1".to_owned(),
                 hostname: "h1".to_owned(),
                 ..Default::default()

@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalogue::{Counts, Update, UpdateState};
+use crate::catalogue::{SchedulerStats, Update, UpdateState};
 use crate::plan::PortAssignment;
 use crate::spec::{PortSpec, ServiceSpec};
 
@@ -64,7 +64,7 @@ pub(crate) fn web(ready: &[bool]) -> Catalogue {
     Catalogue {
         services: [("web".to_owned(), status)].into(),
         connected: true,
-        counts: Counts::default(),
+        counts: SchedulerStats::default(),
         ..Catalogue::default()
     }
 }

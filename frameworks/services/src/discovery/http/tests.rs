@@ -10,7 +10,7 @@ use crate::discovery::directory::tests::{addresses, web};
 
 /// A directory that changes, with its routes.
 struct Bench {
-    sender: watch::Sender<Known>,
+    sender: watch::Sender<LatestDirectory>,
     directory: Directory,
     router: Router,
 }
@@ -86,7 +86,7 @@ async fn a_parameter_that_is_not_accepted_is_named() {
         assert_eq!(bench.ask(query).await.0, 400, "{query}");
     }
     let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
-    let rejection = Asked::read(&one("wait", "601")).unwrap_err();
+    let rejection = DiscoveryRequest::read(&one("wait", "601")).unwrap_err();
     assert_eq!(
         rejection.to_string(),
         "`wait` is \"601\"; accepted: seconds from 0 to 600"
@@ -112,7 +112,7 @@ async fn no_more_than_so_many_watch() {
 async fn a_slow_reader_of_the_stream_is_told_of_what_is_there_not_of_what_was() {
     let mut bench = Bench::new();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    let mut stream = pin!(events(bench.sender.subscribe(), Asked::default(), permit));
+    let mut stream = pin!(events(bench.sender.subscribe(), DiscoveryRequest::default(), permit));
     bench.becomes(&[true]);
     let told = |event: Option<Result<Event, Infallible>>| format!("{:?}", event.unwrap().unwrap());
     assert!(told(stream.next().await).contains("id: 101"));

@@ -12,7 +12,7 @@ use crate::discovery::Directory;
 use crate::discovery::directory::tests::{addresses, web};
 
 /// A server that knows a service with so many ready instances.
-fn start(instances: usize) -> (Server, watch::Sender<Known>) {
+fn start(instances: usize) -> (Server, watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(0);
     let mut catalogue = web(&vec![true; instances]);
     let mut known = addresses();

@@ -14,7 +14,7 @@ fn zone(role: &str) -> Zone {
 }
 
 /// What is said of a name, as text.
-fn said(zone: &Zone, view: &View, name: &str, kind: Kind) -> String {
+fn said(zone: &Zone, view: &View, name: &str, kind: QueryType) -> String {
     let labels: Vec<_> = name.split('.').collect();
     let record = |record: &Record<'_>| match record {
         Record::Soa => "SOA".to_owned(),
@@ -33,34 +33,42 @@ fn said(zone: &Zone, view: &View, name: &str, kind: Kind) -> String {
 fn names_have_what_the_directory_says() {
     let (zone, view) = (zone("*"), view(&[true, false, true]));
     for (name, kind, answer) in [
-        ("web.default.proffer", Kind::A, "10.0.0.1 10.0.0.3"),
-        ("web.default.proffer", Kind::Aaaa, ""),
-        ("web.default.proffer", Kind::Other, ""),
-        ("0.web.default.proffer", Kind::A, "10.0.0.1"),
-        ("2.web.default.proffer", Kind::Any, "10.0.0.3"),
-        ("1.web.default.proffer", Kind::A, "no name"),
-        ("00.web.default.proffer", Kind::A, "no name"),
-        ("x.web.default.proffer", Kind::A, "no name"),
-        ("_http._tcp.web.default.proffer", Kind::Srv, "web.0:31000 web.2:31000"),
-        ("_http._udp.web.default.proffer", Kind::Srv, "web.0:31000 web.2:31000"),
-        ("_http._tcp.2.web.default.proffer", Kind::Srv, "web.2:31000"),
-        ("_http._tcp.web.default.proffer", Kind::A, ""),
-        ("_tcp.web.default.proffer", Kind::Srv, ""),
-        ("_http._sctp.web.default.proffer", Kind::Srv, "no name"),
-        ("_admin._tcp.web.default.proffer", Kind::Srv, "no name"),
-        ("http._tcp.web.default.proffer", Kind::Srv, "no name"),
-        ("a._http._tcp.web.default.proffer", Kind::Srv, "no name"),
-        ("db.default.proffer", Kind::A, "no name"),
-        ("default.proffer", Kind::A, ""),
-        ("other.proffer", Kind::A, "no name"),
-        ("web.other.proffer", Kind::A, "no name"),
-        ("proffer", Kind::Any, "SOA NS"),
-        ("proffer", Kind::Ns, "NS"),
-        ("proffer", Kind::A, ""),
-        ("ns.proffer", Kind::A, "127.0.0.9"),
-        ("example", Kind::A, "outside"),
-        ("proffer.example", Kind::A, "outside"),
-        ("xproffer", Kind::A, "outside"),
+        ("web.default.proffer", QueryType::A, "10.0.0.1 10.0.0.3"),
+        ("web.default.proffer", QueryType::Aaaa, ""),
+        ("web.default.proffer", QueryType::Other, ""),
+        ("0.web.default.proffer", QueryType::A, "10.0.0.1"),
+        ("2.web.default.proffer", QueryType::Any, "10.0.0.3"),
+        ("1.web.default.proffer", QueryType::A, "no name"),
+        ("00.web.default.proffer", QueryType::A, "no name"),
+        ("x.web.default.proffer", QueryType::A, "no name"),
+        (
+            "_http._tcp.web.default.proffer",
+            QueryType::Srv,
+            "web.0:31000 web.2:31000",
+        ),
+        (
+            "_http._udp.web.default.proffer",
+            QueryType::Srv,
+            "web.0:31000 web.2:31000",
+        ),
+        ("_http._tcp.2.web.default.proffer", QueryType::Srv, "web.2:31000"),
+        ("_http._tcp.web.default.proffer", QueryType::A, ""),
+        ("_tcp.web.default.proffer", QueryType::Srv, ""),
+        ("_http._sctp.web.default.proffer", QueryType::Srv, "no name"),
+        ("_admin._tcp.web.default.proffer", QueryType::Srv, "no name"),
+        ("http._tcp.web.default.proffer", QueryType::Srv, "no name"),
+        ("a._http._tcp.web.default.proffer", QueryType::Srv, "no name"),
+        ("db.default.proffer", QueryType::A, "no name"),
+        ("default.proffer", QueryType::A, ""),
+        ("other.proffer", QueryType::A, "no name"),
+        ("web.other.proffer", QueryType::A, "no name"),
+        ("proffer", QueryType::Any, "SOA NS"),
+        ("proffer", QueryType::Ns, "NS"),
+        ("proffer", QueryType::A, ""),
+        ("ns.proffer", QueryType::A, "127.0.0.9"),
+        ("example", QueryType::A, "outside"),
+        ("proffer.example", QueryType::A, "outside"),
+        ("xproffer", QueryType::A, "outside"),
     ] {
         assert_eq!(said(&zone, &view, name, kind), answer, "{name} {kind:?}");
     }
@@ -73,10 +81,13 @@ fn the_group_is_the_role_from_the_inside_out() {
     let mut directory = Directory::new(6);
     directory.update(&catalogue, &addresses());
     let (zone, view) = (zone("*"), directory.ready);
-    assert_eq!(said(&zone, &view, "web.web-front.eng.proffer", Kind::A), "10.0.0.1");
-    assert_eq!(said(&zone, &view, "eng.proffer", Kind::A), "");
-    assert_eq!(said(&zone, &view, "web.eng.proffer", Kind::A), "no name");
-    assert_eq!(said(&zone, &view, "web.default.proffer", Kind::A), "no name");
+    assert_eq!(
+        said(&zone, &view, "web.web-front.eng.proffer", QueryType::A),
+        "10.0.0.1"
+    );
+    assert_eq!(said(&zone, &view, "eng.proffer", QueryType::A), "");
+    assert_eq!(said(&zone, &view, "web.eng.proffer", QueryType::A), "no name");
+    assert_eq!(said(&zone, &view, "web.default.proffer", QueryType::A), "no name");
     assert_eq!(zone.instance_name(&view, "web", 3), "3.web.web-front.eng.proffer");
 }
 

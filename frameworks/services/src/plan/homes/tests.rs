@@ -58,9 +58,9 @@ impl Bench {
     /// An instance is launched, for the first time or once more, and runs.
     fn run(&mut self, now: Millis, index: u32, task: &str, agent: &str, home: Option<&str>) {
         let instance = instance(index);
-        let machine = Machine {
+        let machine = AgentMetadata {
             agent_id: agent.to_owned(),
-            ..Machine::default()
+            ..AgentMetadata::default()
         };
         if let Some(id) = home {
             let home = Home {
@@ -160,7 +160,7 @@ fn an_outage_of_the_scheduler_does_not_count_against_volumes() {
 fn a_home_and_its_instance_follow_an_agent_that_is_renamed() {
     let mut bench = Bench::new(1, policy(ScaleDown::Keep, None));
     bench.run(1, 0, "t1", "a1", Some("h1"));
-    let machine = Machine {
+    let machine = AgentMetadata {
         agent_id: "a1".to_owned(),
         hostname: "new".to_owned(),
         attributes: [("rack".to_owned(), "r2".to_owned())].into(),
@@ -240,7 +240,7 @@ fn a_place_that_was_only_chosen_may_be_left_for_another() {
         id: id.to_owned(),
         instance: instance(0),
         role: None,
-        machine: Machine::default(),
+        machine: AgentMetadata::default(),
         volumes: Vec::new(),
         made: false,
         doomed: false,

@@ -362,7 +362,7 @@ fn two_braces_mean_themselves() {
         task: "a.0.x",
         instance: 0,
         instances: 1,
-        machine: &crate::placement::Machine {
+        machine: &crate::placement::AgentMetadata {
             agent_id: "a1".to_owned(),
             hostname: "h1".to_owned(),
             attributes: Default::default(),

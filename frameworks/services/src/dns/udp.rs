@@ -1,8 +1,8 @@
-//! Datagrams that are answered from the address at which they were asked.
+//! A UDP socket that replies from the address to which the query was sent.
 //!
-//! A socket that listens at all addresses would answer from the one by which the kernel sends (ip(7)), and who has asked another one, as
-//! resolvers do by a connected socket, never hears of it. So the kernel is asked with each datagram where it came to, and told where the
-//! answer is from.
+//! A wildcard socket replies from the kernel's default source address (ip(7)). A resolver with a connected socket drops
+//! that reply if it queried another address. So each datagram's destination is read from `IP_PKTINFO` and set as the
+//! source of the reply.
 
 use std::io::{Error, ErrorKind, IoSlice, IoSliceMut, Result};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket as StdSocket};
@@ -15,21 +15,20 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// A socket for datagrams.
 #[derive(Debug)]
-pub(super) struct Datagrams {
+pub(super) struct UdpEndpoint {
     socket: UdpSocket,
 }
 
-/// Who has asked, and at which address where there are several.
+/// The sender of a query and, on a wildcard socket, the local address that it queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asker {
+pub(super) struct Client {
     pub(super) address: SocketAddr,
-    asked: Option<IpAddr>,
+    local: Option<IpAddr>,
 }
 
-impl Datagrams {
-    /// Of a socket that does not block.
+impl UdpEndpoint {
+    /// `socket` must be non-blocking.
     pub(super) fn new(socket: StdSocket) -> Result<Self> {
         match socket.local_addr()?.ip() {
             IpAddr::V4(address) if address.is_unspecified() => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
@@ -40,14 +39,14 @@ impl Datagrams {
         Ok(Self { socket })
     }
 
-    /// The next datagram, with its length.
-    pub(super) async fn receive(&self, buffer: &mut [u8]) -> Result<(usize, Asker)> {
-        let mut told = nix::cmsg_space!(in6_pktinfo);
+    /// Receives a datagram, and returns its length and sender.
+    pub(super) async fn receive(&self, buffer: &mut [u8]) -> Result<(usize, Client)> {
+        let mut control = nix::cmsg_space!(in6_pktinfo);
         let receive = || {
             let mut parts = [IoSliceMut::new(buffer)];
             let socket = self.socket.as_raw_fd();
-            let message = recvmsg::<SockaddrStorage>(socket, &mut parts, Some(&mut told), MsgFlags::MSG_DONTWAIT)?;
-            let asked = message.cmsgs()?.find_map(|told| match told {
+            let message = recvmsg::<SockaddrStorage>(socket, &mut parts, Some(&mut control), MsgFlags::MSG_DONTWAIT)?;
+            let local = message.cmsgs()?.find_map(|control| match control {
                 ControlMessageOwned::Ipv4PacketInfo(info) => {
                     Some(IpAddr::from(Ipv4Addr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())))
                 }
@@ -55,14 +54,14 @@ impl Datagrams {
                 _ => None,
             });
             let address = message.address.as_ref().and_then(read);
-            let address = address.ok_or_else(|| Error::new(ErrorKind::InvalidData, "it is from nowhere"))?;
-            Ok((message.bytes, Asker { address, asked }))
+            let address =
+                address.ok_or_else(|| Error::new(ErrorKind::InvalidData, "the datagram has no source address"))?;
+            Ok((message.bytes, Client { address, local }))
         };
         self.socket.async_io(Interest::READABLE, receive).await
     }
 
-    /// Answers who has asked.
-    pub(super) async fn answer(&self, answer: &[u8], asker: Asker) -> Result<()> {
+    pub(super) async fn answer(&self, answer: &[u8], asker: Client) -> Result<()> {
         let address = SockaddrStorage::from(asker.address);
         let send = |from: &[ControlMessage<'_>]| {
             let socket = self.socket.as_raw_fd();
@@ -75,18 +74,18 @@ impl Datagrams {
             );
             sent.map(drop).map_err(Error::from)
         };
-        let send = || match asker.asked {
+        let send = || match asker.local {
             None => send(&[]),
-            Some(IpAddr::V4(asked)) => send(&[ControlMessage::Ipv4PacketInfo(&in_pktinfo {
+            Some(IpAddr::V4(local)) => send(&[ControlMessage::Ipv4PacketInfo(&in_pktinfo {
                 ipi_ifindex: 0,
                 ipi_spec_dst: in_addr {
-                    s_addr: u32::from_ne_bytes(asked.octets()),
+                    s_addr: u32::from_ne_bytes(local.octets()),
                 },
                 ipi_addr: in_addr { s_addr: 0 },
             })]),
-            Some(IpAddr::V6(asked)) => send(&[ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
+            Some(IpAddr::V6(local)) => send(&[ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
                 ipi6_addr: in6_addr {
-                    s6_addr: asked.octets(),
+                    s6_addr: local.octets(),
                 },
                 ipi6_ifindex: 0,
             })]),
@@ -108,21 +107,21 @@ mod tests {
 
     #[tokio::test]
     async fn the_answer_is_from_the_address_that_was_asked() {
-        for (listens, asked) in [
+        for (listens, local) in [
             ("0.0.0.0:0", "127.0.0.2"),
             ("127.0.0.1:0", "127.0.0.1"),
             ("[::]:0", "::1"),
             ("[::]:0", "127.0.0.3"),
         ] {
-            // A host may be without IPv6.
+            // The host may lack IPv6.
             let Ok(socket) = StdSocket::bind(listens) else { continue };
             socket.set_nonblocking(true).unwrap();
             let port = socket.local_addr().unwrap().port();
-            let server = Datagrams::new(socket).unwrap();
-            let asked = SocketAddr::new(asked.parse().unwrap(), port);
-            let any = if asked.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" };
+            let server = UdpEndpoint::new(socket).unwrap();
+            let local = SocketAddr::new(local.parse().unwrap(), port);
+            let any = if local.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" };
             let client = UdpSocket::bind(any).await.unwrap();
-            if client.connect(asked).await.is_err() {
+            if client.connect(local).await.is_err() {
                 continue;
             }
             client.send(b"who").await.unwrap();
@@ -130,7 +129,7 @@ mod tests {
             let (length, asker) = server.receive(&mut buffer).await.unwrap();
             server.answer(&buffer[..length], asker).await.unwrap();
             let answered = tokio::time::timeout(Duration::from_secs(20), client.recv(&mut buffer)).await;
-            assert_eq!(answered.unwrap_or_else(|_| panic!("{listens} {asked}")).unwrap(), 3);
+            assert_eq!(answered.unwrap_or_else(|_| panic!("{listens} {local}")).unwrap(), 3);
         }
     }
 }

@@ -1,28 +1,28 @@
-//! Where an instance runs: the agent, as rules see it, and its ports there.
+//! Agent metadata for placement constraints, and the ports assigned to an instance.
 
 use std::collections::BTreeMap;
 
 use proffer_proto::v1::{AgentInfo, Attribute, Offer};
 use serde::{Deserialize, Serialize};
 
-/// What rules see of an agent.
+/// The properties of an agent that placement constraints can test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Machine {
+pub struct AgentMetadata {
     /// The id of the agent.
     pub agent_id: String,
     /// Its host name.
     pub hostname: String,
-    /// Its attributes that are texts or numbers, with `@region` and `@zone` where it has them.
+    /// Its text and scalar attributes, plus `@region` and `@zone` if it has a fault domain.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
 
 /// Agents by id.
-pub type Machines = BTreeMap<String, Machine>;
+pub type AgentsById = BTreeMap<String, AgentMetadata>;
 
-impl Machine {
-    /// The agent of an offer.
-    pub fn of(offer: &Offer) -> Self {
+impl AgentMetadata {
+    /// Extracts the metadata from an offer.
+    pub fn from_offer(offer: &Offer) -> Self {
         let text = |attribute: &Attribute| Some((attribute.name.clone(), text_of(attribute)?));
         let mut attributes: BTreeMap<_, _> = offer.attributes.iter().filter_map(text).collect();
         if let Some(domain) = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
@@ -36,9 +36,9 @@ impl Machine {
         }
     }
 
-    /// An agent as the masters list it.
-    pub fn of_agent(info: &AgentInfo) -> Self {
-        Self::of(&Offer {
+    /// Extracts the metadata from the masters' agent list.
+    pub fn from_agent_info(info: &AgentInfo) -> Self {
+        Self::from_offer(&Offer {
             agent_id: info.id.clone().unwrap_or_default(),
             hostname: info.hostname.clone(),
             attributes: info.attributes.clone(),
@@ -47,8 +47,8 @@ impl Machine {
         })
     }
 
-    /// Takes the present name and attributes of its agent, if that is listed. Returns whether they changed.
-    pub(crate) fn refresh(&mut self, agents: &Machines) -> bool {
+    /// Updates the host name and attributes from `agents`. Returns true if they changed.
+    pub(crate) fn refresh(&mut self, agents: &AgentsById) -> bool {
         let present = agents.get(&self.agent_id).filter(|present| *present != self);
         present.map(|present| self.clone_from(present)).is_some()
     }
@@ -63,7 +63,7 @@ impl Machine {
     }
 }
 
-/// A port that an instance got.
+/// A port assigned to an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortAssignment {
     /// Its name in the specification.

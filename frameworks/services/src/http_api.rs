@@ -1,26 +1,26 @@
-//! The control port: specifications and the catalogue over HTTP, as JSON.
+//! The HTTP API of the services scheduler, served on the control port.
 //!
 //! ```text
 //! GET    /v1/services                  all services with their instances
-//! GET    /v1/services/{id}             one of them, with what its instances wait for
-//! PUT    /v1/services/{id}             a specification, JSON or YAML; makes or changes the service
-//! DELETE /v1/services/{id}             ends it
-//! GET    /v1/services/{id}/versions    what was wanted when
-//! POST   /v1/services/{id}/plan        a specification: what it would do, and where instances would go
+//! GET    /v1/services/{id}             one of them, with the reasons why instances are not ready
+//! PUT    /v1/services/{id}             a specification, JSON or YAML; creates or updates the service
+//! DELETE /v1/services/{id}             removes the service
+//! GET    /v1/services/{id}/versions    the version history
+//! POST   /v1/services/{id}/plan        a dry run of a specification
 //! POST   /v1/services/{id}/scale       {"instances": 3}
-//! POST   /v1/services/{id}/restart     all instances anew
-//! POST   /v1/services/{id}/rollback    {"version": 2}, or nothing for the one before
-//! GET    /v1/discovery                 ready instances with a number, which grows with every change; may wait for a change
+//! POST   /v1/services/{id}/restart     restarts all instances
+//! POST   /v1/services/{id}/rollback    {"version": 2}, or no body for the previous version
+//! GET    /v1/discovery                 ready instances and a change index; supports long polling
 //! GET    /v1/endpoints                 the ports of ready instances; ?service=<id> for one service
 //! GET    /v1/catalogue                 all of this at once
 //! GET    /metrics                      all services, for Prometheus
 //! GET    /health                       whether the scheduler is subscribed
 //! ```
 //!
-//! A change with `?version=N` is made only where that is the service's version, and answered by 409 where it is not. `?by=NAME` says who
-//! wants it, where the caller has no credential: the versions of a service have that.
-//! Every route is authorized by the role of the service, and a service that the caller may not list does not exist for it.
-//! A rejection is a status 400 with `{"error": ..., "field": ...}`.
+//! A change with `?version=N` applies only if the service has that version; otherwise the response is 409. `?by=NAME`
+//! names the author for the version history if the caller has no credential. Every route is authorized by the service's
+//! role, and a service that the caller may not list appears not to exist. An invalid request gets 400 with `{"error":
+//! ..., "field": ...}`.
 
 use std::convert::Infallible;
 
@@ -44,24 +44,24 @@ use serde_json::{Value, json};
 use crate::catalogue::Catalogue;
 use crate::discovery;
 use crate::metrics;
-use crate::refusal::rejected;
+use crate::rejection::rejected;
 use crate::spec::ServiceSpec;
 use crate::versions::Change;
 use crate::{ChangeError, Remote, RequestError};
 
-/// The longest specification that is accepted, in bytes.
+/// The size limit of a specification.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// So much is kept of the name of whoever changes something.
+/// Longer author names are truncated.
 const AUTHOR_LENGTH_MAX: usize = 200;
 
-/// The longest that is read to be told how long it is.
+/// Bodies up to this size are read, so that the error can state their size.
 const READ_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
 
-/// The longest body that holds one number.
+/// The size limit of a body with a single number.
 const NUMBER_BYTES_MAX: usize = 4096;
 
-/// The scheduler as the caller may see and change it. Handlers reach it in no other way.
+/// A scheduler handle limited to the caller's permissions. Handlers have no other access to the scheduler.
 struct Authorized(Remote);
 
 impl FromRequestParts<Remote> for Authorized {
@@ -73,7 +73,7 @@ impl FromRequestParts<Remote> for Authorized {
     }
 }
 
-/// What answers at the control port of an active scheduler.
+/// The routes of the active scheduler.
 pub(crate) fn router(remote: Remote) -> Router {
     Router::new()
         .route("/v1/services", get(services))
@@ -93,11 +93,11 @@ pub(crate) fn router(remote: Remote) -> Router {
         .layer(DefaultBodyLimit::max(READ_BYTES_MAX))
         .with_state(remote.clone())
         .merge(discovery::http::router(remote.directory()))
-        .layer(from_fn(refuse_foreign_pages))
+        .layer(from_fn(reject_cross_site))
 }
 
-/// Keeps pages of other sites from changing services with the browser of somebody who may.
-async fn refuse_foreign_pages(request: Request, next: Next) -> Response {
+/// Rejects cross-site requests from browsers (CSRF protection).
+async fn reject_cross_site(request: Request, next: Next) -> Response {
     match check_page(&request, &Hosts::default()) {
         Ok(()) => next.run(request).await,
         Err(refusal) => (refusal.status, Json(json!({ "error": refusal.text }))).into_response(),
@@ -111,21 +111,21 @@ async fn services(Authorized(remote): Authorized) -> Response {
 async fn service(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.explained(&id).await {
         Some(service) => Json(service).into_response(),
-        None => unknown(&id, &remote.catalogue()),
+        None => not_found(&id, &remote.catalogue()),
     }
 }
 
-/// What is said beside a change.
+/// The query parameters of a change.
 #[derive(Deserialize)]
-struct Terms {
+struct ChangeParams {
     /// The version that the service is expected to have.
     version: Option<u64>,
-    /// Who wants the change.
+    /// The author of the change.
     by: Option<String>,
 }
 
-/// Whoever shows a credential is the author of what he changes.
-impl<S: Send + Sync> FromRequestParts<S> for Terms {
+/// An authenticated caller is always the author.
+impl<S: Send + Sync> FromRequestParts<S> for ChangeParams {
     type Rejection = QueryRejection;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, QueryRejection> {
@@ -136,7 +136,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Terms {
     }
 }
 
-async fn put(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
+async fn put(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams, body: Bytes) -> Response {
     match read(&id, &body) {
         Ok(spec) => change(&remote, &id, Change::Spec(Box::new(spec)), terms).await,
         Err(rejection) => rejected(&rejection),
@@ -150,11 +150,11 @@ async fn plan(Authorized(remote): Authorized, Path(id): Path<String>, body: Byte
     };
     match remote.preview(&spec).await {
         Ok(preview) => Json(preview).into_response(),
-        Err(error) => failed(error),
+        Err(error) => error_response(error),
     }
 }
 
-async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
+async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams, body: Bytes) -> Response {
     let accepted = "{\"instances\": N} with N from 0 to 100000";
     match number(&body, "instances", accepted) {
         Ok(Some(instances)) => {
@@ -166,12 +166,21 @@ async fn scale(Authorized(remote): Authorized, Path(id): Path<String>, terms: Te
     }
 }
 
-async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms) -> Response {
+async fn restart(Authorized(remote): Authorized, Path(id): Path<String>, terms: ChangeParams) -> Response {
     change(&remote, &id, Change::Restart, terms).await
 }
 
-async fn rollback(Authorized(remote): Authorized, Path(id): Path<String>, terms: Terms, body: Bytes) -> Response {
-    match number(&body, "version", "{\"version\": N}, or nothing for the one before") {
+async fn rollback(
+    Authorized(remote): Authorized,
+    Path(id): Path<String>,
+    terms: ChangeParams,
+    body: Bytes,
+) -> Response {
+    match number(
+        &body,
+        "version",
+        "{\"version\": N}, or an empty body for the previous version",
+    ) {
         Ok(version) => change(&remote, &id, Change::Rollback(version), terms).await,
         Err(rejection) => rejected(&rejection),
     }
@@ -180,22 +189,22 @@ async fn rollback(Authorized(remote): Authorized, Path(id): Path<String>, terms:
 async fn versions(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.versions(&id).await {
         Ok(Some(versions)) => Json(versions).into_response(),
-        Ok(None) => unknown(&id, &remote.catalogue()),
-        Err(error) => failed(error),
+        Ok(None) => not_found(&id, &remote.catalogue()),
+        Err(error) => error_response(error),
     }
 }
 
-async fn change(remote: &Remote, id: &str, change: Change, terms: Terms) -> Response {
+async fn change(remote: &Remote, id: &str, change: Change, terms: ChangeParams) -> Response {
     let author = terms.by.map(|by| by.chars().take(AUTHOR_LENGTH_MAX).collect());
     match remote.change_by(author, id, change, terms.version).await {
         Ok(accepted) if accepted.created => (StatusCode::CREATED, Json(accepted)).into_response(),
         Ok(accepted) => Json(accepted).into_response(),
-        Err(RequestError::Change(ChangeError::Unknown(id))) => unknown(&id, &remote.catalogue()),
-        Err(error) => failed(error),
+        Err(RequestError::Change(ChangeError::Unknown(id))) => not_found(&id, &remote.catalogue()),
+        Err(error) => error_response(error),
     }
 }
 
-/// The one number that a small body may hold; nothing where the body is empty.
+/// Parses a JSON object with a single number. Returns `None` for an empty body.
 fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>, Rejection> {
     if body.is_empty() {
         return Ok(None);
@@ -206,9 +215,9 @@ fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>
     let value: Value =
         serde_json::from_slice(body).map_err(|error| Rejection::new("", format!("is not JSON ({error})"), accepted))?;
     let fields = value.as_object();
-    let fields = fields.ok_or_else(|| Rejection::new("", "is no map of fields", accepted))?;
+    let fields = fields.ok_or_else(|| Rejection::new("", "is not a JSON object", accepted))?;
     if let Some(other) = fields.keys().find(|known| known.as_str() != name) {
-        return Err(Rejection::new(other, "is not a field", accepted));
+        return Err(Rejection::new(other, "is an unknown field", accepted));
     }
     let number = fields.get(name).map(|value| {
         let problem = || Rejection::new(name, format!("is {value}"), accepted);
@@ -220,8 +229,8 @@ fn number(body: &[u8], name: &'static str, accepted: &str) -> Result<Option<u64>
 async fn remove(Authorized(remote): Authorized, Path(id): Path<String>) -> Response {
     match remote.remove(&id).await {
         Ok(true) => StatusCode::ACCEPTED.into_response(),
-        Ok(false) => unknown(&id, &remote.catalogue()),
-        Err(error) => failed(error),
+        Ok(false) => not_found(&id, &remote.catalogue()),
+        Err(error) => error_response(error),
     }
 }
 
@@ -230,13 +239,12 @@ async fn show_metrics(Authorized(remote): Authorized) -> Response {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], page.as_str().to_owned()).into_response()
 }
 
-/// Which endpoints are wanted.
 #[derive(Deserialize)]
-struct Wanted {
+struct EndpointsQuery {
     service: Option<String>,
 }
 
-async fn endpoints(Authorized(remote): Authorized, Query(wanted): Query<Wanted>) -> Response {
+async fn endpoints(Authorized(remote): Authorized, Query(wanted): Query<EndpointsQuery>) -> Response {
     let mut endpoints = remote.catalogue().endpoints();
     if let Some(service) = wanted.service {
         endpoints.retain(|endpoint| endpoint.service == service);
@@ -272,13 +280,13 @@ fn read(id: &str, body: &[u8]) -> Result<ServiceSpec, Rejection> {
     Ok(spec)
 }
 
-fn unknown(id: &str, catalogue: &Catalogue) -> Response {
+fn not_found(id: &str, catalogue: &Catalogue) -> Response {
     let known: Vec<_> = catalogue.services.keys().take(20).map(String::as_str).collect();
-    let error = format!("no service `{id}`; there are: {}", known.join(", "));
+    let error = format!("no service `{id}`; existing services: {}", known.join(", "));
     (StatusCode::NOT_FOUND, Json(json!({ "error": error, "field": "id" }))).into_response()
 }
 
-fn failed(error: RequestError) -> Response {
+fn error_response(error: RequestError) -> Response {
     match error {
         RequestError::Rejected(rejection) => rejected(&rejection),
         RequestError::Change(ChangeError::Conflict { found, .. }) => {

@@ -12,11 +12,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::discovery::Known;
+use crate::discovery::LatestDirectory;
 use crate::scheduler::{self, Services};
 use crate::store::{Recovered, Store};
 use crate::{
-    Catalogue, ChangeError, Config, Error, Place, Remote, RequestError, ServiceSpec, control, discovery, dns, subjects,
+    Catalogue, ChangeError, Config, Error, Remote, RequestError, ServiceSpec, StateLocation, discovery, dns, http_api,
+    web_ui,
 };
 
 /// How long a scheduler stands by before it says what waits for that.
@@ -37,19 +38,19 @@ pub struct ServicesProgram {
     /// Since when they wait for another scheduler; nothing once that was said.
     waiting: Option<Instant>,
     /// What finders of instances are told here; by another scheduler while that is the active one.
-    known: watch::Sender<Known>,
+    known: watch::Sender<LatestDirectory>,
     dns: Option<dns::Server>,
-    echo: Option<Echo>,
+    mirror: Option<Mirror>,
 }
 
 /// Repeats for the DNS server what the active scheduler tells.
 #[derive(Debug)]
-struct Echo {
+struct Mirror {
     active: String,
     repeating: JoinHandle<()>,
 }
 
-impl Drop for Echo {
+impl Drop for Mirror {
     fn drop(&mut self) {
         self.repeating.abort();
     }
@@ -65,7 +66,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
     let address = config.program.control;
     let listener = proffer_http::listen(address);
     let listener = listener.map_err(|source| program::Error::Listen { address, source })?;
-    let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::STALL));
+    let listener = listener.tap_io(|stream| close_if_stalled(stream, discovery::http::WRITE_TIMEOUT));
     let (known, told) = watch::channel(None);
     let names = config
         .dns
@@ -76,7 +77,7 @@ pub(crate) async fn listen_with(config: Config, specs: Vec<ServiceSpec>) -> Resu
         waiting: Some(Instant::now()),
         known,
         dns: names.transpose()?,
-        echo: None,
+        mirror: None,
         config: config.clone(),
     };
     Ok(Seat::at(listener, config.program, program)?)
@@ -99,8 +100,8 @@ impl ServicesProgram {
     /// Opens what survives, where the masters keep it, or in a directory.
     async fn open(&self, turn: &Turn) -> Result<(Store, Recovered), Error> {
         let namespace = match &self.config.state {
-            Place::Directory(path) => return Ok(Store::directory(path)?),
-            Place::Masters(namespace) => namespace,
+            StateLocation::Directory(path) => return Ok(Store::directory(path)?),
+            StateLocation::Masters(namespace) => namespace,
         };
         let opened = insist(|| Store::replicated(turn.masters(), namespace, turn.fence().clone())).await?;
         tracing::info!("this scheduler is the active one");
@@ -109,11 +110,11 @@ impl ServicesProgram {
 
     /// Begins to repeat what an active scheduler tells of instances, where somebody asks for them here.
     fn repeat(&mut self, active: &str) {
-        let is_repeated = self.echo.as_ref().is_some_and(|echo| echo.active == active);
+        let is_repeated = self.mirror.as_ref().is_some_and(|mirror| mirror.active == active);
         if self.dns.is_some() && !is_repeated {
-            self.echo = Some(Echo {
+            self.mirror = Some(Mirror {
                 active: active.to_owned(),
-                repeating: tokio::spawn(discovery::echo(
+                repeating: tokio::spawn(discovery::mirror(
                     active.to_owned(),
                     self.config.program.masters.clone(),
                     State::of(self.config.program.masters.clone(), &*self.config.program.namespace),
@@ -162,12 +163,12 @@ impl Program for ServicesProgram {
             // They are kept before they are launched.
             .reconcile_patience(Duration::ZERO);
         let driver = Driver::new(services, options);
-        self.echo = None;
+        self.mirror = None;
         let told = Told(self.known.clone());
         let follows = discovery::follow(catalogue.clone(), self.known.clone());
         let listens = scheduler::listen(masters.clone(), catalogue.clone(), driver.sender());
         let heartbeats = scheduler::heartbeats(driver.sender());
-        let tells = subjects::follow(catalogue.clone(), driver.publisher());
+        let tells = web_ui::follow(catalogue.clone(), driver.publisher());
         turn.spawn(async {
             let _told = told;
             tokio::select! {
@@ -178,7 +179,7 @@ impl Program for ServicesProgram {
             }
         });
         let remote = Remote::new(driver.sender(), catalogue, self.known.subscribe(), masters, role);
-        turn.answer(control::router(remote.clone()));
+        turn.answer(http_api::router(remote.clone()));
         for path in ["/v1/discovery", "/v1/endpoints"] {
             turn.open(path);
         }
@@ -212,7 +213,7 @@ impl Program for ServicesProgram {
 }
 
 /// Whoever asks for instances waits from the end of a scheduler until the next one tells.
-struct Told(watch::Sender<Known>);
+struct Told(watch::Sender<LatestDirectory>);
 
 impl Drop for Told {
     fn drop(&mut self) {

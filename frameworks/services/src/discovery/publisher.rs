@@ -1,4 +1,4 @@
-//! Follows the catalogue, looks host names up, and publishes the directory.
+//! Publishes the directory at each catalogue change, and resolves the host names of instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,43 +14,42 @@ use super::Directory;
 use super::directory::Addresses;
 use crate::catalogue::Catalogue;
 
-/// What is known; nothing before it is worth telling.
-pub(crate) type Known = Option<Arc<Directory>>;
+/// The current directory; `None` until it is complete enough to publish.
+pub(crate) type LatestDirectory = Option<Arc<Directory>>;
 
-/// The shortest time between two directories.
+/// The minimum interval between publications.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long a host name may take to be looked up.
-const LOOKUP: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When a host name is looked up again.
+/// The interval between lookups of a resolved host name.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// When a host name without an address is looked up again.
+/// The interval between lookups of a host name without an address.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// How long the instances that an earlier scheduler left may take to be heard of, once there is a master.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// How long to wait, after connecting to a master, for the instances from a previous scheduler.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Publishes the directory until nobody makes catalogues any more.
-pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: watch::Sender<Known>) {
+/// Publishes the directory until the catalogue's sender is dropped.
+pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: watch::Sender<LatestDirectory>) {
     let mut directory = Directory::new(first_index());
-    let mut hosts = Hosts::default();
-    // What is known already, another scheduler told.
-    let mut is_known = false;
+    let mut hosts = HostCache::default();
+    // Any value in the channel so far was mirrored from another scheduler.
+    let mut is_published = false;
     let mut connected_at = None;
     loop {
-        let told = {
+        let changed = {
             let catalogue = catalogue.borrow_and_update();
             connected_at = catalogue.connected.then(|| connected_at.unwrap_or_else(Instant::now));
-            let asked = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= PATIENCE;
+            let asked = |at: &mut Instant| catalogue.unheard == 0 || at.elapsed() >= RECONCILE_TIMEOUT;
             hosts.look_up(&catalogue);
-            // Before the first word the hosts are waited for, too: all of them are new.
-            let tells = is_known || connected_at.as_mut().is_some_and(asked) && hosts.lookups.is_empty();
-            tells && (directory.update(&catalogue, &hosts.addresses) || !is_known)
+            // The first publication also waits for the host lookups, because all hosts are new.
+            let may_publish = is_published || connected_at.as_mut().is_some_and(asked) && hosts.lookups.is_empty();
+            may_publish && (directory.update(&catalogue, &hosts.addresses) || !is_published)
         };
-        if told {
-            is_known = true;
+        if changed {
+            is_published = true;
             known.send_replace(Some(Arc::new(directory.clone())));
         }
         tokio::time::sleep(INTERVAL).await;
@@ -66,23 +65,22 @@ pub(crate) async fn follow(mut catalogue: watch::Receiver<Catalogue>, known: wat
     }
 }
 
-/// Numbers go on growing over a restart of the scheduler: there are fewer changes than milliseconds.
+/// Starts at the Unix time, so that indices keep growing across restarts: there is less than one change a millisecond.
 fn first_index() -> u64 {
     let now = unix_time::now();
     u64::try_from(now.as_millis()).unwrap_or_default()
 }
 
-/// The hosts of instances.
+/// A cache of resolved host names.
 #[derive(Default)]
-struct Hosts {
+struct HostCache {
     addresses: Addresses,
     looked_up: BTreeMap<String, Instant>,
     lookups: JoinSet<(String, Option<Vec<IpAddr>>)>,
 }
 
-impl Hosts {
-    /// Begins to look up the hosts that are new, and again those that were looked up long ago; forgets those that are not
-    /// there any more.
+impl HostCache {
+    /// Starts lookups for new and expired hosts, and evicts unused ones.
     fn look_up(&mut self, catalogue: &Catalogue) {
         let instances = catalogue.services.values().flat_map(|service| &service.instances);
         let hosts: BTreeSet<&str> = instances
@@ -113,7 +111,7 @@ impl Hosts {
         }
     }
 
-    /// A host that cannot be looked up any more keeps the addresses that it had.
+    /// If a lookup fails, the host keeps its previous addresses.
     fn found(&mut self, host: String, addresses: Option<Vec<IpAddr>>) {
         match addresses {
             Some(addresses) => drop(self.addresses.insert(host, addresses.into())),
@@ -122,24 +120,24 @@ impl Hosts {
     }
 }
 
-/// The addresses of a host in a stable order, those of IPv4 first.
+/// Resolves a host name. The addresses are sorted, IPv4 first.
 async fn resolve(host: &str) -> Option<Vec<IpAddr>> {
-    // A task of which nothing but the id is known has no host.
+    // A task that is known only by its id has no host.
     if host.is_empty() {
         return None;
     }
-    let found = tokio::time::timeout(LOOKUP, tokio::net::lookup_host((host, 0))).await;
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
     match found {
         Ok(Ok(found)) => {
             let addresses: BTreeSet<IpAddr> = found.map(|address| address.ip()).collect();
             Some(addresses.into_iter().collect())
         }
         Ok(Err(error)) => {
-            tracing::warn!(host, %error, "host of instances not found, so not told by address");
+            tracing::warn!(host, %error, "failed to resolve the host of an instance; discovery has no address for it");
             None
         }
         Err(_) => {
-            tracing::warn!(host, "host of instances not looked up in time");
+            tracing::warn!(host, "timed out resolving the host of an instance");
             None
         }
     }

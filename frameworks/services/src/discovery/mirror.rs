@@ -1,0 +1,120 @@
+//! Directory mirroring: a standby scheduler long-polls the active one, so that its DNS server can answer too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use proffer_http::client::{ClientError, Request};
+use proffer_proto::v1::master::call;
+use proffer_sdk::operator::OperatorClient;
+use proffer_sdk::state::{State, StateError};
+use proffer_sdk::{CallError, Masters};
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Directory, Entry, LatestDirectory};
+use crate::store::FRAMEWORK_ID;
+
+/// The long-poll timeout, in seconds.
+const WAIT: u64 = 50;
+
+/// The request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(WAIT + 10);
+
+/// The size limit of a response.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// How long the last response stays valid after the first failed request. The long poll before that does not count.
+const STALE_AFTER: Duration = Duration::from_secs(60);
+
+/// The response to `GET /v1/discovery`.
+#[derive(Deserialize)]
+struct DiscoveryResponse {
+    index: u64,
+    services: BTreeMap<String, Entry>,
+}
+
+/// A failure to fetch the directory.
+#[derive(Debug, thiserror::Error)]
+enum MirrorError {
+    #[error(transparent)]
+    Control(#[from] ClientError),
+    #[error(transparent)]
+    Masters(#[from] CallError),
+    #[error("the active scheduler responded with status {0}")]
+    Status(u32),
+    #[error("failed to parse the response of the active scheduler")]
+    Answer(#[from] serde_json::Error),
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error("the active scheduler has stored no framework id")]
+    NoFrameworkId,
+}
+
+/// Mirrors the directory of the scheduler at `active` until the future is dropped.
+pub(crate) async fn mirror(active: String, masters: Masters, state: State, known: watch::Sender<LatestDirectory>) {
+    let mut operator = OperatorClient::new(masters);
+    let (mut index, mut failing_since) = (0, None);
+    loop {
+        match ask(&active, (&mut operator, &state), index).await {
+            Ok(response) => {
+                (index, failing_since) = (response.index, None);
+                known.send_replace(Some(Arc::new(Directory::from_response(
+                    response.index,
+                    response.services,
+                ))));
+            }
+            Err(error) => {
+                tracing::debug!(active, %error, "failed to fetch the directory from the active scheduler");
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= STALE_AFTER {
+                    known.send_if_modified(|known| known.take().is_some());
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn ask(
+    active: &str,
+    (operator, state): (&mut OperatorClient, &State),
+    index: u64,
+) -> Result<DiscoveryResponse, MirrorError> {
+    let path = format!("/v1/discovery?all=true&index={index}&wait={WAIT}");
+    let request = Request::get(active, &path)
+        .within(REQUEST_TIMEOUT)
+        .up_to(RESPONSE_BYTES_MAX);
+    let answer = request.send().await?;
+    match answer.status {
+        StatusCode::OK => Ok(answer.json()?),
+        // If the cluster requires authentication, other hosts must send their requests through the masters.
+        StatusCode::UNAUTHORIZED => through_masters(operator, state, path).await,
+        status => Err(MirrorError::Status(status.as_u16().into())),
+    }
+}
+
+/// The framework is found by its stored id: any team can give a framework the same name.
+async fn through_masters(
+    operator: &mut OperatorClient,
+    state: &State,
+    path: String,
+) -> Result<DiscoveryResponse, MirrorError> {
+    let stored = state.get(FRAMEWORK_ID).await?.ok_or(MirrorError::NoFrameworkId)?;
+    let framework_id = String::from_utf8_lossy(&stored.value).as_ref().into();
+    let request = call::Ask {
+        framework_id,
+        method: "GET".to_owned(),
+        path,
+        ..call::Ask::default()
+    };
+    let answer = operator.ask(request, REQUEST_TIMEOUT).await?;
+    match answer.status {
+        200 => Ok(serde_json::from_slice(answer.body())?),
+        status => Err(MirrorError::Status(status)),
+    }
+}
