@@ -20,7 +20,7 @@ use crate::cluster::{Cluster, agents, drain, maintenance, proposals, update_repl
 use crate::state::caller::Caller;
 use crate::state::config::{Config, PlantedBug};
 use crate::state::effect::{Answer, Effect, Effects};
-use crate::state::event_history::History;
+use crate::state::event_history::EventHistory;
 use crate::state::input::{Input, ProposalId};
 use crate::state::registry::{Access, Registry, RegistrySnapshot};
 use crate::state::step::Step;
@@ -33,7 +33,7 @@ use crate::state::{BaseState, Counters};
 pub struct Master {
     pub(crate) config: Config,
     pub(crate) registry: Registry,
-    history: History,
+    history: EventHistory,
     applied: u64,
     /// The latest time that was told: time never goes back while a master leads.
     now: Timestamp,
@@ -51,7 +51,7 @@ impl Master {
         Master {
             config,
             registry: Registry::default(),
-            history: History::default(),
+            history: EventHistory::default(),
             applied: 0,
             now: Timestamp::default(),
             proposed: 0,
@@ -277,10 +277,10 @@ fn tick(leading: &mut LeaderState, step: &mut Step<'_>) {
     while let Some(timer) = leading.timers.pop_due(step.now) {
         match timer {
             Timer::Ping(agent) => agents::ping(leading, step, agent),
-            Timer::AgentAway(agent) => agents::away_too_long(leading, step, agent),
-            Timer::Drain(agent) => drain::try_again(leading, agent),
+            Timer::AgentAway(agent) => agents::check_timeout(leading, step, agent),
+            Timer::Drain(agent) => drain::retry(leading, agent),
             Timer::Heartbeat(framework) => frameworks::heartbeat(leading, step, framework),
-            Timer::FrameworkAway(framework) => frameworks::away_too_long(leading, step, framework),
+            Timer::FrameworkAway(framework) => frameworks::check_timeout(leading, step, framework),
             Timer::Offers => offers::expire(leading, step),
             Timer::Trust(framework) => offer_hoarding::start_trial(leading, step, framework),
             Timer::Gang(gang) => gangs::deadline(leading, step, gang),
@@ -289,7 +289,7 @@ fn tick(leading: &mut LeaderState, step: &mut Step<'_>) {
             Timer::Recall(agent) => revocable::due(leading, step, agent),
             Timer::InverseOffer(agent, framework) => evacuation::expired(leading, agent, framework),
             Timer::Filters => offers::expire_filters(leading, step.now),
-            Timer::Subjects(framework) => publish::expire(leading, step, framework),
+            Timer::Workloads(framework) => publish::expire(leading, step, framework),
             Timer::Asks => request_forwarding::expire(leading, step),
         }
     }

@@ -34,7 +34,7 @@ pub(super) async fn ask(
 /// The answer, or the status of one that refuses.
 pub(super) fn accepted(handle: &Handle, answer: Answer) -> Result<Answer, Status> {
     match answer {
-        Answer::Rejected(rejection) | Answer::Pointless(rejection) | Answer::Removed(rejection) => {
+        Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             Err(Status::invalid_argument(rejection.to_string()))
         }
         Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::Refused(reason) => {

@@ -14,7 +14,7 @@ use proffer_proto::v1::allocator::inverse_offer_status::Status;
 use proffer_proto::v1::{self, TimeInfo};
 
 use crate::allocation::Allocation;
-use crate::state::call_error::Fault;
+use crate::state::call_error::CallError;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
@@ -179,20 +179,20 @@ pub(crate) fn answer(
     ids: &[v1::OfferId],
     accepted: bool,
     refusal: Duration,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     let is_lenient = allocation.frameworks[slot].speaks_mesos();
     let mut open = Vec::new();
     for (index, id) in ids.iter().enumerate() {
         match find(allocation, slot, index, id) {
             Ok(found) => open.extend(found),
             Err(_unknown) if is_lenient => {}
-            Err(rejection) => return Err(Fault::Pointless(rejection)),
+            Err(rejection) => return Err(CallError::NoEffect(rejection)),
         }
     }
     if ids.is_empty() {
         let accepted = "the ids of one or more inverse offers";
         let rejection = Rejection::new("inverse_offer_ids", "is empty", accepted);
-        return Err(Fault::Pointless(rejection));
+        return Err(CallError::NoEffect(rejection));
     }
     step.effects.answer(request, Answer::Accepted);
     for number in open {

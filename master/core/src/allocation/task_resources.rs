@@ -1,15 +1,15 @@
-//! What tasks hold of their agents, from their launch to their end.
+//! Accounting for the resources of tasks, from launch to termination.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::{secrets, v1};
 
 use crate::allocation::{Allocation, agent_usage, demand, evacuation, offer_preferences};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot, TaskSlot};
 use crate::state::task::{Lent, Task};
 use crate::state::task_record::Record;
 
-/// A task is launched on an agent. Its resources, which have no allocation role here, are no longer the offer's.
+/// Records a launched task, and allocates its resources, which have no allocation role here.
 pub(crate) fn launch(
     allocation: &mut Allocation,
     slot: FrameworkSlot,
@@ -25,7 +25,7 @@ pub(crate) fn launch(
     hold(allocation, agent, &[task]);
 }
 
-/// A task is known from now on; what it holds is not counted yet.
+/// Adds a task without allocating its resources.
 pub(crate) fn insert(
     allocation: &mut Allocation,
     framework: FrameworkSlot,
@@ -35,7 +35,7 @@ pub(crate) fn insert(
     mut wire: v1::Task,
     reported: bool,
 ) -> TaskSlot {
-    // What is kept of a task here is for those who look.
+    // The stored task is shown to API readers, so it must not contain secrets.
     secrets::hide_in_task(&mut wire);
     let id = wire.task_id.clone();
     let task = allocation.tasks.insert(Task {
@@ -56,7 +56,7 @@ pub(crate) fn insert(
     let base = &mut allocation.base;
     let record = &base.tasks[task].record;
     let added = || {
-        Noted::TaskAdded(
+        TrackedChange::TaskAdded(
             Box::new(record.task()),
             base.framework_roles[framework_role].role.clone(),
         )
@@ -67,7 +67,7 @@ pub(crate) fn insert(
     task
 }
 
-/// Counts the resources of an agent's tasks that have not ended as in use.
+/// Allocates the resources of these tasks, except terminal ones.
 pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskSlot]) {
     for slot in tasks {
         let task = &mut allocation.base.tasks[*slot];
@@ -82,7 +82,7 @@ pub(crate) fn hold(allocation: &mut Allocation, agent: AgentSlot, tasks: &[TaskS
     agent_usage::refresh(allocation, agent);
 }
 
-/// Counts the resources of a task as free.
+/// Frees the resources of a task.
 pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     let task = &mut allocation.base.tasks[slot];
     if !task.held {
@@ -96,13 +96,14 @@ pub(crate) fn release(allocation: &mut Allocation, slot: TaskSlot) {
     evacuation::touch(allocation, agent);
 }
 
-/// The role that resources are allocated to.
+/// Returns the role that the resources are allocated to.
 pub(crate) fn allocation_role(resources: &Resources) -> Option<String> {
     let mut roles = resources.iter().filter_map(|entry| entry.key().allocation_role());
     roles.next().map(str::to_owned)
 }
 
-/// The role that counts for what an agent lists: that of its resources, or else one of the framework's.
+/// Returns the role for a task or executor that an agent reports: that of its resources, or else one of the
+/// framework's.
 pub(crate) fn role_of(allocation: &Allocation, framework: FrameworkSlot, allocated: Option<String>) -> String {
     allocated
         .or_else(|| offer_preferences::roles_of(&allocation.frameworks[framework].info).pop_first())

@@ -17,7 +17,7 @@ pub(crate) fn review(leader: &mut LeaderState, step: &mut Step<'_>, removed: &[S
         .copied()
         .collect::<Vec<_>>();
     for agent in attached {
-        agents::tell_of_callers(leader, step, agent, removed);
+        agents::send_access_policy(leader, step, agent, removed);
     }
     let lost = Lost::find(leader, step);
     for stream in lost.schedulers {

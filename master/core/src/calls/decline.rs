@@ -7,7 +7,7 @@ use proffer_proto::{Rejection, v1};
 use crate::allocation::offers::{self, OfferLookup};
 use crate::allocation::{offer_hoarding, optimistic, revocable};
 use crate::calls::LeaderState;
-use crate::state::call_error::Fault;
+use crate::state::call_error::CallError;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::sequence_numbers::OfferNumber;
@@ -44,7 +44,7 @@ pub(crate) fn decline(
                 optimistic::decline(leader, slot, id, until);
             }
         }
-        Err(fault) => step.effects.answer(request, fault.within("decline").into()),
+        Err(error) => step.effects.answer(request, error.within("decline").into()),
     }
 }
 
@@ -52,12 +52,12 @@ fn check_decline(
     leader: &LeaderState,
     slot: FrameworkSlot,
     call: &v1::scheduler::call::Decline,
-) -> Result<(Duration, Vec<OfferNumber>), Fault> {
+) -> Result<(Duration, Vec<OfferNumber>), CallError> {
     let refusal = refusal(call.filters.as_ref())?;
     let is_lenient = leader.frameworks[slot].speaks_mesos();
     if call.offer_ids.is_empty() {
         let rejection = Rejection::new("offer_ids", "is empty", "the ids of one or more offers");
-        return Err(Fault::Pointless(rejection));
+        return Err(CallError::NoEffect(rejection));
     }
     let mut open = Vec::new();
     for (index, id) in call.offer_ids.iter().enumerate() {
@@ -65,7 +65,7 @@ fn check_decline(
             OfferLookup::Open(number) => open.push(number),
             OfferLookup::Stale => {}
             OfferLookup::Unknown if is_lenient => {}
-            OfferLookup::Unknown => return Err(Fault::Pointless(unknown(index, id))),
+            OfferLookup::Unknown => return Err(CallError::NoEffect(unknown(index, id))),
         }
     }
     Ok((refusal, open))

@@ -33,7 +33,7 @@ pub(crate) fn kill(leader: &mut LeaderState, step: &mut Step<'_>, slot: Framewor
     if let Some(named) = call.agent_id.filter(|named| *named != agent.id) {
         let problem = format!("is {:?}, but the task is on another agent", named.value);
         let rejection = Rejection::new("kill.agent_id", problem, format!("{:?}, or none", agent.id.value));
-        return step.effects.answer(request, Answer::Pointless(rejection));
+        return step.effects.answer(request, Answer::NoEffect(rejection));
     }
     step.effects.answer(request, Answer::Accepted);
     let is_unreachable = matches!(agent.phase, Phase::Unreachable { .. });

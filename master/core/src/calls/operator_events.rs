@@ -11,7 +11,7 @@ use proffer_proto::v1::master::event::{
 use crate::calls::view::{Detail, Filter, Visibility};
 use crate::calls::{LeaderState, authorization, view};
 use crate::state::caller::Caller;
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::{Answer, Effect, Effects};
 use crate::state::input::{RequestId, StreamId};
 use crate::state::step::Step;
@@ -50,14 +50,14 @@ pub(crate) fn subscribe(
     tell(leader, step);
     step.effects.answer(request, Answer::Accepted);
     leader.subscribers.0.insert(stream);
-    leader.changes.are_told = true;
+    leader.changes.enabled = true;
 }
 
 /// The stream of an operator ended.
 pub(crate) fn left(leader: &mut LeaderState, stream: StreamId) {
     leader.subscribers.0.remove(&stream);
     leader.access.forget(stream);
-    leader.changes.are_told = !leader.subscribers.0.is_empty();
+    leader.changes.enabled = !leader.subscribers.0.is_empty();
 }
 
 /// Tells subscribers what changed.
@@ -73,7 +73,7 @@ pub(crate) fn tell(leader: &mut LeaderState, step: &mut Step<'_>) {
     let streams: Vec<(StreamId, Visibility)> = streams.collect();
     for noted in changes {
         let role = match &noted {
-            Noted::TaskAdded(_, role) | Noted::TaskUpdated(_, role) => role.clone(),
+            TrackedChange::TaskAdded(_, role) | TrackedChange::TaskUpdated(_, role) => role.clone(),
             _ => String::new(),
         };
         let Some(event) = event(leader, noted) else { continue };
@@ -145,7 +145,7 @@ fn of(kind: Type) -> Event {
 }
 
 /// None for what has gone again within the step.
-fn event(leader: &LeaderState, noted: Noted) -> Option<Event> {
+fn event(leader: &LeaderState, noted: TrackedChange) -> Option<Event> {
     let agent = |id| {
         let slot = *leader.agent_ids.get(id)?;
         Some(view::agent_of(leader, slot))
@@ -155,35 +155,35 @@ fn event(leader: &LeaderState, noted: Noted) -> Option<Event> {
         Some(view::framework_of(leader, slot))
     };
     Some(match noted {
-        Noted::TaskAdded(task, _) => Event {
+        TrackedChange::TaskAdded(task, _) => Event {
             task_added: Some(TaskAdded { task: *task }),
             ..of(Type::TaskAdded)
         },
-        Noted::TaskUpdated(updated, _) => Event {
+        TrackedChange::TaskUpdated(updated, _) => Event {
             task_updated: Some(*updated),
             ..of(Type::TaskUpdated)
         },
-        Noted::AgentAdded(id) => Event {
+        TrackedChange::AgentAdded(id) => Event {
             agent_added: Some(AgentAdded { agent: agent(&id)? }),
             ..of(Type::AgentAdded)
         },
-        Noted::AgentRemoved(agent_id) => Event {
+        TrackedChange::AgentRemoved(agent_id) => Event {
             agent_removed: Some(AgentRemoved { agent_id }),
             ..of(Type::AgentRemoved)
         },
-        Noted::FrameworkAdded(id) => Event {
+        TrackedChange::FrameworkAdded(id) => Event {
             framework_added: Some(FrameworkAdded {
                 framework: framework(&id)?,
             }),
             ..of(Type::FrameworkAdded)
         },
-        Noted::FrameworkUpdated(id) => Event {
+        TrackedChange::FrameworkUpdated(id) => Event {
             framework_updated: Some(FrameworkUpdated {
                 framework: framework(&id)?,
             }),
             ..of(Type::FrameworkUpdated)
         },
-        Noted::FrameworkRemoved(framework_info) => Event {
+        TrackedChange::FrameworkRemoved(framework_info) => Event {
             framework_removed: Some(FrameworkRemoved {
                 framework_info: *framework_info,
             }),

@@ -75,9 +75,9 @@ pub(crate) fn dropped(leader: &mut LeaderState, step: &mut Step<'_>, pending: Pe
             operations::dropped(leader, step, agent, *converting);
             agents::try_again(leader, step, agent);
         }
-        Pending::Roles(..) => roles::settled(leader, step),
+        Pending::Roles(..) => roles::run_deferred(leader, step),
         Pending::Write(write) => framework_state::dropped(leader, &write),
-        Pending::Access(..) => authorization::settled(leader, step),
+        Pending::Access(..) => authorization::run_deferred(leader, step),
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn go_on(leader: &mut LeaderState, step: &mut Step<'_>) {
             Continuation::Convert(order) => order.give(leader, step, &id),
         }
         if let Some(slot) = slot.filter(|slot| leader.agents.get(*slot).is_some_and(|agent| !agent.in_flight)) {
-            agents::settled(leader, step, slot);
+            agents::run_deferred(leader, step, slot);
         }
     }
 }

@@ -48,8 +48,8 @@ pub(crate) fn publish(
         }
         subjects.put(subject, step.now);
     }
-    if leader.timers.at(Timer::Subjects(slot)).is_none() {
-        leader.timers.set(Timer::Subjects(slot), step.now.plus(KEPT));
+    if leader.timers.at(Timer::Workloads(slot)).is_none() {
+        leader.timers.set(Timer::Workloads(slot), step.now.plus(KEPT));
     }
     step.effects.answer(request, Answer::Accepted);
     Ok(())
@@ -61,7 +61,7 @@ pub(crate) fn expire(leader: &mut LeaderState, step: &Step<'_>, slot: FrameworkS
         return;
     };
     if let Some(next) = Arc::make_mut(&mut framework.subjects).expire(step.now) {
-        leader.timers.set(Timer::Subjects(slot), next);
+        leader.timers.set(Timer::Workloads(slot), next);
     }
 }
 

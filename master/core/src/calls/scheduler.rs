@@ -10,7 +10,7 @@ use crate::calls::{
 };
 use crate::cluster::proposals::Removal;
 use crate::cluster::{frameworks, operation_status, reconcile, status_updates};
-use crate::state::call_error::Fault;
+use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
 use crate::state::input::{ConnectionId, RequestId, StreamId};
@@ -27,10 +27,10 @@ pub(crate) fn call(
 ) {
     match caller(leader, step, stream, &call) {
         Ok(slot) => {
-            if let Err(fault) = dispatch(leader, step, slot, request, call) {
+            if let Err(error) = dispatch(leader, step, slot, request, call) {
                 let answer = match step.config.plants(PlantedBug::NonsenseAccepted) {
                     true => Answer::Accepted,
-                    false => fault.into(),
+                    false => error.into(),
                 };
                 step.effects.answer(request, answer);
             }
@@ -69,7 +69,7 @@ fn dispatch(
     slot: FrameworkSlot,
     request: RequestId,
     call: Call,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     let Some(number) = call.r#type else {
         return Err(Rejection::missing("type").into());
     };
@@ -90,13 +90,13 @@ fn dispatch(
         }
         Type::Revive => {
             let roles = call.revive.map(|revive| revive.roles).unwrap_or_default();
-            let framework_roles = framework_roles(leader, slot, &roles).map_err(|fault| fault.within("revive"))?;
+            let framework_roles = framework_roles(leader, slot, &roles).map_err(|error| error.within("revive"))?;
             step.effects.answer(request, Answer::Accepted);
             suppress(leader, slot, &framework_roles, false);
         }
         Type::Suppress => {
             let roles = call.suppress.map(|suppress| suppress.roles).unwrap_or_default();
-            let framework_roles = framework_roles(leader, slot, &roles).map_err(|fault| fault.within("suppress"))?;
+            let framework_roles = framework_roles(leader, slot, &roles).map_err(|error| error.within("suppress"))?;
             step.effects.answer(request, Answer::Accepted);
             suppress(leader, slot, &framework_roles, true);
         }
@@ -114,11 +114,11 @@ fn dispatch(
         }
         Type::Message => {
             let payload = call.message.ok_or_else(|| missing("message"))?;
-            message(leader, step, slot, request, payload).map_err(|fault| fault.within("message"))?;
+            message(leader, step, slot, request, payload).map_err(|error| error.within("message"))?;
         }
         Type::Shutdown => {
             let payload = call.shutdown.ok_or_else(|| missing("shutdown"))?;
-            shutdown(leader, step, slot, request, payload).map_err(|fault| fault.within("shutdown"))?;
+            shutdown(leader, step, slot, request, payload).map_err(|error| error.within("shutdown"))?;
         }
         // A hint that Mesos takes note of, and no more.
         Type::Request if leader.frameworks[slot].speaks_mesos() => step.effects.answer(request, Answer::Accepted),
@@ -160,7 +160,7 @@ fn dispatch(
                 true,
                 payload.filters.as_ref(),
             )
-            .map_err(|fault| fault.within("accept_inverse_offers"))?;
+            .map_err(|error| error.within("accept_inverse_offers"))?;
         }
         Type::DeclineInverseOffers => {
             let payload = call
@@ -175,7 +175,7 @@ fn dispatch(
                 false,
                 payload.filters.as_ref(),
             )
-            .map_err(|fault| fault.within("decline_inverse_offers"))?;
+            .map_err(|error| error.within("decline_inverse_offers"))?;
         }
         Type::AcknowledgeOperationStatus => {
             let field = "acknowledge_operation_status";
@@ -216,7 +216,7 @@ fn answer_inverse(
     ids: &[v1::OfferId],
     accepted: bool,
     filters: Option<&v1::Filters>,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     let refusal = decline::refusal(filters)?;
     inverse_offers::answer(leader, step, slot, request, ids, accepted, refusal)
 }
@@ -226,7 +226,7 @@ fn framework_roles(
     leader: &LeaderState,
     slot: FrameworkSlot,
     roles: &[String],
-) -> Result<Vec<FrameworkRoleSlot>, Fault> {
+) -> Result<Vec<FrameworkRoleSlot>, CallError> {
     let framework = &leader.frameworks[slot];
     let subscribed = |framework_role: &FrameworkRoleSlot| leader.framework_roles[*framework_role].subscribed;
     if roles.is_empty() {
@@ -244,7 +244,7 @@ fn framework_roles(
                 let problem = format!("is {role:?}, which is no role of the framework");
                 let field = format!("roles[{index}]");
                 let rejection = Rejection::new(field, problem, "a role of the framework");
-                return Err(Fault::Pointless(rejection));
+                return Err(CallError::NoEffect(rejection));
             }
         }
     }
@@ -262,13 +262,13 @@ fn suppress(leader: &mut LeaderState, slot: FrameworkSlot, framework_roles: &[Fr
 }
 
 /// The stream of an agent that a call names; `None` while the agent is away.
-fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, Fault> {
+fn connection_of(leader: &LeaderState, id: &v1::AgentId) -> Result<Option<ConnectionId>, CallError> {
     match leader.agent_ids.get(id) {
         Some(agent) => Ok(leader.agents[*agent].connection()),
         None => {
             let problem = format!("is {:?}, which names no agent", id.value);
             let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
-            Err(Fault::Pointless(rejection))
+            Err(CallError::NoEffect(rejection))
         }
     }
 }
@@ -279,7 +279,7 @@ fn message(
     slot: FrameworkSlot,
     request: RequestId,
     call: Message,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     let connection = connection_of(leader, &call.agent_id)?;
     step.effects.answer(request, Answer::Accepted);
     if let Some(connection) = connection {
@@ -300,7 +300,7 @@ fn shutdown(
     slot: FrameworkSlot,
     request: RequestId,
     call: Shutdown,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     let connection = connection_of(leader, &call.agent_id)?;
     step.effects.answer(request, Answer::Accepted);
     if let Some(connection) = connection {

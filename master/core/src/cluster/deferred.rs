@@ -1,4 +1,4 @@
-//! What waits until the change of an agent that is on its way is settled.
+//! Deferred work: queues for requests that wait for a pending registry change of the same agent or framework.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,33 +11,33 @@ use crate::cluster::pending_accept::Acceptance;
 use crate::state::input::{ConnectionId, RequestId};
 use crate::state::sequence_numbers::ParkedNumber;
 
-/// One thing that waits.
+/// Work that waits for an agent's pending change.
 #[derive(Debug)]
 pub(crate) enum Deferred {
     Register(Box<Registration>),
     Resize(ConnectionId, Vec<v1::Resource>),
     Leave(ConnectionId),
     Gone(Option<RequestId>),
-    Order(drain::Order, RequestId),
-    /// The status of an operation is acknowledged.
+    Order(drain::DrainRequest, RequestId),
+    /// Removes an operation whose status was acknowledged.
     Forget(Vec<u8>),
-    GoOn(Continuation),
+    Continue(Continuation),
 }
 
-/// What the calls go on with.
+/// Deferred work that the calls layer resumes.
 #[derive(Debug)]
 pub(crate) enum Continuation {
-    /// What is left of an ACCEPT, whose resources are held.
+    /// The rest of an ACCEPT, whose resources are parked.
     Accept(ParkedNumber, Box<Acceptance>),
-    Convert(Box<ResourceOrder>),
+    Convert(Box<OperatorOperation>),
 }
 
-/// What an operator wants done with the resources of an agent.
+/// An operator's request to change an agent's reservations or volumes.
 #[derive(Debug)]
-pub(crate) struct ResourceOrder {
+pub(crate) struct OperatorOperation {
     pub(crate) request: RequestId,
     pub(crate) operation: Operation,
-    /// The field of the call.
+    /// The name of the call's field, for error messages.
     pub(crate) field: &'static str,
 }
 
@@ -46,13 +46,13 @@ impl Deferred {
         match self {
             Deferred::Gone(request) => *request,
             Deferred::Order(_, request) => Some(*request),
-            Deferred::GoOn(Continuation::Convert(order)) => Some(order.request),
+            Deferred::Continue(Continuation::Convert(order)) => Some(order.request),
             _ => None,
         }
     }
 }
 
-/// What waits for each of some, in the order in which it came.
+/// One FIFO queue per key.
 #[derive(Debug)]
 pub(crate) struct Queues<K, T>(BTreeMap<K, VecDeque<T>>);
 
@@ -76,14 +76,14 @@ impl<K: Copy + Ord, T> Queues<K, T> {
         first
     }
 
-    /// Takes out the first that is wanted.
+    /// Removes and returns the first matching entry.
     pub(crate) fn find(&mut self, key: K, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
         let queue = self.0.get_mut(&key)?;
         let at = queue.iter().position(is_wanted)?;
         queue.remove(at)
     }
 
-    /// Takes all that waits for one.
+    /// Removes and returns the whole queue of a key.
     pub(crate) fn take(&mut self, key: K) -> VecDeque<T> {
         self.0.remove(&key).unwrap_or_default()
     }

@@ -1,6 +1,8 @@
-//! Draining: an agent's tasks are ended and nothing of it is offered any more, so that its machine can be taken away.
-//! Deactivating only stops the offers. Both are in the registry, so they hold over elections and while the agent is away;
-//! reactivating ends both at any time.
+//! Draining and deactivation of agents.
+//!
+//! Deactivation stops an agent's offers. Draining also kills its tasks, so that the machine can be taken out of
+//! service. Both are stored in the registry, so they survive failovers and disconnections. Reactivation ends either at
+//! any time.
 //!
 //! ```text
 //! (offered) --DRAIN_AGENT--> draining --tasks and then executors ended, updates acknowledged--> drained [--mark_gone--> gone]
@@ -28,15 +30,15 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{executor, feature_level};
 
-/// What an operator asks for.
+/// An operator's request about an agent.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Order {
+pub(crate) enum DrainRequest {
     Drain(DrainConfig),
     Deactivate,
     Reactivate,
 }
 
-/// A DRAIN_AGENT, checked.
+/// Validates a DRAIN_AGENT call.
 pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     let grace = call.max_grace_period.map(|grace| {
         let negative = grace.seconds < 0 || grace.nanos < 0 || grace.nanos >= 1_000_000_000;
@@ -57,23 +59,29 @@ pub(crate) fn config(call: &DrainAgent) -> Result<DrainConfig, Rejection> {
     })
 }
 
-/// An operator's order about one agent.
-pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, order: Order, request: RequestId) {
-    if let Err(why) = feature_level::check(step, "agents are drained and deactivated") {
+/// Handles a drain, deactivation or reactivation.
+pub(crate) fn order(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    id: &v1::AgentId,
+    order: DrainRequest,
+    request: RequestId,
+) {
+    if let Err(why) = feature_level::check(step, "draining or deactivating an agent") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     let Some(&slot) = cluster.agent_ids.get(id) else {
-        let problem = format!("is {:?}, which names no agent", id.value);
+        let problem = format!("is {:?}, which is not a known agent", id.value);
         let rejection = Rejection::new("agent_id", problem, "the id of an admitted agent");
         return step.effects.answer(request, Answer::Rejected(rejection));
     };
     let agent = &mut cluster.agents[slot];
     if agent.in_flight {
-        return cluster.agent_queues.push(slot, Deferred::Order(order, request));
+        return cluster.agent_queues.push(slot, Deferred::DrainRequest(order, request));
     }
     let known = &agent.standing;
     let wanted = match order {
-        Order::Drain(config) => {
+        DrainRequest::Drain(config) => {
             let again = known.drain.as_ref().filter(|drain| drain.config == config).cloned();
             let drain = again.unwrap_or(wire::Drain {
                 config,
@@ -85,11 +93,11 @@ pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId
                 drain: Some(drain),
             }
         }
-        Order::Deactivate => wire::Standing {
+        DrainRequest::Deactivate => wire::Standing {
             deactivated: Some(true),
             ..*known
         },
-        Order::Reactivate => wire::Standing::default(),
+        DrainRequest::Reactivate => wire::Standing::default(),
     };
     if *known == wanted {
         return step.effects.answer(request, Answer::Accepted);
@@ -97,13 +105,13 @@ pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId
     put(cluster, step, slot, wanted, Some(request));
 }
 
-/// How far the draining of an agent has come.
+/// The progress of a drain.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Draining {
-    /// Its executors were told to end.
-    told: bool,
-    /// The log refused a change of the agent a moment ago.
-    waits: bool,
+    /// True once the executors were asked to shut down.
+    shutdown_sent: bool,
+    /// True while a dropped proposal waits for its retry.
+    retry_pending: bool,
 }
 
 fn put(
@@ -119,10 +127,15 @@ fn put(
         agent_id: agent.id.clone(),
         standing,
     };
-    propose(cluster, step, Body::SetStanding(change), Proposal::Stand(slot, request));
+    propose(
+        cluster,
+        step,
+        Body::SetStanding(change),
+        Proposal::SetStanding(slot, request),
+    );
 }
 
-/// The registry knows what is wanted of the agent.
+/// Applies a committed drain, deactivation or reactivation.
 pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
     if let Some(request) = request {
         step.effects.answer(request, Answer::Accepted);
@@ -139,26 +152,25 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
         cluster.gangs.touch(slot);
     }
     resume(cluster, step, slot);
-    agents::settled(cluster, step, slot);
+    agents::run_deferred(cluster, step, slot);
 }
 
-/// The log refused a change of the agent: what [`review`] wants of it is proposed again, but not at once, as it would be
-/// refused again.
+/// Handles a dropped proposal. [`review`] retries after a delay, since an immediate retry would be dropped too.
 pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(draining) = cluster.draining.get_mut(&slot) {
-        draining.waits = true;
+        draining.retry_pending = true;
         cluster.timers.set(Timer::Drain(slot), step.now.plus(RETRY));
     }
 }
 
-/// The wait is over.
-pub(crate) fn try_again(cluster: &mut Cluster, slot: AgentSlot) {
+/// Ends the retry delay.
+pub(crate) fn retry(cluster: &mut Cluster, slot: AgentSlot) {
     if let Some(draining) = cluster.draining.get_mut(&slot) {
-        draining.waits = false;
+        draining.retry_pending = false;
     }
 }
 
-/// Ends what runs on an agent that is being drained: from now on, or again after the agent or the master was away.
+/// Kills the tasks of a draining agent. Called when the drain starts, and again after a reregistration or failover.
 pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &cluster.allocation.base.agents[slot];
     let Some(drain) = agent.standing.drain else {
@@ -189,17 +201,24 @@ pub(crate) fn resume(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
     }
 }
 
-/// Finds the agents on which nothing is left, and those that are to be gone once they are drained.
+/// Marks empty agents as drained, and drained agents as gone if that was requested.
 pub(crate) fn review(cluster: &mut Cluster, step: &mut Step<'_>) {
     if cluster.draining.is_empty() {
         return;
     }
-    for (slot, Draining { told, waits }) in cluster.draining.clone() {
+    for (
+        slot,
+        Draining {
+            shutdown_sent,
+            retry_pending,
+        },
+    ) in cluster.draining.clone()
+    {
         let Some(agent) = cluster.agents.get(slot) else {
             cluster.draining.remove(&slot);
             continue;
         };
-        if waits || agent.in_flight {
+        if retry_pending || agent.in_flight {
             continue;
         }
         if agent.standing.drain.is_some_and(|drain| drain.drained()) {
@@ -212,9 +231,15 @@ pub(crate) fn review(cluster: &mut Cluster, step: &mut Step<'_>) {
             continue;
         };
         if !agent.executors.is_empty() {
-            if !told {
+            if !shutdown_sent {
                 agent.executors.keys().for_each(|key| shut_down(step, connection, key));
-                cluster.draining.insert(slot, Draining { told: true, waits });
+                cluster.draining.insert(
+                    slot,
+                    Draining {
+                        shutdown_sent: true,
+                        retry_pending,
+                    },
+                );
             }
             continue;
         }
@@ -236,7 +261,7 @@ fn shut_down(step: &mut Step<'_>, connection: ConnectionId, key: &executor::Key)
         .send_agent(connection, master_message::Body::ShutdownExecutor(shutdown));
 }
 
-/// How far an agent is drained, as operators see it, and since when.
+/// Returns an agent's drain state for the operator API, and the start time.
 pub(crate) fn info(standing: &wire::Standing) -> Option<(v1::DrainInfo, Timestamp)> {
     let drain = standing.drain.as_ref()?;
     let state = if drain.drained() {

@@ -1,4 +1,4 @@
-//! What operators are told of changes of the registry, and of what changes nothing there.
+//! Builds the events that are recorded in the cluster's event history.
 
 use proffer_proto::registry as wire;
 use proffer_proto::registry::Event;
@@ -12,10 +12,10 @@ use crate::state::framework::Phase::Away;
 use crate::state::slots::{AgentSlot, FrameworkSlot, TaskSlot};
 use crate::state::step::Step;
 
-/// The longest list of names in one event, in bytes.
+/// The size limit of a list of names in one event, in bytes.
 const NAMES_BYTES_MAX: usize = 200;
 
-/// An event of this moment.
+/// Creates an event with the current time.
 pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> Event {
     Event {
         at_ms: step.now.as_millis_i64(),
@@ -25,7 +25,7 @@ pub(crate) fn event(step: &Step<'_>, kind: &str, subject: impl Into<String>) -> 
     }
 }
 
-/// What operators are told of a change that is about to be proposed.
+/// Returns the event for a change that is about to be proposed, if it has one.
 pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal: &Proposal) -> Option<Box<Event>> {
     let event = match (body, proposal) {
         (Body::AdmitAgent(admit), _) => Event {
@@ -34,13 +34,13 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
         },
         (Body::MarkReachable(_), Proposal::Return(slot, _)) => {
             let since = cluster.agents[*slot].unreachable_since()?;
-            let message = format!("it was unreachable for {} s", step.now.since(since).as_secs());
+            let message = format!("unreachable for {} s", step.now.since(since).as_secs());
             of_agent(cluster, step, *slot, "agent-back", &message)
         }
         (_, Proposal::Unreachable(slot)) => {
             let message = match cluster.agents[*slot].phase {
-                Phase::Recovered => "it has not come back since the master was elected",
-                _ => "it does not answer",
+                Phase::Recovered => "did not reregister after the master was elected",
+                _ => "does not respond",
             };
             of_agent(cluster, step, *slot, "agent-unreachable", message)
         }
@@ -48,33 +48,33 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
             let agent = &cluster.agents[*slot];
             let message = match request {
                 Some(_) => "by an operator",
-                None if agent.standing.drain.is_some_and(|drain| drain.drained()) => "it was drained for that",
+                None if agent.standing.drain.is_some_and(|drain| drain.drained()) => "drained with mark_gone",
                 None => "its machine is down for maintenance",
             };
             of_agent(cluster, step, *slot, "agent-gone", message)
         }
         (_, Proposal::Leave(slot)) => of_agent(cluster, step, *slot, "agent-left", ""),
-        (Body::SetStanding(set), Proposal::Stand(slot, _)) => {
+        (Body::SetStanding(set), Proposal::SetStanding(slot, _)) => {
             let kind = standing(&cluster.agents[*slot], &set.standing)?;
             of_agent(cluster, step, *slot, kind, "")
         }
-        (Body::PutFramework(put), Proposal::Found(..)) => Event {
+        (Body::PutFramework(put), Proposal::RegisterFramework(..)) => Event {
             framework_id: put.framework.id.clone(),
             ..event(step, "framework-joined", &put.framework.name)
         },
-        (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].is_missed => {
+        (_, Proposal::Resubscribe(slot, _)) if cluster.frameworks[*slot].absence_recorded => {
             of_framework(cluster, step, *slot, "framework-back", "")
         }
         (_, Proposal::Deadline(slot)) if cluster.frameworks[*slot].phase == (Away { recovered: false }) => {
             let timeout = cluster.frameworks[*slot].failover_timeout().as_secs();
-            let message = format!("its scheduler has {timeout} s to come back");
+            let message = format!("its scheduler has {timeout} s to reconnect");
             of_framework(cluster, step, *slot, "framework-away", &message)
         }
         (_, Proposal::Remove(slot, removal)) => {
             let message = match removal {
                 Removal::Teardown(_) => "by its scheduler",
                 Removal::Operator(_) => "by an operator",
-                Removal::Timeout => "its scheduler did not come back in time",
+                Removal::Timeout => "its failover timeout expired",
             };
             of_framework(cluster, step, *slot, "framework-removed", message)
         }
@@ -87,7 +87,7 @@ pub(crate) fn event_of(cluster: &Cluster, step: &Step<'_>, body: &Body, proposal
     Some(Box::new(event))
 }
 
-/// An operator has a task killed.
+/// Returns the event for a task that an operator kills.
 pub(crate) fn killed(cluster: &Cluster, step: &Step<'_>, slot: TaskSlot) -> Event {
     let task = &cluster.tasks[slot];
     let framework = &cluster.frameworks[task.framework];
@@ -119,7 +119,7 @@ fn of_framework(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot, kind: &
     }
 }
 
-/// What becomes of an agent by a new standing.
+/// Returns the event kind for a change of an agent's drain or deactivation state.
 fn standing(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
     let old = &agent.standing;
     Some(match (&old.drain, &new.drain) {
@@ -131,7 +131,7 @@ fn standing(agent: &Agent, new: &wire::Standing) -> Option<&'static str> {
     })
 }
 
-/// What becomes of which machines by a new plan of maintenance.
+/// Returns the event kind and the affected machines for a change of the maintenance schedule.
 fn maintained(old: &wire::Maintenance, new: &wire::Maintenance) -> Option<(&'static str, Vec<MachineId>)> {
     let planned = |plan: &wire::Maintenance| -> Vec<MachineId> {
         let windows = plan.schedule.iter().flat_map(|schedule| &schedule.windows);
@@ -154,7 +154,7 @@ fn maintained(old: &wire::Maintenance, new: &wire::Maintenance) -> Option<(&'sta
     kinds.into_iter().find(|(_, machines)| !machines.is_empty())
 }
 
-/// As many names as fit.
+/// Joins as many names as fit the size limit.
 pub(crate) fn names(all: impl Iterator<Item = String>) -> String {
     let mut text = String::new();
     let mut omitted = 0;

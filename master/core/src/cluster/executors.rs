@@ -1,8 +1,8 @@
-//! Executors: what each holds on its agent beside its tasks, counted once however many tasks it runs.
+//! Accounting for executors. An executor's own resources count once, however many tasks it runs.
 //!
-//! An executor is known from the first task that is launched on it, or from an agent that lists it, until its agent says that it
-//! has ended. It outlives its framework here as it does on the agent: until its container is gone its resources are in use, and
-//! nobody's.
+//! An executor is tracked from its first task, or from an agent's report, until the agent reports its exit. As on the
+//! agent, it can outlive its framework. Its resources then stay in use, charged to no framework, until its container is
+//! gone.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::{scheduler_events, send};
 
-/// The first task of an executor is launched on an agent. Its resources are no longer the offer's.
+/// Records an executor when its first task is launched, and allocates its resources.
 pub(crate) fn launch(
     cluster: &mut Cluster,
     agent: AgentSlot,
@@ -49,7 +49,7 @@ fn remove(cluster: &mut Cluster, agent: AgentSlot, key: &Key) {
     agent_usage::release_for(cluster, agent, executor.framework_role, &executor.resources);
 }
 
-/// Its agent says that an executor has ended.
+/// Handles an agent's report that an executor exited.
 pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlot, exited: link::ExecutorExited) {
     let key = (exited.framework_id, exited.executor_id);
     remove(cluster, agent, &key);
@@ -60,8 +60,8 @@ pub(crate) fn exited(cluster: &mut Cluster, step: &mut Step<'_>, agent: AgentSlo
     }
 }
 
-/// An agent listed its executors: the whole truth about them. Returns the frameworks of some that are not known here.
-pub(crate) fn relist(
+/// Replaces an agent's executors with those that it reported. Returns the ids of unknown frameworks among them.
+pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     agent: AgentSlot,
     listed: Vec<v1::ExecutorInfo>,
@@ -99,7 +99,7 @@ pub(crate) fn relist(
     unknown
 }
 
-/// Forgets the executors of an agent: it lists them anew, or is not counted on any more.
+/// Removes all executors of an agent that is reregistering or lost.
 pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
     let keys: Vec<Key> = cluster.agents[agent].executors.keys().cloned().collect();
     for key in keys {
@@ -107,14 +107,14 @@ pub(crate) fn forget(cluster: &mut Cluster, agent: AgentSlot) {
     }
 }
 
-/// The executors of a framework, on whatever agents.
+/// Returns a framework's executors on all agents.
 pub(crate) fn of<'a>(allocation: &'a Allocation, framework: &'a v1::FrameworkId) -> impl Iterator<Item = &'a Executor> {
     let all = allocation.agents.iter().flat_map(|(_, agent)| agent.executors.iter());
     all.filter(move |((of, _), _)| of == framework)
         .map(|(_, executor)| executor)
 }
 
-/// The agents on which a framework has executors.
+/// Returns the agents on which a framework has executors.
 pub(crate) fn agents_of(cluster: &Cluster, framework: FrameworkSlot) -> impl Iterator<Item = AgentSlot> {
     let id = &cluster.frameworks[framework].id;
     let has = move |agent: &Agent| agent.executors.keys().any(|(framework, _)| framework == id);
@@ -125,7 +125,7 @@ pub(crate) fn agents_of(cluster: &Cluster, framework: FrameworkSlot) -> impl Ite
         .map(|(slot, _)| slot)
 }
 
-/// A framework is removed. What its executors hold stays in use until they have ended.
+/// Detaches the executors of a removed framework. Their resources stay in use until they exit.
 pub(crate) fn forget_framework(cluster: &mut Cluster, framework: FrameworkSlot) {
     let agents: Vec<AgentSlot> = agents_of(cluster, framework).collect();
     let id = cluster.frameworks[framework].id.clone();

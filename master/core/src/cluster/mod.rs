@@ -27,7 +27,7 @@ use crate::allocation::Allocation;
 use crate::state::input::{ProposalId, StreamId};
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::time::Timestamp;
-use agents::Attendance;
+use agents::ReregistrationCount;
 use deferred::{Continuation, Deferred, Queues};
 use drain::Draining;
 use frameworks::StreamState;
@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
     /// Agents whose tasks are to end and have not all ended, and those that are then to be gone.
     draining: BTreeMap<AgentSlot, Draining>,
     maintenance: Maintenance,
-    attendance: Attendance,
+    reregistration: ReregistrationCount,
     /// No agent or framework times out before then, because this master itself was paused.
     timeouts_resume: Timestamp,
 }
@@ -90,7 +90,7 @@ impl Cluster {
             resending: BTreeMap::new(),
             draining: BTreeMap::new(),
             maintenance: Maintenance::default(),
-            attendance: Attendance::default(),
+            reregistration: ReregistrationCount::default(),
             timeouts_resume: Timestamp::default(),
         }
     }

@@ -215,7 +215,7 @@ pub(crate) fn forget(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
 /// The registry has forgotten an operation.
 pub(crate) fn forgotten(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     resource_layout::take(cluster, step, slot);
-    agents::settled(cluster, step, slot);
+    agents::run_deferred(cluster, step, slot);
 }
 
 /// A scheduler's RECONCILE_OPERATIONS: about the operations that it names, or about all.

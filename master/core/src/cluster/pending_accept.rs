@@ -91,7 +91,7 @@ pub(crate) fn drop_tasks(
     reason: Reason,
     message: &str,
 ) {
-    let state = cluster.frameworks[slot].hears(TaskState::TaskDropped);
+    let state = cluster.frameworks[slot].compatible_state(TaskState::TaskDropped);
     for info in operations.iter().flat_map(tasks_of) {
         let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone());
@@ -113,7 +113,7 @@ pub(crate) fn release(cluster: &mut Cluster, parked: ParkedNumber, acceptance: &
 pub(crate) fn give_up_waiting(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     for deferred in cluster.agent_queues.take(slot) {
         match deferred {
-            Deferred::GoOn(Continuation::Accept(parked, mut acceptance)) => {
+            Deferred::Continue(Continuation::Accept(parked, mut acceptance)) => {
                 if release(cluster, parked, &mut acceptance) {
                     abandon(cluster, step, &acceptance, "the agent has gone away meanwhile");
                 }

@@ -34,13 +34,13 @@ pub(crate) enum Proposal {
     /// An operator says that the agent is gone.
     Gone(AgentSlot, Option<RequestId>),
     /// An operator drains, deactivates or reactivates the agent, or it is drained.
-    Stand(AgentSlot, Option<RequestId>),
+    SetStanding(AgentSlot, Option<RequestId>),
     /// The status of an operation is acknowledged.
     Forget(AgentSlot),
     /// The agent leaves in order.
     Leave(AgentSlot),
     /// A new framework.
-    Found(Box<Subscription>, v1::FrameworkInfo),
+    RegisterFramework(Box<Subscription>, v1::FrameworkInfo),
     /// A known framework subscribes again.
     Resubscribe(FrameworkSlot, Box<Subscription>),
     UpdateFramework(FrameworkSlot, Box<Update>),
@@ -95,10 +95,10 @@ pub(crate) fn committed(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Pr
         Proposal::Resize(agent) => agents::resized(cluster, step, agent),
         Proposal::Unreachable(agent) => agents::unreachable(cluster, step, agent),
         Proposal::Gone(agent, request) => agents::gone(cluster, step, agent, request),
-        Proposal::Stand(agent, request) => drain::committed(cluster, step, agent, request),
+        Proposal::SetStanding(agent, request) => drain::committed(cluster, step, agent, request),
         Proposal::Forget(agent) => operation_status::forgotten(cluster, step, agent),
         Proposal::Leave(agent) => agents::left(cluster, step, agent),
-        Proposal::Found(subscription, info) => frameworks::founded(cluster, step, *subscription, info),
+        Proposal::RegisterFramework(subscription, info) => frameworks::registered(cluster, step, *subscription, info),
         Proposal::Resubscribe(framework, subscription) => {
             frameworks::resubscribed(cluster, step, framework, *subscription);
         }
@@ -124,27 +124,27 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
         }
         Proposal::Return(agent, registration) => {
             agents::close(cluster, step, registration.connection);
-            agents::settled(cluster, step, agent);
+            agents::run_deferred(cluster, step, agent);
         }
         Proposal::Resize(agent)
         | Proposal::Unreachable(agent)
         | Proposal::Gone(agent, _)
-        | Proposal::Stand(agent, _)
+        | Proposal::SetStanding(agent, _)
         | Proposal::Leave(agent) => {
             drain::dropped(cluster, step, agent);
-            agents::try_again(cluster, step, agent);
+            agents::retry(cluster, step, agent);
         }
-        Proposal::Forget(agent) => agents::try_again(cluster, step, agent),
-        Proposal::Found(subscription, _) => {
+        Proposal::Forget(agent) => agents::retry(cluster, step, agent),
+        Proposal::RegisterFramework(subscription, _) => {
             cluster.streams.remove(&subscription.stream);
         }
         Proposal::Resubscribe(framework, subscription) => {
             cluster.streams.remove(&subscription.stream);
-            frameworks::settled(cluster, step, framework);
+            frameworks::run_deferred(cluster, step, framework);
         }
-        Proposal::UpdateFramework(framework, _) => frameworks::settled(cluster, step, framework),
+        Proposal::UpdateFramework(framework, _) => frameworks::run_deferred(cluster, step, framework),
         Proposal::Deadline(framework) | Proposal::Remove(framework, _) => {
-            frameworks::try_again(cluster, step, framework);
+            frameworks::retry(cluster, step, framework);
         }
         Proposal::Maintain(_) => maintenance::dropped(cluster, step),
         Proposal::Alone => {}
@@ -154,8 +154,10 @@ pub(crate) fn dropped(cluster: &mut Cluster, step: &mut Step<'_>, proposal: Prop
 impl Proposal {
     pub(crate) fn request(&self) -> Option<RequestId> {
         match self {
-            Proposal::Gone(_, request) | Proposal::Stand(_, request) => *request,
-            Proposal::Found(subscription, _) | Proposal::Resubscribe(_, subscription) => Some(subscription.request),
+            Proposal::Gone(_, request) | Proposal::SetStanding(_, request) => *request,
+            Proposal::RegisterFramework(subscription, _) | Proposal::Resubscribe(_, subscription) => {
+                Some(subscription.request)
+            }
             Proposal::UpdateFramework(_, update) => Some(update.request),
             Proposal::Remove(_, removal) => removal.request(),
             Proposal::Maintain(request) => Some(*request),

@@ -169,7 +169,7 @@ fn unknown(
             (TaskState::TaskUnknown, "the task is not known")
         }
     };
-    let state = cluster.frameworks[slot].hears(state);
+    let state = cluster.frameworks[slot].compatible_state(state);
     Some(TaskStatus {
         agent_id: agent_id.cloned(),
         unreachable_time: since.map(|at| v1::TimeInfo {

@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use crate::allocation::{gangs, task_resources};
 use crate::cluster::{Cluster, orphans, tasks};
-use crate::state::call_error::Fault;
+use crate::state::call_error::CallError;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -133,7 +133,7 @@ pub(crate) fn acknowledge(
 ) {
     match check_acknowledge(cluster, framework, &call) {
         Ok(()) => step.effects.answer(request, Answer::Accepted),
-        Err(fault) => return step.effects.answer(request, fault.within("acknowledge").into()),
+        Err(error) => return step.effects.answer(request, error.within("acknowledge").into()),
     }
     let Some(&agent) = cluster.agent_ids.get(&call.agent_id) else {
         return;
@@ -167,7 +167,7 @@ fn check_acknowledge(
     cluster: &Cluster,
     framework: FrameworkSlot,
     call: &scheduler::call::Acknowledge,
-) -> Result<(), Fault> {
+) -> Result<(), CallError> {
     if call.uuid.len() != UUID_BYTES {
         let problem = format!("has {} bytes", call.uuid.len());
         let accepted = "the 16 bytes of the update's `status.uuid`";
@@ -181,13 +181,13 @@ fn check_acknowledge(
     if agent.id != call.agent_id {
         let problem = format!("is {:?}, but the task is on another agent", call.agent_id.value);
         let rejection = Rejection::new("agent_id", problem, format!("{:?}", agent.id.value));
-        return Err(Fault::Pointless(rejection));
+        return Err(CallError::NoEffect(rejection));
     }
     let known = task.record.unacknowledged() == Some(&call.uuid) || task.is_acknowledged(&call.uuid);
     if !known && agent.connection().is_some() && task.reported {
         let accepted = "the `status.uuid` of the task's update that was sent last";
         let rejection = Rejection::new("uuid", "names no update that waits", accepted);
-        return Err(Fault::Pointless(rejection));
+        return Err(CallError::NoEffect(rejection));
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ fn end(cluster: &mut Cluster, step: &mut Step<'_>, slot: TaskSlot, end: End) {
     let task = &mut base.tasks[slot];
     let (framework, agent) = (task.framework, task.agent);
     let ended = task.state().is_terminal();
-    let state = base.frameworks[framework].hears(end.state);
+    let state = base.frameworks[framework].compatible_state(end.state);
     task.advance(state);
     if !ended {
         let mut status = scheduler_events::by_master(step.now, &task.record.id(), state, Some(end.reason), end.message);
@@ -99,7 +99,7 @@ pub(crate) fn agent_unreachable(cluster: &mut Cluster, step: &mut Step<'_>, agen
 /// What a framework hears of a task on an unreachable agent.
 pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSlot, since: Timestamp) -> TaskStatus {
     let task = &cluster.tasks[slot];
-    let state = cluster.frameworks[task.framework].hears(TaskState::TaskUnreachable);
+    let state = cluster.frameworks[task.framework].compatible_state(TaskState::TaskUnreachable);
     let mut status = TaskStatus {
         agent_id: Some(cluster.agents[task.agent].id.clone()),
         unreachable_time: Some(v1::TimeInfo {
@@ -114,7 +114,7 @@ pub(crate) fn unreachable_status(cluster: &Cluster, now: Timestamp, slot: TaskSl
 /// An agent listed its tasks: the whole truth about them. Frameworks may take tasks for unreachable that this master does
 /// not know, where the agent was unreachable before an election. The frameworks of `shut_down` are not known, but have
 /// executors there.
-pub(crate) fn relist(
+pub(crate) fn reconcile_reported(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
     agent: AgentSlot,

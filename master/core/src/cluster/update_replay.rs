@@ -124,7 +124,7 @@ fn tell(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
         cluster.resending.insert(slot, resending);
         return;
     }
-    let mut left = step.config.told_at_once.max(1);
+    let mut left = step.config.statuses_per_step_max.max(1);
     if let Some(round) = &mut resending.pending {
         let (found, is_over) = round.next(cluster, slot, &mut left);
         for task in found {

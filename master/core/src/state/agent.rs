@@ -1,4 +1,4 @@
-//! What is known of an agent.
+//! The leader's record of an agent.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,28 +6,28 @@ use std::net::SocketAddr;
 use proffer_proto::resources::Resources;
 use proffer_proto::{link, registry as wire, v1};
 
-use crate::state::agent_info::Known;
+use crate::state::agent_info::SharedAgentInfo;
 use crate::state::executor::Executors;
 use crate::state::input::ConnectionId;
 use crate::state::slots::TaskSlot;
 use crate::state::task::Orphans;
 use crate::state::time::Timestamp;
 
-/// An agent of the registry.
+/// An agent that is in the registry.
 #[derive(Debug, Clone)]
 pub(crate) struct Agent {
     pub(crate) id: v1::AgentId,
-    pub(crate) info: Known,
+    pub(crate) info: SharedAgentInfo,
     pub(crate) phase: Phase,
-    /// It was unreachable until it began to come back.
+    /// True if the agent was unreachable before its current reregistration.
     pub(crate) was_unreachable: bool,
-    /// Since when it has no stream, also under earlier leaders; of no meaning while it is attached.
+    /// The time at which the agent disconnected, possibly under an earlier leader. Meaningless while it is attached.
     pub(crate) away_since: Timestamp,
-    /// Its present absence needs no event `agent-away` any more.
-    pub(crate) is_missed: bool,
-    /// It reported on its present stream that its disk is full.
+    /// True if the current disconnection needs no further `agent-away` event.
+    pub(crate) absence_recorded: bool,
+    /// True if the agent reported a full disk on its current connection.
     pub(crate) disk_full: bool,
-    /// A change of it is proposed; what comes meanwhile waits.
+    /// True while a registry change for this agent is pending. Further changes wait for it.
     pub(crate) in_flight: bool,
     pub(crate) total: Resources,
     pub(crate) tasks: BTreeSet<TaskSlot>,
@@ -35,32 +35,32 @@ pub(crate) struct Agent {
     pub(crate) executors: Executors,
     pub(crate) version: String,
     pub(crate) address: String,
-    /// The boot of its machine, as it last said.
+    /// The last reported boot id of the machine.
     pub(crate) boot_id: Option<String>,
-    /// The IP address in it, ready for offers.
+    /// The IP part of `address`, cached for offers.
     ip: Option<String>,
     pub(crate) capabilities: Vec<v1::agent_info::Capability>,
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
-    /// What operators want of it, as the registry has it.
+    /// The deactivation and drain state that operators have set, as in the registry.
     pub(crate) standing: wire::Standing,
-    /// When it was admitted, which tells its layouts from those of another agent of the same id.
+    /// The admission time, which distinguishes this agent's layouts from those of an earlier agent with the same id.
     pub(crate) lineage: i64,
-    /// What operations made of it, as the registry has it.
+    /// The reservations and volumes, as in the registry.
     pub(crate) layout: wire::Layout,
     /// The resources of the layout.
     pub(crate) converted: Resources,
-    /// The layout that it has applied, and what it could not do of it.
+    /// The layout version that the agent has applied. `failures` lists the volumes that failed.
     pub(crate) applied: u64,
     pub(crate) failures: Vec<link::VolumeFailure>,
-    /// What its containers used when it last answered a ping.
+    /// The container usage from the agent's last pong.
     pub(crate) usage: Option<link::Usage>,
 }
 
-/// Where an agent stands.
+/// The connection state of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Known from the registry; not heard of since the election.
+    /// Loaded from the registry, and not reregistered since the election.
     Recovered,
     Attached(Link),
     Disconnected,
@@ -74,18 +74,18 @@ pub(crate) enum Phase {
 pub(crate) struct Link {
     pub(crate) connection: ConnectionId,
     pub(crate) sequence: u64,
-    /// Pings since the agent was last heard.
+    /// Pings sent since the agent's last message.
     pub(crate) unanswered: u32,
 }
 
 impl Agent {
-    /// The executors that a framework has here. Most agents have none, and this is asked for every offer.
+    /// Returns a framework's executors on this agent. Called for every offer, but most agents have none.
     pub(crate) fn executors_of(&self, framework: &v1::FrameworkId) -> Vec<v1::ExecutorId> {
         let own = self.executors.keys().filter(|(of, _)| of == framework);
         own.map(|(_, executor)| executor.clone()).collect()
     }
 
-    pub(crate) fn new(id: v1::AgentId, info: Known, phase: Phase, registered: Timestamp) -> Self {
+    pub(crate) fn new(id: v1::AgentId, info: SharedAgentInfo, phase: Phase, registered: Timestamp) -> Self {
         let total = Resources::from_wire(&info.resources).unwrap_or_default();
         Agent {
             id,
@@ -93,7 +93,7 @@ impl Agent {
             phase,
             was_unreachable: false,
             away_since: registered,
-            is_missed: false,
+            absence_recorded: false,
             disk_full: false,
             in_flight: false,
             total,
@@ -117,7 +117,7 @@ impl Agent {
         }
     }
 
-    /// Its stream, while it has one.
+    /// Returns the agent's connection, if it is attached.
     pub(crate) fn connection(&self) -> Option<ConnectionId> {
         match &self.phase {
             Phase::Attached(link) => Some(link.connection),
@@ -125,7 +125,7 @@ impl Agent {
         }
     }
 
-    /// Since when it is unreachable, if it is.
+    /// Returns the time at which the agent was marked unreachable, if it is.
     pub(crate) fn unreachable_since(&self) -> Option<Timestamp> {
         match self.phase {
             Phase::Unreachable { since } => Some(since),
@@ -133,24 +133,24 @@ impl Agent {
         }
     }
 
-    /// Whether its operators let it be offered.
+    /// Returns true unless an operator has deactivated the agent.
     pub(crate) fn is_offered(&self) -> bool {
         !self.standing.deactivated()
     }
 
-    /// Whether it can start tasks, and its operators let it.
+    /// Returns true if the agent is active and its disk is not full.
     pub(crate) fn takes_tasks(&self) -> bool {
         self.is_offered() && !self.disk_full
     }
 
-    /// Its stream comes from there.
+    /// Sets the remote address of the agent's connection.
     pub(crate) fn set_address(&mut self, address: String) {
         let parsed: Option<SocketAddr> = address.parse().ok();
         self.ip = parsed.map(|address| address.ip().to_canonical().to_string());
         self.address = address;
     }
 
-    /// Where it serves.
+    /// Returns the URL of the agent's API.
     pub(crate) fn url(&self) -> v1::Url {
         v1::Url {
             scheme: "http".to_owned(),

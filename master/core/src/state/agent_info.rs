@@ -1,4 +1,4 @@
-//! What agents say of themselves.
+//! Shared storage for `AgentInfo`.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use proffer_proto::{registry as wire, v1};
 
 use crate::state::step::Step;
 
-/// What an agent says of itself; had once where the registry says the same.
+/// An `AgentInfo` that shares its memory with the registry's copy if they are equal.
 #[derive(Debug, Clone)]
-pub(crate) struct Known(Arc<wire::Agent>);
+pub(crate) struct SharedAgentInfo(Arc<wire::Agent>);
 
-impl Known {
+impl SharedAgentInfo {
     pub(crate) fn of(step: &Step<'_>, info: v1::AgentInfo) -> Self {
         let known = info.id.as_ref().and_then(|id| step.registry.agents.get(id));
         if let Some(known) = known.filter(|known| known.info == info) {
@@ -24,7 +24,7 @@ impl Known {
     }
 }
 
-impl Deref for Known {
+impl Deref for SharedAgentInfo {
     type Target = v1::AgentInfo;
 
     fn deref(&self) -> &v1::AgentInfo {
@@ -32,7 +32,7 @@ impl Deref for Known {
     }
 }
 
-impl From<Arc<wire::Agent>> for Known {
+impl From<Arc<wire::Agent>> for SharedAgentInfo {
     fn from(agent: Arc<wire::Agent>) -> Self {
         Self(agent)
     }

@@ -1,4 +1,4 @@
-//! What is wrong with a call: it cannot be understood, or there is nothing that it could change.
+//! Errors of API calls: malformed, or without effect.
 
 use std::fmt;
 
@@ -6,36 +6,36 @@ use proffer_proto::Rejection;
 
 use crate::state::effect::Answer;
 
-/// Why a call is not carried out.
+/// The reason why a call is not carried out.
 #[derive(Debug)]
-pub(crate) enum Fault {
-    /// It would be wrong at any time.
+pub(crate) enum CallError {
+    /// The call is invalid in any state.
     Malformed(Rejection),
-    /// It names what is not there, or not any more.
-    Pointless(Rejection),
+    /// The call refers to something that does not exist, or no longer does.
+    NoEffect(Rejection),
 }
 
-impl Fault {
-    /// The same fault seen from the enclosing message.
+impl CallError {
+    /// Prefixes the field path with the enclosing message.
     pub(crate) fn within(self, outer: impl fmt::Display) -> Self {
         match self {
-            Fault::Malformed(rejection) => Fault::Malformed(rejection.within(outer)),
-            Fault::Pointless(rejection) => Fault::Pointless(rejection.within(outer)),
+            CallError::Malformed(rejection) => CallError::Malformed(rejection.within(outer)),
+            CallError::NoEffect(rejection) => CallError::NoEffect(rejection.within(outer)),
         }
     }
 }
 
-impl From<Rejection> for Fault {
+impl From<Rejection> for CallError {
     fn from(rejection: Rejection) -> Self {
-        Fault::Malformed(rejection)
+        CallError::Malformed(rejection)
     }
 }
 
-impl From<Fault> for Answer {
-    fn from(fault: Fault) -> Self {
-        match fault {
-            Fault::Malformed(rejection) => Answer::Rejected(rejection),
-            Fault::Pointless(rejection) => Answer::Pointless(rejection),
+impl From<CallError> for Answer {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Malformed(rejection) => Answer::Rejected(rejection),
+            CallError::NoEffect(rejection) => Answer::NoEffect(rejection),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who makes a call, as the transport has found out.
+//! The identity of a caller, as authenticated by the transport.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,27 +6,27 @@ use std::sync::Arc;
 use proffer_proto::permissions::ADMINISTRATOR;
 use proffer_proto::v1;
 
-/// A caller. What it may do is looked up at each call, so that a change holds at once.
+/// An authenticated or anonymous caller. Permissions are looked up on every call, so changes apply immediately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// Whoever shows no credential, and from where. It may do everything as long as the cluster is open.
+    /// An unauthenticated caller and its address. It has all permissions unless authentication is required.
     Unknown(Option<IpAddr>),
-    /// The principal of this name.
+    /// A named principal.
     Principal(Arc<str>),
-    /// Whoever can read a master's work directory. It may do everything.
+    /// The local administrator: anyone who can read a master's work directory. It has all permissions.
     Administrator,
-    /// A task of a framework, which uses a part of the framework's state.
+    /// A task with a token for part of its framework's state.
     Task(Arc<TaskScope>),
 }
 
-/// What a task may use of the masters' state.
+/// The part of the framework state that a task may access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskScope {
-    /// Whose task it is.
+    /// The task's framework.
     pub framework: v1::FrameworkId,
-    /// The namespace,
+    /// The namespace.
     pub namespace: String,
-    /// and its keys there.
+    /// The keys in the namespace.
     pub keys: Vec<String>,
 }
 
@@ -37,17 +37,17 @@ impl Default for Caller {
 }
 
 impl Caller {
-    /// Whether it shows no credential.
+    /// Returns true if the caller is unauthenticated.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Caller::Unknown(_))
     }
 
-    /// Whether the two are the same caller. Those without a credential cannot be told apart.
+    /// Returns true if both are the same caller. All unauthenticated callers count as one.
     pub fn is_same(&self, other: &Caller) -> bool {
         self.is_unknown() && other.is_unknown() || self == other
     }
 
-    /// What it is called in messages.
+    /// Returns the caller's name for messages.
     pub fn name(&self) -> &str {
         match self {
             Caller::Unknown(_) => "a caller without a credential",

@@ -1,4 +1,4 @@
-//! What changed in a step, for operators who subscribe. Nothing is noted while nobody does.
+//! Collects the changes of a step for the operator event stream. Disabled while there are no subscribers.
 
 use proffer_proto::v1::master::event::TaskUpdated;
 use proffer_proto::v1::{AgentId, FrameworkId, FrameworkInfo, Task, TaskStatus};
@@ -6,14 +6,14 @@ use proffer_proto::v1::{AgentId, FrameworkId, FrameworkInfo, Task, TaskStatus};
 use crate::state::BaseState;
 use crate::state::slots::TaskSlot;
 
-/// One thing that operators hear of.
+/// A change that subscribers are notified of.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Noted {
+pub(crate) enum TrackedChange {
     /// With the task's role.
     TaskAdded(Box<Task>, String),
     /// With the task's role.
     TaskUpdated(Box<TaskUpdated>, String),
-    /// It was not there before, or was unreachable.
+    /// The agent is new, or was unreachable.
     AgentAdded(AgentId),
     AgentRemoved(AgentId),
     FrameworkAdded(FrameworkId),
@@ -21,29 +21,29 @@ pub(crate) enum Noted {
     FrameworkRemoved(Box<FrameworkInfo>),
 }
 
-/// What was noted since it was told last.
+/// The changes that have not been published yet.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
-    /// Somebody is told.
-    pub(crate) are_told: bool,
-    noted: Vec<Noted>,
+pub(crate) struct ChangeTracker {
+    /// True if there are subscribers.
+    pub(crate) enabled: bool,
+    noted: Vec<TrackedChange>,
 }
 
-impl Changes {
-    pub(crate) fn note(&mut self, change: impl FnOnce() -> Noted) {
-        if self.are_told {
+impl ChangeTracker {
+    pub(crate) fn note(&mut self, change: impl FnOnce() -> TrackedChange) {
+        if self.enabled {
             self.noted.push(change());
         }
     }
 
-    /// Takes everything out, in order.
-    pub(crate) fn take(&mut self) -> Vec<Noted> {
+    /// Removes and returns all changes, in order.
+    pub(crate) fn take(&mut self) -> Vec<TrackedChange> {
         std::mem::take(&mut self.noted)
     }
 }
 
 impl BaseState {
-    /// Remembers a status of a task for people.
+    /// Adds a status to a task's history.
     pub(crate) fn record(&mut self, slot: TaskSlot, status: &TaskStatus) {
         let task = &mut self.tasks[slot];
         if task.record.add(status) {
@@ -53,7 +53,7 @@ impl BaseState {
                     status: status.clone(),
                     state: task.state() as i32,
                 };
-                Noted::TaskUpdated(
+                TrackedChange::TaskUpdated(
                     Box::new(updated),
                     self.framework_roles[task.framework_role].role.clone(),
                 )

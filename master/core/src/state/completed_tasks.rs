@@ -1,4 +1,4 @@
-//! The ended tasks of a framework that are remembered, with their ids for those who ask whether a task was there.
+//! A bounded history of a framework's completed tasks, indexed by id.
 
 use std::sync::Arc;
 
@@ -8,67 +8,67 @@ use crate::state::lookup::Lookup;
 use crate::state::registry::SharedMap;
 use crate::state::task_record::Record;
 
-/// Ended tasks whose last update is acknowledged, oldest first.
+/// Terminal tasks whose last update was acknowledged, oldest first.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Completed {
-    /// By their places in the sequence of all that ended.
+pub(crate) struct CompletedTasks {
+    /// Keyed by completion sequence number.
     tasks: SharedMap<u64, Arc<(TaskId, Record)>>,
-    /// How many were forgotten before the first of them.
-    forgotten: u64,
-    /// The place of each; of those with one id, the last.
-    places: Lookup<TaskId, u64>,
+    /// The number of evicted tasks, which is the sequence number of the oldest entry.
+    evicted: u64,
+    /// The sequence number of each id. If an id was reused, the latest.
+    positions: Lookup<TaskId, u64>,
 }
 
-impl Completed {
-    /// Remembers a task, and forgets the oldest of more than `max`.
+impl CompletedTasks {
+    /// Adds a task, and evicts the oldest ones beyond `max`.
     pub(crate) fn push(&mut self, id: TaskId, record: Record, max: usize) {
-        let place = self.forgotten + self.tasks.len() as u64;
-        self.places.insert(id.clone(), place);
-        self.tasks.insert(place, Arc::new((id, record.archived())));
+        let position = self.evicted + self.tasks.len() as u64;
+        self.positions.insert(id.clone(), position);
+        self.tasks.insert(position, Arc::new((id, record.archived())));
         while self.tasks.len() > max {
-            self.forget_first();
+            self.evict_oldest();
         }
     }
 
-    fn forget_first(&mut self) {
-        let Some(first) = self.tasks.remove(&self.forgotten) else {
+    fn evict_oldest(&mut self) {
+        let Some(first) = self.tasks.remove(&self.evicted) else {
             return;
         };
-        if self.places.get(&first.0) == Some(&self.forgotten) {
-            self.places.remove(&first.0);
+        if self.positions.get(&first.0) == Some(&self.evicted) {
+            self.positions.remove(&first.0);
         }
-        self.forgotten += 1;
+        self.evicted += 1;
     }
 
-    /// The task of an id: the last, where an agent brought one back that had ended.
+    /// Returns the latest task with this id. There can be several if an agent reported a completed task again.
     pub(crate) fn get(&self, id: &TaskId) -> Option<&Record> {
-        let task = self.tasks.get(self.places.get(id)?)?;
+        let task = self.tasks.get(self.positions.get(id)?)?;
         Some(&task.1)
     }
 
     pub(crate) fn contains(&self, id: &TaskId) -> bool {
-        self.places.contains_key(id)
+        self.positions.contains_key(id)
     }
 
-    /// The places of those that are remembered, oldest first.
-    pub(crate) fn places(&self) -> impl Iterator<Item = u64> {
-        self.tasks.iter().map(|(place, _)| *place)
+    /// Returns the sequence numbers, oldest first.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = u64> {
+        self.tasks.iter().map(|(position, _)| *position)
     }
 
-    pub(crate) fn at(&self, place: u64) -> Option<&Record> {
-        self.tasks.get(&place).map(|task| &task.1)
+    pub(crate) fn at(&self, position: u64) -> Option<&Record> {
+        self.tasks.get(&position).map(|task| &task.1)
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.tasks.values().map(|task| &task.1)
     }
 
-    /// As it is now, to go through; nothing is found by its id there.
+    /// Returns a copy for iteration only, without the index by id.
     pub(crate) fn snapshot(&self) -> Self {
-        Completed {
+        CompletedTasks {
             tasks: self.tasks.clone(),
-            forgotten: self.forgotten,
-            places: Lookup::default(),
+            evicted: self.evicted,
+            positions: Lookup::default(),
         }
     }
 }
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_task_is_found_by_its_id_until_it_is_forgotten() {
-        let mut completed = Completed::default();
+        let mut completed = CompletedTasks::default();
         for (id, name) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4")] {
             completed.push(id.into(), Record::new(task(id, name)), 3);
         }
@@ -102,6 +102,6 @@ mod tests {
         }
         assert!(!completed.contains(&"a".into()) && !completed.contains(&"b".into()));
         assert_eq!(completed.records().count(), 3);
-        assert_eq!(completed.places.values().len(), 3);
+        assert_eq!(completed.positions.values().len(), 3);
     }
 }

@@ -1,4 +1,4 @@
-//! What an operator may set of the core.
+//! The configuration of the core.
 
 use std::time::Duration;
 
@@ -7,92 +7,91 @@ use proffer_proto::v1;
 /// The settings of a master's core. `Config::default()` has the documented defaults.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Answers GET_VERSION.
+    /// The response to GET_VERSION.
     pub version: String,
-    /// Answers GET_MASTER and is told to schedulers when they subscribe.
+    /// Returned by GET_MASTER, and sent to schedulers when they subscribe.
     pub master_info: Option<v1::MasterInfo>,
     /// How often agents are pinged.
     pub ping_interval: Duration,
-    /// An agent that leaves so many pings unanswered in a row is disconnected and marked unreachable.
+    /// An agent that misses this many consecutive pings is disconnected and marked unreachable.
     pub ping_misses: u32,
-    /// An agent whose stream broke is marked unreachable when it has not come back for so long.
+    /// A disconnected agent is marked unreachable after this time.
     pub agent_timeout: Duration,
-    /// After an election, agents that have not come back for so long are marked unreachable.
+    /// After an election, agents that have not reregistered within this time are marked unreachable.
     pub agent_reregister_timeout: Duration,
-    /// After an election, no framework is removed for not coming back before so long.
+    /// After an election, every framework has at least this long to resubscribe.
     pub framework_resubscribe_timeout: Duration,
     /// How often schedulers get a HEARTBEAT.
     pub heartbeat_interval: Duration,
-    /// What a framework declines is not offered to it again before so long, even when it refuses for a shorter time:
-    /// else it could be offered and decline the same without end.
+    /// The minimum duration of an offer filter. It prevents a busy loop of offers and declines.
     pub decline_pause: Duration,
-    /// Offers that are neither accepted nor declined for so long are rescinded; never if unset.
+    /// Unanswered offers are rescinded after this time. `None` disables the timeout.
     pub offer_timeout: Option<Duration>,
-    /// Offers that are held for so long are rescinded as soon as another framework waits for them; never early if unset.
+    /// After this time, an offer is rescinded as soon as another framework waits for it. `None` disables the timeout.
     pub contended_offer_timeout: Option<Duration>,
-    /// The driver sends `Input::Probe`, and offers age only as probes arrive. Otherwise they age with real time.
+    /// If true, the driver sends `Input::Probe`, and offers age only as probes arrive. Otherwise they age in real time.
     pub probes: bool,
-    /// What is kept for somebody is lent to others when nobody who refused it may want it within so long.
+    /// Resources are lent only if the owner's offer filters on them last at least this much longer.
     pub idle_after: Duration,
-    /// What was lent is taken back by force so long after the borrower was asked for it.
+    /// The time between a preemption's inverse offer and the kill.
     pub revocable_grace: Duration,
-    /// No gang waits longer for its last members.
+    /// The maximum time that a gang may wait.
     pub gang_wait_max: Duration,
-    /// In which order roles and frameworks are served.
+    /// The order in which roles and frameworks are served.
     pub allocator: Policy,
-    /// In which order agents are given away.
+    /// The order in which agents are allocated.
     pub agent_order: AgentOrder,
-    /// How many removed frameworks are remembered.
+    /// The number of removed frameworks to retain.
     pub completed_frameworks_max: usize,
-    /// How many agents marked gone are remembered.
+    /// The number of gone agents to retain.
     pub gone_agents_max: usize,
-    /// How many ended tasks are remembered of each framework.
+    /// The number of completed tasks to retain per framework.
     pub completed_tasks_max: usize,
-    /// Of how many of its tasks a framework is told in one step, where it asks after many.
-    pub told_at_once: usize,
-    /// How much state frameworks may keep, in bytes of namespaces, keys and values of all entries, and 64 for each entry.
+    /// The maximum number of task statuses sent to a framework per step during reconciliation or replay.
+    pub statuses_per_step_max: usize,
+    /// The size limit of the framework state. An entry counts as its namespace, key and value, plus 64 bytes.
     pub state_bytes_max: u64,
-    /// Nothing that a later level of the registry introduced is proposed.
+    /// The highest registry level whose changes this master may propose.
     pub level: u32,
-    /// A known bug, for tests that show that it is found.
+    /// A deliberate bug, to test that the checkers detect it.
     #[cfg(feature = "planted-bugs")]
     pub planted: Option<PlantedBug>,
 }
 
-/// A bug that a master could have. Each breaks one promise.
+/// A deliberate bug for testing the checkers. Each violates one guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(feature = "planted-bugs"), allow(unreachable_pub))]
 pub enum PlantedBug {
-    /// What a rescinded offer held stays in use.
+    /// The resources of a rescinded offer are not freed.
     RescindedStaysInUse,
-    /// When no offer is open, the numbers of offers begin anew.
+    /// Offer numbers restart when no offer is outstanding.
     OfferNumbersAgain,
     /// Tasks are launched on the other agents, too.
     LaunchedEverywhere,
-    /// The tasks of an agent are written off when its stream ends.
+    /// An agent's tasks are marked lost as soon as it disconnects.
     WrittenOffAtOnce,
-    /// A new agent is told its id before that is committed.
+    /// A new agent gets its id before the admission is committed.
     AdmittedTooEarly,
-    /// A framework is removed when its stream ends, whatever its failover timeout is.
+    /// A framework is removed as soon as it disconnects, regardless of its failover timeout.
     RemovedAtOnce,
-    /// An operation destroys all volumes that the agent had before.
+    /// An operation destroys all existing volumes of the agent.
     VolumesDestroyed,
-    /// Masters that do not lead pass over changes that say that a framework is away.
+    /// Followers skip the changes that mark a framework as disconnected.
     FollowersPassOver,
-    /// Agents never hear that their updates are acknowledged.
+    /// Acknowledgements are not forwarded to agents.
     AcknowledgementsKeptBack,
-    /// The limits of a quota mean nothing.
+    /// Quota limits are not enforced.
     LimitsIgnored,
-    /// One member of a gang is forgotten.
+    /// A gang is launched without one of its members.
     GangsInPart,
-    /// Schedulers that do not keep up with their events are offered more.
+    /// Schedulers that lag behind their event stream still get offers.
     SlowReadersFlooded,
-    /// Calls that make no sense are accepted.
+    /// Invalid calls are accepted.
     NonsenseAccepted,
 }
 
 impl Config {
-    /// Whether a known bug is switched on. Never without the feature.
+    /// Returns true if the bug is enabled. Always false without the `planted-bugs` feature.
     pub(crate) fn plants(&self, bug: PlantedBug) -> bool {
         #[cfg(feature = "planted-bugs")]
         return self.planted == Some(bug);
@@ -104,9 +103,11 @@ impl Config {
     }
 }
 
-/// The newest level of the registry that this version understands. Level 2 introduced members, levels, the
-/// frameworks' state, and the operator's orders for agents: standing and maintenance; level 3 the quotas and weights of roles,
-/// and layouts: reservations and persistent volumes; level 4 who may call the cluster: principals, tokens, and agents' certificates.
+/// The highest registry level that this version supports.
+///
+/// - Level 2 added members, levels, framework state, agent deactivation and draining, and maintenance.
+/// - Level 3 added quotas, weights and layouts (reservations and persistent volumes).
+/// - Level 4 added principals, tokens and agent certificates.
 pub const LEVEL: u32 = 4;
 
 impl Default for Config {
@@ -132,7 +133,7 @@ impl Default for Config {
             completed_frameworks_max: 1000,
             gone_agents_max: 10_000,
             completed_tasks_max: 1000,
-            told_at_once: 1000,
+            statuses_per_step_max: 1000,
             state_bytes_max: 128 << 20,
             level: LEVEL,
             #[cfg(feature = "planted-bugs")]
@@ -141,7 +142,7 @@ impl Default for Config {
     }
 }
 
-/// In which order roles and frameworks are served.
+/// The order in which roles and frameworks are served.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
     /// Hierarchical weighted dominant resource fairness: the lowest share, divided by its weight, comes first.
@@ -150,19 +151,19 @@ pub enum Policy {
     /// the same on every machine.
     #[default]
     Drf,
-    /// Of the roles beside each other the one with the largest weight comes first, whatever it holds; among equal
-    /// weights, and among the frameworks of a role, the lowest share does.
+    /// Strict priority: among sibling roles, the largest weight comes first regardless of share. Among equal weights,
+    /// and among the frameworks of a role, the lowest share comes first.
     Priority,
 }
 
-/// In which order agents are given away, where several are free at once.
+/// The order in which agents are allocated when several have free resources.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum AgentOrder {
     /// In the order of their slots.
     #[default]
     Slot,
-    /// The fullest first, so that work is packed on few agents.
+    /// Fullest first, to pack work onto few agents.
     Pack,
-    /// The emptiest first, so that work is spread over many.
+    /// Emptiest first, to spread work over many agents.
     Spread,
 }

@@ -1,4 +1,4 @@
-//! Everything that a master may ask its driver to do.
+//! Effects: the outputs of the core, which the driver carries out.
 
 use proffer_proto::v1::{master, scheduler};
 use proffer_proto::{access, link, registry, state};
@@ -7,111 +7,111 @@ use crate::state::input::{ConnectionId, ProposalId, ReadId, RequestId, StreamId}
 use crate::state::time::Timestamp;
 use proffer_proto::Rejection;
 
-/// One thing to do.
+/// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Put the change into the replicated log. Comes back as `Input::Committed` or `Input::ProposalDropped`.
+    /// Append the change to the replicated log. The result arrives as `Input::Committed` or `Input::ProposalDropped`.
     Propose {
-        /// To be given back.
+        /// Identifies the proposal in the result.
         id: ProposalId,
-        /// What changes.
+        /// The registry change.
         change: Box<registry::Change>,
     },
-    /// Send to an agent; nothing happens where the stream has ended.
+    /// Send a message to an agent. Ignored if the stream has ended.
     SendAgent {
         /// The stream.
         connection: ConnectionId,
         /// The message.
         message: Box<link::MasterMessage>,
     },
-    /// Close an agent's stream after everything sent to it before.
+    /// Close an agent's stream after all earlier messages.
     CloseAgent {
         /// The stream.
         connection: ConnectionId,
     },
-    /// Send to a scheduler; nothing happens where the stream has ended.
+    /// Send an event to a scheduler. Ignored if the stream has ended.
     SendEvent {
         /// The stream.
         stream: StreamId,
         /// The event.
         event: Box<scheduler::Event>,
     },
-    /// Ask the group whether this master still leads. Comes back as `Input::Readable` or `Input::Unreadable`; needs no answer
-    /// where the leadership is lost.
+    /// Confirm leadership for a linearizable read. The result arrives as `Input::Readable` or `Input::Unreadable`. No
+    /// result is needed if leadership is lost.
     Read {
-        /// To be given back.
+        /// Identifies the read in the result.
         read: ReadId,
     },
-    /// Send to a watch of the frameworks' state; nothing happens where the stream has ended.
+    /// Send an event to a watch of the framework state. Ignored if the stream has ended.
     SendState {
         /// The stream.
         stream: StreamId,
         /// The event.
         event: Box<state::Event>,
     },
-    /// Send to an operator who subscribed; nothing happens where the stream has ended.
+    /// Send an event to a subscribed operator. Ignored if the stream has ended.
     SendOperator {
         /// The stream.
         stream: StreamId,
         /// The event.
         event: Box<master::Event>,
     },
-    /// Send `Input::Continue` when the reader of this scheduler's stream has taken most of what was sent on it; never where the
-    /// stream has ended.
+    /// Send `Input::Continue` once the scheduler has read most of this stream's backlog, unless the stream ends first.
     Continue {
         /// The stream.
         stream: StreamId,
     },
-    /// Close the stream of a scheduler or a watch after everything sent to it before.
+    /// Close the stream of a scheduler or a watch after all earlier events.
     CloseStream {
         /// The stream.
         stream: StreamId,
     },
-    /// Answer a call. Every `RequestId` is answered once, maybe in a later step.
+    /// Respond to a call. Every `RequestId` gets exactly one response, possibly in a later step.
     Answer {
         /// The call.
         request: RequestId,
-        /// The answer.
+        /// The response.
         answer: Answer,
     },
-    /// Set the driver's one timer: send `Input::Tick` at this time. Replaces the time set before.
+    /// Send `Input::Tick` at this time. The driver has one timer, so this replaces the previous time.
     Wake {
-        /// When.
+        /// The time of the tick.
         at: Timestamp,
     },
 }
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// The call was accepted; there is nothing more to say. HTTP 202 (200 for SUBSCRIBE, UPDATE_FRAMEWORK and operator calls).
+    /// Success without a body. HTTP 202, or 200 for SUBSCRIBE, UPDATE_FRAMEWORK and operator calls.
     Accepted,
-    /// What an operator asked for. HTTP 200.
+    /// The result of an operator call. HTTP 200.
     Response(Box<master::Response>),
-    /// What a call about the frameworks' state asked for, or what came of it.
+    /// The result of a framework state call.
     State(Box<state::Answer>),
-    /// What a call about callers asked for, or what came of it.
+    /// The result of an access management call.
     Access(Box<access::Answer>),
-    /// The caller needs a credential. HTTP 401, gRPC UNAUTHENTICATED.
+    /// Authentication is required. HTTP 401, gRPC UNAUTHENTICATED.
     Unidentified,
-    /// The caller is known and lacks a right. HTTP 403, gRPC PERMISSION_DENIED.
+    /// The caller is authenticated but lacks a permission. HTTP 403, gRPC PERMISSION_DENIED.
     Forbidden(String),
-    /// The call is wrong; sent again it will be wrong again. HTTP 400.
+    /// The call is invalid, so a retry will fail too. HTTP 400.
     Rejected(Rejection),
-    /// The call is well-formed, but has no effect, for example because a task that it names has ended. HTTP 202.
-    Pointless(Rejection),
-    /// The caller's subscription is over, or was never made: it must subscribe before it calls again. HTTP 403.
+    /// The call is valid but has no effect, for example because the task has terminated. HTTP 202.
+    NoEffect(Rejection),
+    /// The framework is not subscribed, and must subscribe before it calls again. HTTP 403.
     NotSubscribed(String),
-    /// The call names no event stream, or another than the framework's present one. HTTP 400.
+    /// The call's stream id is missing or is not the framework's current one. HTTP 400.
     WrongStream(String),
-    /// The framework was removed, maybe while the call waited: its id never subscribes again. HTTP 409; to a SUBSCRIBE an ERROR event.
+    /// The framework was removed, possibly while the call waited. Its id cannot subscribe again. HTTP 409, or an ERROR
+    /// event for SUBSCRIBE.
     Removed(Rejection),
-    /// The call is right, but cannot be granted as things are. gRPC FAILED_PRECONDITION.
+    /// The call is valid but conflicts with the current state. gRPC FAILED_PRECONDITION.
     Refused(String),
-    /// The call is right, but there is no room for what it brings. gRPC RESOURCE_EXHAUSTED.
+    /// The call is valid but exceeds a capacity limit. gRPC RESOURCE_EXHAUSTED.
     Exhausted(String),
-    /// This master does not lead, or lost the leadership before it could answer. What the call wanted to change may
-    /// have changed or not. HTTP 307 or 503.
+    /// This master is not the leader, or lost leadership before it could respond. The call may or may not have taken
+    /// effect. HTTP 307 or 503.
     NotLeader,
 }
 
@@ -122,27 +122,27 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// An empty buffer.
+    /// Creates an empty buffer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the effects out, in order, and keeps the buffer.
+    /// Removes the effects in order, keeping the allocation.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect> {
         self.list.drain(..)
     }
 
-    /// The effects so far.
+    /// Iterates over the effects.
     pub fn iter(&self) -> std::slice::Iter<'_, Effect> {
         self.list.iter()
     }
 
-    /// True when there is nothing to do.
+    /// Returns true if there are no effects.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// How many effects there are.
+    /// Returns the number of effects.
     pub fn len(&self) -> usize {
         self.list.len()
     }

@@ -1,7 +1,7 @@
-//! What happened in the cluster, for operators: the latest events with their times.
+//! The cluster's event history, for GET_EVENTS: a bounded list of recent events.
 //!
-//! An event comes with the registry change that it tells of. So every master has the same events under the same numbers, and they
-//! outlive their leader. Starts and ends of ordinary tasks make no events.
+//! Every event is attached to a registry change, so all masters have the same events with the same numbers, and they
+//! survive a failover. Ordinary task starts and terminations create no events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,22 +12,22 @@ use proffer_proto::v1::master::call::GetEvents;
 use proffer_proto::v1::master::response::{self, get_events};
 use prost::Message as _;
 
-/// So many events are kept.
+/// The maximum number of events.
 const EVENTS_MAX: usize = 5000;
-/// They take about so many bytes.
+/// The approximate size limit of all events.
 const BYTES_MAX: usize = 2 << 20;
-/// What an event takes beside its texts, about.
+/// The approximate overhead of one event.
 const EVENT_BYTES: usize = 200;
 
-/// The latest events, by the indices of their log entries. A copy shares them.
+/// Recent events with the indices of their log entries. Clones share the storage.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct History {
+pub(crate) struct EventHistory {
     events: Arc<VecDeque<(u64, Arc<Event>)>>,
     bytes: usize,
 }
 
-impl History {
-    /// Takes over what a committed change tells, and forgets the oldest events beyond the bounds.
+impl EventHistory {
+    /// Adds the event of a committed change, and evicts the oldest events beyond the limits.
     pub(crate) fn add(&mut self, index: u64, change: &wire::Change) {
         let Some(event) = change.event.as_deref().filter(|_| index > self.last()) else {
             return;
@@ -43,17 +43,17 @@ impl History {
         }
     }
 
-    /// The number of the latest event.
+    /// Returns the number of the latest event.
     pub(crate) fn last(&self) -> u64 {
         self.events.back().map_or(0, |(index, _)| *index)
     }
 
-    /// The events, oldest first.
+    /// Iterates oldest first.
     pub(crate) fn events(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().map(|(_, event)| &**event)
     }
 
-    /// The events that a call asks for, as `show` converts them.
+    /// Responds to GET_EVENTS. `show` converts or hides each event.
     pub(crate) fn answer(
         &self,
         call: &GetEvents,
@@ -106,7 +106,7 @@ mod tests {
         }
     }
 
-    fn numbers(history: &History, after: u64, since_ms: i64) -> Vec<u64> {
+    fn numbers(history: &EventHistory, after: u64, since_ms: i64) -> Vec<u64> {
         let call = GetEvents {
             after: Some(after),
             since: Some(TimeInfo {
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn events_are_found_by_number_and_time() {
-        let mut history = History::default();
+        let mut history = EventHistory::default();
         for index in [3, 5, 8] {
             history.add(index, &change(index as i64 * 10, 0));
         }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_latest_events_are_kept_by_count_and_by_size() {
-        let mut history = History::default();
+        let mut history = EventHistory::default();
         for index in 1..=EVENTS_MAX as u64 + 7 {
             history.add(index, &change(0, 0));
         }

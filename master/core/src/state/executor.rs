@@ -1,4 +1,4 @@
-//! What is known of an executor.
+//! The leader's record of an executor.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use crate::state::slots::FrameworkRoleSlot;
 /// An executor on an agent.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
-    /// With its framework's id, and its resources allocated to a role.
+    /// Includes the framework id, and resources with an allocation role.
     pub(crate) info: v1::ExecutorInfo,
-    /// Whose share its resources count in; none where its framework is removed.
+    /// The framework role that is charged. `None` if the framework was removed.
     pub(crate) framework_role: Option<FrameworkRoleSlot>,
     pub(crate) role: String,
-    /// Without allocation role.
+    /// The resources, without an allocation role.
     pub(crate) resources: Resources,
 }
 
 /// The executors on one agent.
 pub(crate) type Executors = BTreeMap<Key, Executor>;
 
-/// Names an executor on an agent.
+/// Identifies an executor on an agent.
 pub(crate) type Key = (v1::FrameworkId, v1::ExecutorId);

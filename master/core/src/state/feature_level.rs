@@ -1,23 +1,25 @@
-//! What may be proposed at the registry's present level.
+//! Feature gating by registry level, for rolling upgrades.
 
 use crate::state::step::Step;
 
-/// Why what level 2 introduced cannot be done; `what` begins the sentence.
+/// Like `check_at`, for level 2.
 pub(crate) fn check(step: &Step<'_>, what: &str) -> Result<(), String> {
     check_at(step, 2, what)
 }
 
-/// Why what a level introduced cannot be done; `what` begins the sentence.
+/// Fails unless both this master and the registry are at level `wanted`. `what` is the start of the error message, such
+/// as "setting quotas".
 pub(crate) fn check_at(step: &Step<'_>, wanted: u32, what: &str) -> Result<(), String> {
     let (own, level) = (step.config.level, step.registry.level());
     if own < wanted {
         return Err(format!(
-            "{what} from level {wanted} on, and this master is held at level {own}"
+            "{what} requires registry level {wanted}, but this master is limited to level {own}"
         ));
     }
     if level < wanted {
         return Err(format!(
-            "{what} from level {wanted} on, and the group is at level {level}, until all of its masters understand more"
+            "{what} requires registry level {wanted}, but the cluster stays at level {level} until all masters \
+             support a higher one"
         ));
     }
     Ok(())

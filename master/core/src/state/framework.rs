@@ -1,4 +1,4 @@
-//! What is known of a framework and its roles.
+//! The leader's record of a framework and its roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,52 +8,53 @@ use proffer_proto::v1::framework_info::capability::Type as Capability;
 use proffer_proto::v1::{self, TaskState};
 
 use crate::state::caller::Caller;
-use crate::state::completed_tasks::Completed;
+use crate::state::completed_tasks::CompletedTasks;
 use crate::state::input::{Dialect, StreamId};
 use crate::state::slots::{FrameworkRoleSlot, FrameworkSlot};
 use crate::state::task_index::TaskIndex;
 use crate::state::time::Timestamp;
-use crate::state::workloads::Subjects;
+use crate::state::workloads::Workloads;
 
-/// A framework of the registry.
+/// A framework that is in the registry.
 #[derive(Debug, Clone)]
 pub(crate) struct Framework {
     pub(crate) id: v1::FrameworkId,
     pub(crate) info: v1::FrameworkInfo,
     pub(crate) phase: Phase,
-    /// As whom its scheduler subscribed; none since the election.
+    /// The caller that subscribed. `None` if there was no subscription since the election.
     pub(crate) caller: Option<Caller>,
-    /// The rules for its scheduler, as long as that is connected.
+    /// The API dialect of the connected scheduler.
     pub(crate) dialect: Dialect,
-    /// Its removal is proposed: it is offered nothing more.
+    /// True once its removal is proposed. It gets no more offers.
     pub(crate) removing: bool,
-    /// A change of it is proposed; what comes meanwhile waits.
+    /// True while a registry change for this framework is pending. Further changes wait for it.
     pub(crate) in_flight: bool,
-    /// By role; a role that it left stays here without being offered to.
+    /// Keyed by role. A role that the framework has left stays here, but gets no offers.
     pub(crate) framework_roles: BTreeMap<String, FrameworkRoleSlot>,
     pub(crate) tasks: TaskIndex,
-    pub(crate) completed: Completed,
-    /// Its scheduler reads more slowly than its events come, and so is offered nothing for now.
+    pub(crate) completed: CompletedTasks,
+    /// True while the scheduler lags behind its event stream. Offers are paused.
     pub(crate) is_behind: bool,
     pub(crate) registered: Timestamp,
     pub(crate) reregistered: Option<Timestamp>,
-    /// When its stream last ended here.
+    /// The time of its last disconnection from this master.
     pub(crate) left: Timestamp,
-    /// Its stream ended, not only because another master leads now.
-    pub(crate) is_missed: bool,
-    /// When it may have reported no event at all, for what counts now.
+    /// True if the scheduler disconnected, as opposed to being away because of a master failover.
+    pub(crate) absence_recorded: bool,
+    /// The rate limiter for reported events: the time at which the full burst is available again.
     pub(crate) reports_idle_at: Timestamp,
-    /// What its scheduler published of what it runs.
-    pub(crate) subjects: Arc<Subjects>,
-    /// Its scheduler answers requests.
+    /// The workloads that its scheduler has published.
+    pub(crate) subjects: Arc<Workloads>,
+    /// True if its scheduler handles forwarded requests.
     pub(crate) takes_requests: bool,
 }
 
-/// Where a framework stands.
+/// The connection state of a framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Connected(StreamId),
-    /// Without a stream; the registry knows until when. `recovered` when it was so since the election.
+    /// Disconnected; the registry has the failover deadline. `recovered` is true if it has not subscribed since the
+    /// election.
     Away {
         recovered: bool,
     },
@@ -64,7 +65,7 @@ pub(crate) enum Phase {
 pub(crate) struct FrameworkRole {
     pub(crate) framework: FrameworkSlot,
     pub(crate) role: String,
-    /// The framework's description names the role.
+    /// True if the current `FrameworkInfo` names the role.
     pub(crate) subscribed: bool,
     pub(crate) suppressed: bool,
 }
@@ -81,19 +82,19 @@ impl Framework {
             in_flight: false,
             framework_roles: BTreeMap::new(),
             tasks: TaskIndex::default(),
-            completed: Completed::default(),
+            completed: CompletedTasks::default(),
             is_behind: false,
             registered,
             reregistered: None,
             left: Timestamp::default(),
-            is_missed: false,
+            absence_recorded: false,
             reports_idle_at: Timestamp::default(),
             subjects: Arc::default(),
             takes_requests: false,
         }
     }
 
-    /// Its stream, while it has one.
+    /// Returns the event stream, if the framework is connected.
     pub(crate) fn stream(&self) -> Option<StreamId> {
         match self.phase {
             Phase::Connected(stream) => Some(stream),
@@ -101,7 +102,7 @@ impl Framework {
         }
     }
 
-    /// As it is now, for who only reads: without what tasks are found by.
+    /// Returns a copy for read-only views, without the task indices by id.
     pub(crate) fn snapshot(&self) -> Self {
         Framework {
             id: self.id.clone(),
@@ -122,7 +123,7 @@ impl Framework {
             .any(|own| own.r#type == Some(capability as i32))
     }
 
-    /// Whether its scheduler is a client of the Mesos v1 API, which knows nothing of where we differ.
+    /// Returns true if the scheduler uses the Mesos v1 API and expects Mesos behaviour.
     pub(crate) fn speaks_mesos(&self) -> bool {
         self.dialect == Dialect::Mesos
     }
@@ -131,8 +132,8 @@ impl Framework {
         self.has(Capability::PartitionAware)
     }
 
-    /// What it hears instead of a state that only PARTITION_AWARE ones know.
-    pub(crate) fn hears(&self, state: TaskState) -> TaskState {
+    /// Maps the states that need PARTITION_AWARE to TASK_LOST, unless the framework has that capability.
+    pub(crate) fn compatible_state(&self, state: TaskState) -> TaskState {
         match state {
             TaskState::TaskUnreachable
             | TaskState::TaskDropped

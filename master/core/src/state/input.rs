@@ -1,4 +1,4 @@
-//! Everything that can happen to a master.
+//! Inputs: all events that the driver can give to the core.
 
 use std::fmt;
 
@@ -22,83 +22,82 @@ macro_rules! edge_id {
 }
 
 edge_id!(
-    /// One link stream of an agent, numbered by the driver; never used twice.
+    /// Identifies an agent's link stream. Assigned by the driver and never reused.
     ConnectionId,
     "c"
 );
 edge_id!(
-    /// One event stream of a scheduler, or one watch of the frameworks' state, numbered by the driver; never used twice.
-    /// The driver keeps a scheduler's text for `mesos-stream-id`.
+    /// Identifies a scheduler's event stream or a watch of the framework state. Assigned by the driver and never
+    /// reused. The driver maps it to the `mesos-stream-id` header.
     StreamId,
     "s"
 );
 edge_id!(
-    /// One call that waits for its answer, numbered by the driver; never used twice.
+    /// Identifies a call that awaits a response. Assigned by the driver and never reused.
     RequestId,
     "r"
 );
 edge_id!(
-    /// One proposed registry change, numbered by the core; never used twice by one core.
+    /// Identifies a proposed registry change. Assigned by the core and never reused by the same core.
     ProposalId,
     "p"
 );
 
 edge_id!(
-    /// One question to the group whether this master still leads, numbered by the core; never used twice by one core.
+    /// Identifies a leadership check for linearizable reads. Assigned by the core and never reused by the same core.
     ReadId,
     "g"
 );
 
-/// By whose rules a scheduler is treated where Proffer and Mesos differ.
+/// Selects the behaviour for a scheduler where Proffer and Mesos differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Dialect {
-    /// A call that has no effect is refused, with the reason.
+    /// A call that has no effect is rejected with the reason.
     #[default]
     Proffer,
-    /// Unmodified clients of the Mesos v1 API: a call that has no effect is ignored, ids of frameworks from another cluster are
-    /// taken over, ids of ended tasks may be used again, and REQUEST does nothing.
+    /// For unmodified Mesos v1 clients: a call that has no effect is ignored, framework ids from another cluster are
+    /// adopted, ids of terminal tasks may be reused, and REQUEST does nothing.
     Mesos,
 }
 
-/// One thing that happened.
-// Committed changes are few, and moved once.
+/// One event for the core.
+// The large variant is rare, and is moved only once.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A registry change is committed. `proposal` is set where this master proposed it in its present term.
-    /// Applied by leaders and followers alike, in the order of the log. Members, levels and the frameworks' state may change
-    /// without a proposal of the core; after any other change that it did not propose, a leader closes all streams and
-    /// starts over from the registry.
+    /// A registry change was committed. Leaders and followers apply it in log order. Members, levels and framework
+    /// state may change without a proposal from the core. After any other change that it did not propose, a leader
+    /// closes all streams and rebuilds its state from the registry.
     Committed {
-        /// Its place in the log; must grow.
+        /// The log index, which must increase.
         index: u64,
-        /// The proposal of this master that it answers.
+        /// Set if this master proposed the change in its current term.
         proposal: Option<ProposalId>,
-        /// What changed.
+        /// The registry change.
         change: registry::Change,
     },
-    /// A proposal will not be committed (the leadership was lost, or the log refused it).
+    /// A proposal will not be committed, because leadership was lost or the log rejected it.
     ProposalDropped {
-        /// Which one.
+        /// The dropped proposal.
         proposal: ProposalId,
     },
-    /// This master leads, and has applied everything committed before its term.
+    /// This master became the leader, and has applied everything committed before its term.
     BecameLeader {
-        /// Goes into every id made from now on; must never have been used before, by any master of the cluster. It
-        /// may hold what a task id may hold.
+        /// The prefix of all ids created from now on. No master of the cluster may have used it before. It has the same
+        /// character set as a task id.
         incarnation: String,
     },
-    /// Another master leads, or none.
+    /// This master is no longer the leader.
     LostLeadership,
     /// The first message of an agent's link stream.
     AgentRegister {
         /// The stream.
         connection: ConnectionId,
-        /// What the agent says of itself.
+        /// The registration message.
         register: Box<link::Register>,
-        /// Where the stream comes from, `ip:port`, for people.
+        /// The remote address as `ip:port`, for display.
         address: String,
-        /// The id of the certificate that the stream has, if it has one.
+        /// The id of the agent's client certificate, if any.
         credential: Option<String>,
     },
     /// Any later message of an agent's link stream.
@@ -108,125 +107,125 @@ pub enum Input {
         /// The message.
         message: Box<link::AgentMessage>,
     },
-    /// An agent's link stream ended. Not sent for a stream that `Effect::CloseAgent` closed; harmless if it is.
+    /// An agent's link stream ended. Not needed, but harmless, after `Effect::CloseAgent`.
     AgentDisconnected {
         /// The stream.
         connection: ConnectionId,
     },
-    /// A scheduler's SUBSCRIBE. Answered by `Answer::Accepted`, and only then by events on `stream`; after any other
-    /// answer the stream was never opened.
+    /// A scheduler's SUBSCRIBE. Events on `stream` follow only after `Answer::Accepted`. After any other response the
+    /// stream counts as never opened.
     Subscribe {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Where the events go.
+        /// The stream for the events.
         stream: StreamId,
-        /// The rules for the framework as long as this stream is open.
+        /// The API dialect of this subscription.
         dialect: Dialect,
-        /// Who subscribes.
+        /// The caller.
         caller: Caller,
-        /// The call; its type is checked here.
+        /// The call. The core checks its type.
         call: Box<scheduler::Call>,
     },
     /// Any other call of a scheduler.
     SchedulerCall {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// The stream that the call's `mesos-stream-id` names: none where the caller sent none or one that is not open.
+        /// The stream named by `mesos-stream-id`. `None` if the header is missing or the stream is not open.
         stream: Option<StreamId>,
         /// The call.
         call: Box<scheduler::Call>,
     },
-    /// A scheduler's event stream ended. Not sent for a stream that `Effect::CloseStream` closed; harmless if it is.
+    /// A scheduler's event stream ended. Not needed, but harmless, after `Effect::CloseStream`.
     SchedulerDisconnected {
         /// The stream.
         stream: StreamId,
     },
-    /// So much waits for the scheduler of this stream that it does not keep up: it is offered nothing until `Continue` comes.
+    /// Backpressure: the scheduler lags behind this stream. Its offers are paused until `Continue`.
     Behind {
         /// The stream.
         stream: StreamId,
     },
-    /// The reader of a stream has taken most of what was sent: what `Effect::Continue` and `Behind` wait for.
+    /// The reader has consumed most of the stream's backlog. Follows `Effect::Continue` or `Behind`.
     Continue {
         /// The stream.
         stream: StreamId,
     },
-    /// An operator's SUBSCRIBE. Answered by `Answer::Accepted`, and only then by events on `stream`: of what changes after the view
-    /// that `Master::view` gives at that moment. After any other answer the stream was never opened.
+    /// An operator's SUBSCRIBE. After `Answer::Accepted`, `stream` gets the changes that follow the view that
+    /// `Master::view` returns at that moment. After any other response the stream counts as never opened.
     OperatorSubscribe {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Who subscribes.
+        /// The caller.
         caller: Caller,
-        /// Where the events go.
+        /// The stream for the events.
         stream: StreamId,
     },
-    /// The event stream of an operator ended. Not sent for a stream that `Effect::CloseStream` closed; harmless if it is.
+    /// An operator's event stream ended. Not needed, but harmless, after `Effect::CloseStream`.
     OperatorLeft {
         /// The stream.
         stream: StreamId,
     },
-    /// An operator's call. SUBSCRIBE is answered with a rejection.
+    /// An operator's call. SUBSCRIBE is rejected here.
     Operator {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<master::Call>,
     },
-    /// A call about who may call.
+    /// An access management call: principals, tokens and permissions.
     Access {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<access::Call>,
     },
-    /// A call about the frameworks' state.
+    /// A call to the framework state store.
     State {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Who calls.
+        /// The caller.
         caller: Caller,
         /// The call.
         call: Box<state::Call>,
     },
-    /// Someone wants to watch the frameworks' state. Answered by `Answer::Accepted`, and only then by events on `stream`; after
-    /// any other answer the stream was never opened.
+    /// Starts a watch of the framework state. Events on `stream` follow only after `Answer::Accepted`. After any other
+    /// response the stream counts as never opened.
     Watch {
-        /// To be answered.
+        /// Identifies the response.
         request: RequestId,
-        /// Who watches.
+        /// The caller.
         caller: Caller,
-        /// Where the events go.
+        /// The stream for the events.
         stream: StreamId,
-        /// What is watched.
+        /// The keys to watch.
         watch: Box<state::Watch>,
     },
-    /// The stream of a watch ended. Not sent for a stream that `Effect::CloseStream` closed; harmless if it is.
+    /// The stream of a watch ended. Not needed, but harmless, after `Effect::CloseStream`.
     WatchEnded {
         /// The stream.
         stream: StreamId,
     },
-    /// This master led after `Effect::Read` was carried out, and has applied everything that was committed before that.
+    /// Leadership was confirmed after `Effect::Read`, and everything committed before then is applied.
     Readable {
-        /// Which question is answered.
+        /// The confirmed read.
         read: ReadId,
     },
-    /// It will not be known whether this master led.
+    /// Leadership could not be confirmed for a read.
     Unreadable {
-        /// Which question has no answer.
+        /// The failed read.
         read: ReadId,
     },
-    /// This master runs again after a pause. Agents and schedulers get time to reconnect before any of them times out.
+    /// The master process resumed after a pause. Agents and schedulers get time to reconnect before they time out.
     Resumed,
-    /// The clock by which steps are timed was set ahead or back. A leader lets everyone come anew, as after an election: what it
-    /// waits for would come at a wrong time.
+    /// The clock jumped forward or back, so all timers are wrong. A leader closes all streams and rebuilds its state,
+    /// as after an election.
     ClockSet,
-    /// A probe has come through the transport and the request queue, after the pause that `Master::next_probe` asked for.
+    /// A probe passed through the transport and the request queue, after the delay from `Master::next_probe`.
     Probe,
-    /// Time passed: the last `Effect::Wake` is due. A tick that comes early or unasked does no harm.
+    /// The last `Effect::Wake` is due. An early or unrequested tick is harmless.
     Tick,
 }

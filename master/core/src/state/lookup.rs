@@ -1,15 +1,15 @@
-//! A map that is only looked into.
+//! A hash map without hash-order iteration, which keeps the core deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
 #[allow(
     clippy::disallowed_types,
-    reason = "nobody can go through it in the order of its hashes, which is another in each process"
+    reason = "the wrapper does not expose the iteration order, which differs between processes"
 )]
 type Hashed<K, V> = std::collections::HashMap<K, V>;
 
-/// Finds what many ask for by its id: one hash instead of a comparison of texts for each level of a tree.
+/// A map for frequent lookups by id: one hash instead of a string comparison per tree level.
 #[derive(Debug, Clone)]
 pub(crate) struct Lookup<K, V>(Hashed<K, V>);
 
@@ -20,7 +20,7 @@ impl<K, V> Default for Lookup<K, V> {
 }
 
 impl<K: Eq + Hash, V> Lookup<K, V> {
-    /// Gives back what was there.
+    /// Returns the previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert(key, value)
     }
@@ -37,7 +37,7 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
         self.0.contains_key(key)
     }
 
-    /// All entries, in the order of their keys.
+    /// Returns all entries, sorted by key.
     pub(crate) fn sorted(&self) -> BTreeMap<&K, &V>
     where
         K: Ord,
@@ -45,7 +45,7 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
         self.0.iter().collect()
     }
 
-    /// All that is found here.
+    /// Returns all values, sorted.
     pub(crate) fn values(&self) -> BTreeSet<&V>
     where
         V: Ord,

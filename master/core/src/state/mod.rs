@@ -1,5 +1,5 @@
-//! What all other folders of the core build on: the registry, ids and slots, time, and plain records of agents,
-//! frameworks and tasks.
+//! The lowest layer of the core: the registry, inputs and effects, ids, timers, and the records of agents, frameworks
+//! and tasks.
 
 pub(crate) mod agent;
 pub(crate) mod agent_info;
@@ -33,7 +33,7 @@ use std::collections::BTreeMap;
 use proffer_proto::v1::{self, TaskState};
 
 use agent::Agent;
-use change_tracking::Changes;
+use change_tracking::ChangeTracker;
 use framework::{Framework, FrameworkRole};
 use input::ConnectionId;
 use lookup::Lookup;
@@ -42,7 +42,7 @@ use task::Task;
 use time::Timestamp;
 use timers::Timers;
 
-/// Who is there, and what runs where.
+/// The leader's tables of agents, frameworks and tasks.
 #[derive(Debug)]
 pub(crate) struct BaseState {
     pub(crate) incarnation: String,
@@ -50,17 +50,17 @@ pub(crate) struct BaseState {
     pub(crate) made: Counters,
     pub(crate) agents: Slots<AgentSlot, Agent>,
     pub(crate) agent_ids: Lookup<v1::AgentId, AgentSlot>,
-    /// The open link streams; `None` for one whose registration is still under way.
+    /// The open link streams. The value is `None` while registration is in progress.
     pub(crate) connections: Lookup<ConnectionId, Option<AgentSlot>>,
     pub(crate) frameworks: Slots<FrameworkSlot, Framework>,
     pub(crate) framework_ids: Lookup<v1::FrameworkId, FrameworkSlot>,
     pub(crate) framework_roles: Slots<FrameworkRoleSlot, FrameworkRole>,
     pub(crate) tasks: Slots<TaskSlot, Task>,
     pub(crate) timers: Timers,
-    pub(crate) changes: Changes,
+    pub(crate) changes: ChangeTracker,
 }
 
-/// How many ids of each kind were made in this incarnation, and how many tasks came and went.
+/// Id sequences and task counters for this incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) frameworks: u64,
@@ -68,12 +68,12 @@ pub(crate) struct Counters {
     pub(crate) offers: u64,
     pub(crate) parked: u64,
     pub(crate) tasks: u64,
-    /// By their last states.
+    /// Counted by terminal state.
     pub(crate) ended_tasks: BTreeMap<TaskState, u64>,
 }
 
 impl BaseState {
-    /// Nobody is there yet. Ids go on from those that were made before in the incarnation.
+    /// Creates empty tables. `made` continues the id sequences of the incarnation.
     pub(crate) fn new(incarnation: String, made: Counters, elected: Timestamp) -> Self {
         BaseState {
             incarnation,
@@ -87,11 +87,11 @@ impl BaseState {
             framework_roles: Slots::default(),
             tasks: Slots::default(),
             timers: Timers::default(),
-            changes: Changes::default(),
+            changes: ChangeTracker::default(),
         }
     }
 
-    /// What readers need of it, as it is now. What is large is shared.
+    /// Returns a cheap snapshot for read-only views. Large tables are shared.
     pub(crate) fn snapshot(&self) -> Self {
         BaseState {
             agents: self.agents.snapshot(),

@@ -5,7 +5,7 @@ use proffer_proto::registry::{Change, Event};
 
 use crate::state::config::Config;
 use crate::state::effect::{Effect, Effects};
-use crate::state::event_history::History;
+use crate::state::event_history::EventHistory;
 use crate::state::input::ProposalId;
 use crate::state::registry::Registry;
 use crate::state::time::Timestamp;
@@ -14,7 +14,7 @@ use crate::state::time::Timestamp;
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,
-    pub(crate) history: &'a History,
+    pub(crate) history: &'a EventHistory,
     pub(crate) proposed: &'a mut u64,
     pub(crate) asked: &'a mut u64,
     pub(crate) now: Timestamp,

@@ -36,7 +36,7 @@ pub(crate) enum Timer {
     /// A refusal of an offer ends.
     Filters,
     /// What a framework published may be too old.
-    Subjects(FrameworkSlot),
+    Workloads(FrameworkSlot),
     /// A scheduler may have taken too long to answer a request.
     Asks,
 }

@@ -17,7 +17,7 @@ const REMOVED_MAX: usize = 128;
 
 /// What a scheduler has published, by kind and name.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Subjects {
+pub(crate) struct Workloads {
     by_name: BTreeMap<Arc<str>, Published>,
     bytes: usize,
     /// Names and roles of removed subjects, oldest first.
@@ -37,7 +37,7 @@ fn key(kind: &str, name: &str) -> String {
     format!("{kind} {name}")
 }
 
-impl Subjects {
+impl Workloads {
     /// How many bytes there would be with this subject.
     pub(crate) fn bytes_with(&self, subject: &Subject) -> usize {
         let before = self.by_name.get(&*key(&subject.kind, &subject.name));
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn their_size_is_that_of_all_that_are_kept() {
-        let mut subjects = Subjects::default();
+        let mut subjects = Workloads::default();
         let (long, short) = (subject("web", &"x".repeat(1000)), subject("web", "x"));
         subjects.put(long, Timestamp(0));
         assert_eq!(subjects.bytes_with(&short), short.encoded_len());
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn only_a_removal_has_the_role_of_a_removed_subject() {
-        let mut subjects = Subjects::default();
+        let mut subjects = Workloads::default();
         let role = Some("a".to_owned());
         subjects.put(
             Subject {

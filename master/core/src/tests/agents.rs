@@ -227,7 +227,7 @@ fn a_gone_agent_is_told_so_and_never_comes_back() {
            f1 <- update t1 GONE_BY_OPERATOR on a1 (reconciliation): the latest state of the task
            f1 <- update t9 GONE_BY_OPERATOR on a1 (reconciliation): the agent was marked gone by an operator
          > 9ms operator gone a2
-           answer rejected: `mark_agent_gone.agent_id` is \"a2\", which names no agent; accepted: the id of an admitted agent",
+           answer rejected: `mark_agent_gone.agent_id` is \"a2\", which is not a known agent; accepted: the id of an admitted agent",
     );
 }
 
@@ -312,7 +312,7 @@ fn a_second_register_on_one_stream_is_refused() {
            propose admit a1
            a1 <- registered as m1-A0001
          > 1ms a1 registers-again
-           a1 <- rejected: `register` was sent twice on one stream; accepted: one Register, first
+           a1 <- rejected: `register` was sent twice on one stream; accepted: one Register, as the first message
            close a1",
     );
 }
@@ -407,10 +407,10 @@ fn an_agent_that_has_a_certificate_is_one_machine() {
            a1 <- registered as m1-A0001
            a1 <- access open
          > 1ms a1 registers cert=c2 boot=b1
-           a1 <- rejected: agent m1-A0001 has another certificate: empty the work directory to join as a new agent
+           a1 <- rejected: agent m1-A0001 is bound to another certificate: empty the work directory to join as a new agent
            close a1
          > 2ms a1 registers boot=b1
-           a1 <- rejected: agent m1-A0001 has a certificate, and this one shows none: empty the work directory to join as a new agent
+           a1 <- rejected: agent m1-A0001 is bound to a certificate, but this machine presented none: empty the work directory to join as a new agent
            close a1
          > 3ms a1 registers cert=c1 boot=b2
            a1 <- rejected: this is a copy of agent m1-A0001, which runs at a1:5051: empty the work directory to join as a new one

@@ -169,6 +169,6 @@ fn a_shared_scheduler_gets_the_requests_of_the_roles_that_its_principal_may_run(
            f1 <- ask #2 PUT /v1/services/shop by bert, runs in [db/a]
          > as carl
          > 5ms operator requests f1 GET /v1/services
-           answer rejected: `ask.framework_id` is "m1-F0001", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one"#,
+           answer rejected: `ask.framework_id` is "m1-F0001", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one"#,
     );
 }

@@ -51,9 +51,9 @@ fn demand_may_be_for_one_agent_or_role_and_is_checked() {
            a1 <- registered as m1-A0001
            f1 <- offers o1 a1 cpus{allocated to b}:2;mem{allocated to b}:1024
          > 2ms f1 requests cpus,1 on=a2
-           answer rejected: `request.requests[0].agent_id` is \"a2\", which names no agent; accepted: the id of an admitted agent
+           answer rejected: `request.requests[0].agent_id` is \"a2\", which is not a known agent; accepted: the id of an admitted agent
          > 2ms f1 requests cpus,1 role=c
-           answer rejected: `request.requests[0].resources[0].allocation_info.role` is \"c\", which is no role of the framework; accepted: a role of the framework
+           answer rejected: `request.requests[0].resources[0].allocation_info.role` is \"c\", which is not a role of the framework; accepted: a role of the framework
          > 2ms f1 requests cpus,1 count=0
            answer rejected: `request.requests[0].count` is 0; accepted: 1 or more
          > 3ms f1 requests cpus,1 on=a1

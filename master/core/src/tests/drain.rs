@@ -194,14 +194,14 @@ fn draining_can_be_cancelled_and_an_order_waits_for_the_one_before() {
 fn bad_orders_are_refused() {
     check(
         "> 0ms operator drains a1
-           answer refused: agents are drained and deactivated from level 2 on, and the group is at level 1, until all of its masters understand more
+           answer refused: draining or deactivating an agent requires registry level 2, but the cluster stays at level 1 until all masters support a higher one
          > 1ms level 2
          > 2ms operator drains a1
-           answer rejected: `agent_id` is \"a1\", which names no agent; accepted: the id of an admitted agent
+           answer rejected: `agent_id` is \"a1\", which is not a known agent; accepted: the id of an admitted agent
          > 3ms operator drains a1 grace=-1
            answer rejected: `drain_agent.max_grace_period` is -1 s and 0 ns; accepted: a duration of zero or more, up to 292 years, with 0 to 999999999 ns
          > 4ms operator deactivates a9
-           answer rejected: `agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+           answer rejected: `agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
          > 5ms operator gets DRAIN_AGENT
            answer rejected: `drain_agent` is missing; accepted: a value; the field is required",
     );

@@ -53,7 +53,7 @@ fn what_a_framework_does_itself() {
          > 6ms operator explains role=nobody
            answer rejected: `explain.role` is \"nobody\", which no such framework has; accepted: a role of a framework; GET_ROLES lists them
          > 6ms operator explains nobody
-           answer rejected: `explain.framework_id` is \"nobody\", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `explain.framework_id` is \"nobody\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 6ms operator gets EXPLAIN
            answer rejected: `explain` is missing; accepted: a value; the field is required",
     );

@@ -130,7 +130,7 @@ fn a_framework_that_does_not_come_back_is_removed_with_its_tasks() {
            propose remove f1
            a1 <- shut down f1
          > 10003ms f1 subscribes
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 10004ms a1 updates f1/t1 KILLED #1
            f2 <- offers o4 a1 cpus:1;mem:32",
     );
@@ -146,7 +146,7 @@ fn a_framework_without_failover_timeout_is_removed_with_its_stream() {
          > 1ms f1 disconnects
            propose remove f1
          > 2ms f1 subscribes
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one",
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
 }
 
@@ -172,9 +172,9 @@ fn teardown_kills_everything_and_the_id_never_comes_back() {
            close f1
            a1 <- shut down f1
          > 3ms f1 subscribes
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 4ms f1 tears-down
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 5ms a1 registers tasks=f1/t1:RUNNING:cpus,1;mem,32
            close a1
            a1 <- registered as m1-A0001
@@ -199,9 +199,9 @@ fn what_waits_behind_a_teardown_hears_of_it() {
          > 5ms commit
            answer accepted
            close f1
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
            answer accepted
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one",
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
 }
 
@@ -218,9 +218,9 @@ fn an_operator_tears_a_framework_down() {
            f1 <- error: Framework has been removed
            close f1
          > 2ms operator teardown f1
-           answer rejected: `teardown.framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `teardown.framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 3ms operator teardown f9
-           answer rejected: `teardown.framework_id` is \"f9\", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one",
+           answer rejected: `teardown.framework_id` is \"f9\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
 }
 
@@ -232,9 +232,9 @@ fn the_description_may_change_but_not_who_it_is() {
            answer accepted
            f1 <- subscribed as m1-F0001
          > 1ms f1 updates timeout=10 principal=p user=other
-           answer rejected: `update_framework.framework_info.user` changes from \"user\" to \"other\"; accepted: what the framework first subscribed with
+           answer rejected: `update_framework.framework_info.user` changes from \"user\" to \"other\"; accepted: the value from the framework's first subscription
          > 2ms f1 subscribes timeout=10 principal=q
-           answer rejected: `subscribe.framework_info.principal` changes from \"p\" to \"q\"; accepted: what the framework first subscribed with
+           answer rejected: `subscribe.framework_info.principal` changes from \"p\" to \"q\"; accepted: the value from the framework's first subscription
          > 3ms f1 subscribes timeout=10 principal=p user=other
            f1 <- error: Framework failed over
            close f1
@@ -268,7 +268,7 @@ fn a_framework_changes_its_roles_and_loses_the_offers_of_those_it_left() {
            answer accepted
            a1 <- update f1
          > 4ms f1 updates roles=b timeout=10 suppressed=c
-           answer rejected: `update_framework.suppressed_roles[0]` is \"c\", which is no role of the framework; accepted: a role that `framework_info` names
+           answer rejected: `update_framework.suppressed_roles[0]` is \"c\", which is not a role of the framework; accepted: a role that `framework_info` names
          > 5ms f1 updates roles=b,a timeout=10 suppressed=b
            propose put f1
            answer accepted
@@ -442,9 +442,9 @@ fn completed_frameworks_are_remembered_up_to_a_bound() {
            close f2
            propose forget f1
          > 4ms f1 subscribes
-           answer rejected: `framework_id` is \"m1-F0001\", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0001\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 5ms f2 subscribes
-           answer rejected: `framework_id` is \"m1-F0002\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"m1-F0002\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 6ms operator gets GET_FRAMEWORKS
            answer GET_FRAMEWORKS; f2 completed",
     );

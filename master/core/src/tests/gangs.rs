@@ -899,7 +899,7 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 1ms f1 gangs g1 t1:cpus,1
            answer rejected: `accept.gang.role` is missing; accepted: one of the roles, as the framework has several and no offer is open that tells it
          > 2ms f1 gangs g1 t1:cpus,1 role=c
-           answer rejected: `accept.gang.role` is \"c\", which is no role of the framework; accepted: a role of the framework
+           answer rejected: `accept.gang.role` is \"c\", which is not a role of the framework; accepted: a role of the framework
          > 3ms f1 gangs g1 t1:cpus,1 offers=o1 role=b
            answer rejected: `accept.gang.role` is \"b\", but the offers are to \"a\"; accepted: the role of the offers, or none
          > 4ms f1 gangs g1 t1:cpus,1 offers=o1,o1
@@ -923,7 +923,7 @@ fn what_is_wrong_with_a_gang_is_said() {
          > 13ms f1 gangs g1 t1:cpus,1 t1:cpus,1 offers=o1
            answer rejected: `accept.gang.members[1].task_id` is \"t1\", like that of `members[0]`; accepted: an id that is new within the gang
          > 14ms f1 gangs g1 t1:cpus,1@a9 offers=o1
-           answer rejected: `accept.gang.members[0].agent_id.value` is \"a9\", which names no agent; accepted: the id of an agent, or \"\" for any
+           answer rejected: `accept.gang.members[0].agent_id.value` is \"a9\", which is not a known agent; accepted: the id of an agent, or \"\" for any
          > 15ms f1 gangs g1 t1:disk,1 offers=o1
            answer rejected: `accept.gang.members[0].resources` hold neither `cpus` nor `mem`; accepted: more than 0 of one of them
          > 16ms f1 gangs g1 t1:cpus,1;ports,0.5 offers=o1

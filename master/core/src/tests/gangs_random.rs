@@ -172,7 +172,7 @@ impl Run {
                     }
                 }
                 Effect::Answer {
-                    answer: Answer::Rejected(_) | Answer::Pointless(_),
+                    answer: Answer::Rejected(_) | Answer::NoEffect(_),
                     ..
                 } => self.is_rejected = true,
                 _ => {}

@@ -73,7 +73,7 @@ fn who_came_and_went_and_why_is_told_with_its_time() {
            f1 <- error: Framework has been removed
            close f1
          > 80015ms operator gets GET_EVENTS
-           answer GET_EVENTS; 2 1ms framework-joined f1; 3 2ms agent-joined a1; 4 5ms task-killed t1 of f1: by an operator; 5 6ms framework-away f1: its scheduler has 100 s to come back; 6 7ms framework-back f1; 7 75008ms agent-unreachable a1: it does not answer; 8 80008ms agent-back a1: it was unreachable for 5 s; 9 80009ms agent-deactivated a1; 10 80010ms agent-draining a1; 11 80010ms agent-drained a1; 12 80011ms agent-reactivated a1; 13 80012ms maintenance-planned a1, a2; 14 80013ms agent-gone a1: by an operator; 15 80014ms framework-removed f1: by an operator",
+           answer GET_EVENTS; 2 1ms framework-joined f1; 3 2ms agent-joined a1; 4 5ms task-killed t1 of f1: by an operator; 5 6ms framework-away f1: its scheduler has 100 s to reconnect; 6 7ms framework-back f1; 7 75008ms agent-unreachable a1: does not respond; 8 80008ms agent-back a1: unreachable for 5 s; 9 80009ms agent-deactivated a1; 10 80010ms agent-draining a1; 11 80010ms agent-drained a1; 12 80011ms agent-reactivated a1; 13 80012ms maintenance-planned a1, a2; 14 80013ms agent-gone a1: by an operator; 15 80014ms framework-removed f1: by an operator",
     );
 }
 

@@ -85,7 +85,7 @@ fn a_machine_that_is_down_has_no_agent_until_its_maintenance_ends() {
            f1 <- update t1 GONE_BY_OPERATOR on a1 (agent_removed_by_operator): the agent was marked gone by an operator
            f1 <- failure a1
          > 4ms a1 registers
-           a1 <- rejected as gone: its machine is down for maintenance; STOP_MAINTENANCE lets its agent register
+           a1 <- rejected as gone: the agent's machine is down for maintenance; it can register after STOP_MAINTENANCE
            close a1
          > 5ms a2 registers cpus:1;mem:32
            propose admit a2
@@ -150,7 +150,7 @@ fn the_plan_holds_over_an_election_and_inverse_offers_are_made_anew() {
            propose remove f1
            a1 <- shut down f1
          > 8ms f1 subscribes
-           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one",
+           answer rejected: `framework_id` is \"m1-F0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
 }
 
@@ -158,7 +158,7 @@ fn the_plan_holds_over_an_election_and_inverse_offers_are_made_anew() {
 fn a_plan_that_makes_no_sense_is_refused() {
     check(
         "> 0ms operator schedules a1
-           answer refused: maintenance is planned from level 2 on, and the group is at level 1, until all of its masters understand more
+           answer refused: maintenance is planned requires registry level 2, but the cluster stays at level 1 until all masters support a higher one
          > 1ms level 2
          > 2ms f1 subscribes
            propose put f1

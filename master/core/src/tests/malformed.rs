@@ -33,7 +33,7 @@ fn rejected(world: &mut World, call: Call) -> String {
     match effects.as_slice() {
         [
             Effect::Answer {
-                answer: Answer::Rejected(rejection) | Answer::Pointless(rejection),
+                answer: Answer::Rejected(rejection) | Answer::NoEffect(rejection),
                 ..
             },
         ] => rejection.field.clone(),
@@ -505,7 +505,7 @@ fn not_subscribed(change: impl FnOnce(&mut Call, &mut FrameworkInfo)) -> String 
     match effects.as_slice() {
         [
             Effect::Answer {
-                answer: Answer::Rejected(rejection) | Answer::Pointless(rejection),
+                answer: Answer::Rejected(rejection) | Answer::NoEffect(rejection),
                 ..
             },
         ] => rejection.field.clone(),

@@ -33,11 +33,11 @@ fn a_framework_from_another_cluster_keeps_its_id() {
            answer accepted
            close f1
          > 3ms f1 subscribes rules=mesos
-           answer rejected: `framework_id` is \"old-0001\": Framework has been removed; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `framework_id` is \"old-0001\": Framework has been removed; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 4ms f2 subscribes as=a/b rules=mesos
            answer rejected: `framework_id.value` holds '/'; accepted: 1 to 255 bytes without `/`, `\\` and control characters, and not `.` or `..`
          > 5ms f3 subscribes as=old-0002
-           answer rejected: `framework_id` is \"old-0002\", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one",
+           answer rejected: `framework_id` is \"old-0002\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one",
     );
 }
 
@@ -76,7 +76,7 @@ fn user_and_checkpoint_stay_as_they_were() {
            answer accepted
            f1 <- subscribed as m1-F0001
          > 3ms f1 updates user=root
-           answer rejected: `update_framework.framework_info.user` changes from \"web\" to \"root\"; accepted: what the framework first subscribed with",
+           answer rejected: `update_framework.framework_info.user` changes from \"web\" to \"root\"; accepted: the value from the framework's first subscription",
     );
 }
 
@@ -86,11 +86,11 @@ fn calls_without_effect_are_told_apart_from_malformed_ones() {
           answer accepted
           f1 <- update t1 LOST on a1 (reconciliation): the agent does not know the task
         > 1ms f1 says a9 e1 hello
-          answer pointless: `message.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+          answer pointless: `message.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
         > 1ms f1 shuts-down a9 e1
-          answer pointless: `shutdown.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+          answer pointless: `shutdown.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
         > 1ms f1 revives other
-          answer pointless: `revive.roles[0]` is \"other\", which is no role of the framework; accepted: a role of the framework
+          answer pointless: `revive.roles[0]` is \"other\", which is not a role of the framework; accepted: a role of the framework
         > 1ms f1 requests cpus,100
           answer accepted
         > 2ms f1 declines

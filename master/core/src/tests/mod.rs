@@ -270,7 +270,7 @@ impl World {
             "offer_timeout" => config.offer_timeout = (number > 0).then(|| Duration::from_millis(number)),
             "completed_frameworks_max" => config.completed_frameworks_max = number as usize,
             "completed_tasks_max" => config.completed_tasks_max = number as usize,
-            "told_at_once" => config.told_at_once = number as usize,
+            "told_at_once" => config.statuses_per_step_max = number as usize,
             "state_bytes_max" => config.state_bytes_max = number,
             "level" => config.level = number as u32,
             "domain" => {

@@ -353,7 +353,7 @@ fn an_operators_reservation_takes_back_the_offers_that_hold_it() {
          > 3ms operator has a1 reserve:cpus(other!),1
            answer rejected: `reserve_resources` needs cpus:1, and not all of it is free; accepted: what no task uses: at most mem:992
          > 4ms operator has a9 reserve:cpus(other!),1
-           answer rejected: `reserve_resources.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+           answer rejected: `reserve_resources.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
          > 5ms a1 disconnects
          > 6ms operator has a1 reserve:mem(other!),1
            answer refused: agent m1-A0001 is away",
@@ -463,7 +463,7 @@ fn an_agent_that_goes_takes_its_operations_with_it() {
            propose lay out a1 #1 [cpus(web){reserved}:1] by op1
          > 2ms a1 disconnects
          > 3ms commit
-           f1 <- update t1 LOST on a1 (agent_disconnected): the agent has gone away meanwhile
+           f1 <- update t1 LOST on a1 (agent_disconnected): the agent disconnected meanwhile
          > 4ms operator gone a1
            propose gone a1
          > 5ms commit
@@ -530,9 +530,9 @@ fn old_agents_and_old_registries_have_no_reservations() {
            f1 <- offers o1 a1 cpus{allocated to web}:4;mem{allocated to web}:1024
          > 1ms f1 accepts o1 do=reserve@op1:cpus(web!),1 refuse=0
            answer accepted
-           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be done: resources are reserved, and volumes made, from level 3 on, and the group is at level 1, until all of its masters understand more; accepted: LAUNCH or LAUNCH_GROUP for the time being
+           f1 <- operation op1 ERROR on a1: `accept.operations[0].type` cannot be done: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one; accepted: LAUNCH or LAUNCH_GROUP for the time being
          > 2ms operator has a1 reserve:cpus(web!),1
-           answer refused: resources are reserved, and volumes made, from level 3 on, and the group is at level 1, until all of its masters understand more
+           answer refused: changing reservations or volumes requires registry level 3, but the cluster stays at level 1 until all masters support a higher one
          > 3ms level 3
          > 4ms a2 registers cpus:4;mem:1024 old=yes
            propose admit a2
@@ -541,7 +541,7 @@ fn old_agents_and_old_registries_have_no_reservations() {
          > 5ms operator has a2 reserve:cpus(web!),1
            answer refused: agent m1-A0002 is of a version that reserves nothing and makes no volumes: it lacks the capability AGENT_OPERATION_FEEDBACK
          > 6ms a3 registers cpus(web!):4;mem:1024
-           a3 <- rejected: `register.agent.resources` hold cpus(web){reserved}:4, which only operations make; accepted: resources without dynamic reservations and persistent volumes: the masters know these
+           a3 <- rejected: `register.agent.resources` contain cpus(web){reserved}:4, which only operations can create; accepted: resources without dynamic reservations or persistent volumes, which the masters track themselves
            close a3",
     );
 }

@@ -338,7 +338,7 @@ fn run(start: &[&str], steps: &[(u8, u8, u16)]) -> String {
         completed_frameworks_max: 3,
         gone_agents_max: 2,
         state_bytes_max: STATE_BYTES_MAX,
-        told_at_once: 1,
+        statuses_per_step_max: 1,
         idle_after: Duration::from_secs(2),
         revocable_grace: Duration::from_secs(1),
         ..Config::default()

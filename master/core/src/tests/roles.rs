@@ -118,9 +118,9 @@ fn quotas_and_weights_wait_for_the_level_that_introduced_them() {
     check(
         "> 0ms level 2
          > 1ms operator quotas ads=/cpus,1
-           answer refused: quotas and weights are set from level 3 on, and the group is at level 2, until all of its masters understand more
+           answer refused: setting quotas or weights requires registry level 3, but the cluster stays at level 2 until all masters support a higher one
          > 2ms operator weights a=2
-           answer refused: quotas and weights are set from level 3 on, and the group is at level 2, until all of its masters understand more",
+           answer refused: setting quotas or weights requires registry level 3, but the cluster stays at level 2 until all masters support a higher one",
     );
 }
 

@@ -32,7 +32,7 @@ impl World {
                 Answer::Response(response) => format!("answer {}", self.response(response)),
                 Answer::Rejected(rejection) | Answer::Removed(rejection) => format!("answer rejected: {rejection}"),
                 Answer::NotSubscribed(why) | Answer::WrongStream(why) => format!("answer not subscribed: {why}"),
-                Answer::Pointless(rejection) => format!("answer pointless: {rejection}"),
+                Answer::NoEffect(rejection) => format!("answer pointless: {rejection}"),
                 Answer::State(answer) => format!("answer {}", state_answer(answer)),
                 Answer::Refused(why) => format!("answer refused: {why}"),
                 Answer::Exhausted(why) => format!("answer exhausted: {why}"),

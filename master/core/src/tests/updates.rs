@@ -297,7 +297,7 @@ fn kill_reaches_the_agent_now_or_when_it_is_back() {
          > 8ms operator kills f1/t9
            answer rejected: `kill_task.task_id` is \"t9\", which names no running task of the framework; accepted: the id of a task that has not ended
          > 9ms operator kills f9/t1
-           answer rejected: `kill_task.framework_id` is \"f9\", which names no framework of this cluster; accepted: the id of a framework that is not removed; subscribing without an id gives a new one
+           answer rejected: `kill_task.framework_id` is \"f9\", which is not a framework of this cluster; accepted: the id of a framework that has not been removed; subscribe without an id to get a new one
          > 10ms a1 disconnects
          > 11ms f1 kills t2
            answer accepted
@@ -335,9 +335,9 @@ fn messages_reach_the_other_side() {
          > 4ms a1 exits f1 e1
            f1 <- failure a1 executor e1
          > 5ms f1 says a9 e1 hello
-           answer pointless: `message.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+           answer pointless: `message.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
          > 6ms f1 shuts-down a9 e1
-           answer pointless: `shutdown.agent_id` is \"a9\", which names no agent; accepted: the id of an admitted agent
+           answer pointless: `shutdown.agent_id` is \"a9\", which is not a known agent; accepted: the id of an admitted agent
          > 7ms f1 requests
            answer accepted
          > 8ms a1 says f9 e1 hi",

@@ -43,7 +43,7 @@ impl Api {
             // The only call whose answer says that its effect has taken place.
             Answer::Accepted if kind == Type::UpdateFramework => StatusCode::OK.into_response(),
             Answer::Accepted => StatusCode::ACCEPTED.into_response(),
-            Answer::Pointless(rejection) => {
+            Answer::NoEffect(rejection) => {
                 tracing::info!(call = kind.as_str_name(), reason = %rejection, "a scheduler's call has no effect");
                 StatusCode::ACCEPTED.into_response()
             }

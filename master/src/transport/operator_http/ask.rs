@@ -31,7 +31,7 @@ pub(super) async fn send<T>(handle: &Handle, request: Request, answered: oneshot
 
 pub(super) fn accepted(answer: Answer) -> Result<Answer, Refusal> {
     let (status, text) = match answer {
-        Answer::Rejected(rejection) | Answer::Pointless(rejection) | Answer::Removed(rejection) => {
+        Answer::Rejected(rejection) | Answer::NoEffect(rejection) | Answer::Removed(rejection) => {
             (StatusCode::BAD_REQUEST, rejection.to_string())
         }
         Answer::Refused(reason) => (StatusCode::CONFLICT, reason),

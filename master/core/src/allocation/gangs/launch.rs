@@ -72,7 +72,7 @@ pub(super) fn report_dropped(
     reason: Reason,
     message: &str,
 ) {
-    let state = allocation.frameworks[framework].hears(TaskState::TaskDropped);
+    let state = allocation.frameworks[framework].compatible_state(TaskState::TaskDropped);
     for info in infos {
         let mut status = scheduler_events::by_master(step.now, &info.task_id, state, Some(reason), message);
         status.agent_id = Some(info.agent_id.clone()).filter(|id| !id.value.is_empty());

@@ -59,7 +59,7 @@ pub(crate) struct RevocableState {
     /// The agent at which the last scan for idle resources stopped.
     cursor: Option<AgentSlot>,
     preemptions: BTreeMap<AgentSlot, preemption::Preemption>,
-    paces: BTreeMap<FrameworkRoleSlot, preemption_rate::Pace>,
+    rates: BTreeMap<FrameworkRoleSlot, preemption_rate::PreemptionRate>,
     pub(crate) totals: Totals,
 }
 
@@ -86,8 +86,8 @@ pub(crate) fn touch(allocation: &mut Allocation, agent: AgentSlot) {
 /// charged for them.
 pub(crate) fn update_lent(allocation: &mut Allocation, agent: AgentSlot) {
     let mut lent = allocation.agent_usage[agent].backing.clone();
-    if let Some(recall) = allocation.revocable.preemptions.get(&agent) {
-        lent = lent.without(&recall.promised());
+    if let Some(preemption) = allocation.revocable.preemptions.get(&agent) {
+        lent = lent.without(&preemption.promised());
     }
     allocation.allocator.set_lent(agent, &lent);
 }
@@ -123,7 +123,7 @@ pub(super) fn begin(allocation: &mut Allocation, step: &Step<'_>, demand_changed
     state.demand_changed |= demand_changed || (watching && !state.watching);
     state.watching = watching;
     if !watching {
-        allocation.timers.cancel(Timer::TMPREV);
+        allocation.timers.cancel(Timer::Revocable);
         return None;
     }
     let all = state.demand_changed && step.now >= state.last_full_scan.plus(SCAN_INTERVAL_MIN);
@@ -144,7 +144,7 @@ pub(super) fn free(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan
 
 /// Starts preemptions. Returns true if resources were freed immediately.
 pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, scan: &Scan) -> bool {
-    preemption::recall(allocation, step, &scan.agents) && release_backing(allocation, &scan.agents)
+    preemption::preempt(allocation, step, &scan.agents) && release_backing(allocation, &scan.agents)
 }
 
 /// Offers idle resources. Returns true if an offer was made.
@@ -160,7 +160,7 @@ pub(super) fn end(allocation: &mut Allocation, step: &Step<'_>) {
     } else {
         SCAN_INTERVAL
     });
-    allocation.timers.set(Timer::TMPREV, next.max(step.now));
+    allocation.timers.set(Timer::Revocable, next.max(step.now));
 }
 
 /// Checks that revocable resources in use are fully backed, as far as the agent has the resources.

@@ -1,9 +1,9 @@
-//! Recalls: what is lent on an agent is wanted by somebody whose turn it is.
+//! Preemption: takes back revocable resources when the allocator would grant them to their owner.
 //!
-//! Offers that are not answered are rescinded at once. Where that is not enough, the tasks that were launched last are chosen, as
-//! few as give back what is wanted; their frameworks are asked by inverse offers to end them, and when the grace is over they
-//! are killed. What is wanted counts as held by who wants it from then on, so that it does not want the same from another
-//! agent, too.
+//! Outstanding revocable offers are rescinded first. If that is not enough, the most recently launched tasks are chosen
+//! until they cover the need. Their frameworks get inverse offers, and the tasks are killed after the grace period. The
+//! preemptor is charged for the resources immediately, so that it does not preempt the same amount on another agent
+//! too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,35 +24,36 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// A task that is taken back is killed after this, or sooner by its own kill policy: the grace was before.
+/// The kill grace period of a preempted task, unless its kill policy is shorter. The inverse offer has already given
+/// notice.
 const KILL_GRACE_MAX: Duration = Duration::from_secs(3);
-/// A kill that has not ended a task is told again after this: the message may be lost with a connection.
-const KILL_AGAIN: Duration = Duration::from_secs(10);
+/// The retry interval for kills, which can be lost with a connection.
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What is taken back on an agent.
+/// A preemption in progress on one agent.
 #[derive(Debug, Clone)]
 pub(super) struct Preemption {
-    /// The tasks that have not ended then are killed.
+    /// The time at which the remaining tasks are killed.
     pub(super) deadline: Timestamp,
     pub(super) killed: bool,
-    /// Who wants what; it is charged for it.
+    /// The preemptors, and the resources that are already charged to them.
     pub(super) promised: Vec<(FrameworkRoleSlot, Resources)>,
-    /// The tasks that are to end; a slot may have another task by now.
+    /// The victims. The ids are kept because a slot may be reused.
     tasks: BTreeMap<TaskSlot, (v1::FrameworkId, v1::TaskId)>,
 }
 
 impl Preemption {
-    /// Whether it is for the claim.
+    /// Returns true if the framework role is one of the preemptors.
     pub(super) fn is_for(&self, framework_role: FrameworkRoleSlot) -> bool {
         self.promised.iter().any(|(wants, _)| *wants == framework_role)
     }
 
-    /// All that is wanted.
+    /// Returns the sum of the promised resources.
     pub(super) fn promised(&self) -> Resources {
         self.promised.iter().map(|(_, resources)| resources).sum()
     }
 
-    /// Its tasks that have not ended.
+    /// Returns the victims that still hold resources.
     fn left(&self, allocation: &Allocation) -> Vec<TaskSlot> {
         let tasks = self.tasks.iter();
         let holds = |slot: TaskSlot, (framework, id): &(v1::FrameworkId, v1::TaskId)| {
@@ -68,25 +69,25 @@ impl Preemption {
     }
 }
 
-/// What a claim is charged for because it is on its way back to it.
+/// Returns the resources charged to a framework role for preemptions in progress.
 pub(crate) fn promised(allocation: &Allocation, framework_role: FrameworkRoleSlot) -> Resources {
     let preemptions = allocation.revocable.preemptions.values();
-    let of = preemptions.flat_map(|recall| &recall.promised);
+    let of = preemptions.flat_map(|preemption| &preemption.promised);
     of.filter(|(wants, _)| *wants == framework_role)
         .map(|(_, resources)| resources)
         .sum()
 }
 
-/// A claim is about to be removed.
+/// Drops the promises to a framework role that is about to be removed.
 pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role: FrameworkRoleSlot) {
-    allocation.revocable.paces.remove(&framework_role);
+    allocation.revocable.rates.remove(&framework_role);
     let preemptions = allocation.revocable.preemptions.iter();
     let promising = preemptions
-        .filter(|(_, recall)| recall.is_for(framework_role))
+        .filter(|(_, preemption)| preemption.is_for(framework_role))
         .map(|(agent, _)| *agent);
     let promising: Vec<AgentSlot> = promising.collect();
-    for (agent, recall) in &mut allocation.revocable.preemptions {
-        recall.promised.retain(|(wants, resources)| {
+    for (agent, preemption) in &mut allocation.revocable.preemptions {
+        preemption.promised.retain(|(wants, resources)| {
             if *wants == framework_role {
                 allocation.allocator.credit(framework_role, resources);
                 allocation.revocable.dirty.insert(*agent);
@@ -99,25 +100,25 @@ pub(crate) fn forget_framework_role(allocation: &mut Allocation, framework_role:
     }
 }
 
-/// Ends the recalls that are done, or that nobody wants any more, and asks who has not been asked; says whether any ended.
+/// Ends preemptions that are complete or no longer needed, and sends missing inverse offers. Returns true if one ended.
 pub(super) fn progress(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut ended = false;
     for agent in agents {
-        let Some(recall) = allocation.revocable.preemptions.get(agent) else {
+        let Some(preemption) = allocation.revocable.preemptions.get(agent) else {
             continue;
         };
-        let is_done = recall.left(allocation).is_empty();
-        if is_done || (!recall.killed && !is_wanted(allocation, *agent, recall)) {
+        let is_done = preemption.left(allocation).is_empty();
+        if is_done || (!preemption.killed && !is_wanted(allocation, *agent, preemption)) {
             end(allocation, step, *agent, is_done);
             ended = true;
-        } else if !recall.killed {
-            ask(allocation, step, *agent);
+        } else if !preemption.killed {
+            send_inverse_offers(allocation, step, *agent);
         }
     }
     ended
 }
 
-fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Preemption) -> bool {
+fn is_wanted(allocation: &Allocation, agent: AgentSlot, preemption: &Preemption) -> bool {
     let wants = |framework_role: FrameworkRoleSlot| {
         let state = &allocation.framework_roles[framework_role];
         let framework = &allocation.frameworks[state.framework];
@@ -125,31 +126,35 @@ fn is_wanted(allocation: &Allocation, agent: AgentSlot, recall: &Preemption) -> 
         there && !allocation.allocator.is_demand_met(framework_role)
     };
     let there = allocation.agents.get(agent).is_some_and(|agent| agent.is_offered());
-    there && recall.promised.iter().any(|(framework_role, _)| wants(*framework_role))
+    there
+        && preemption
+            .promised
+            .iter()
+            .any(|(framework_role, _)| wants(*framework_role))
 }
 
 fn end(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot, done: bool) {
     allocation.timers.cancel(Timer::Preemption(agent));
-    let Some(recall) = allocation.revocable.preemptions.remove(&agent) else {
+    let Some(preemption) = allocation.revocable.preemptions.remove(&agent) else {
         return;
     };
     if allocation.agents.get(agent).is_some() {
         inverse_offers::rescind_agent(allocation, step, agent, Cause::Preemption);
     }
-    if done && !recall.killed {
-        allocation.revocable.totals.returned += recall.tasks.len() as u64;
+    if done && !preemption.killed {
+        allocation.revocable.totals.returned += preemption.tasks.len() as u64;
     }
     update_lent(allocation, agent);
-    for (framework_role, resources) in recall.promised {
+    for (framework_role, resources) in preemption.promised {
         allocation.allocator.credit(framework_role, &resources);
         if done {
-            preemption_rate::came_back(allocation, framework_role, agent);
+            preemption_rate::completed(allocation, framework_role, agent);
         }
     }
 }
 
-/// Recalls what is wanted on these agents; says whether something is free now.
-pub(super) fn recall(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
+/// Starts the necessary preemptions on these agents. Returns true if resources were freed immediately.
+pub(super) fn preempt(allocation: &mut Allocation, step: &mut Step<'_>, agents: &BTreeSet<AgentSlot>) -> bool {
     let mut freed = false;
     for agent in agents {
         let lends =
@@ -170,7 +175,7 @@ pub(super) fn recall(allocation: &mut Allocation, step: &mut Step<'_>, agents: &
     freed
 }
 
-/// Who wants what of what is lent on an agent.
+/// Returns the framework roles that would preempt lent resources on an agent, and the amounts.
 fn wanted_on(allocation: &mut Allocation, now: Timestamp, agent: AgentSlot) -> Vec<(FrameworkRoleSlot, Resources)> {
     let backing = allocation.agent_usage[agent].backing.clone();
     if backing.is_empty() {
@@ -184,14 +189,15 @@ fn wanted_on(allocation: &mut Allocation, now: Timestamp, agent: AgentSlot) -> V
         free = free.without(&there);
         let back = resources.without(&there).common(&backing);
         let back = needed(allocation, framework_role, agent, &there, back);
-        if !back.is_empty() && preemption_rate::may_recall(allocation, now, framework_role) {
+        if !back.is_empty() && preemption_rate::may_preempt(allocation, now, framework_role) {
             promised.push((framework_role, back));
         }
     }
     promised
 }
 
-/// What of it is of use to the claim beside what is there: of a declared demand as many shapes as fit, and all where none was declared.
+/// Returns the part of `back` that the framework role needs in addition to `there`: enough for the shapes of its
+/// declared demand that fit, or everything if it declared none.
 fn needed(
     allocation: &Allocation,
     framework_role: FrameworkRoleSlot,
@@ -224,7 +230,7 @@ fn needed(
     })
 }
 
-/// Takes back offers of what is wanted, the latest first.
+/// Rescinds revocable offers that cover the promised resources, newest first.
 fn rescind_offers(
     allocation: &mut Allocation,
     step: &mut Step<'_>,
@@ -245,7 +251,7 @@ fn rescind_offers(
     rescinded
 }
 
-/// When a task was first heard of, in seconds; one that was not is the latest.
+/// Returns the timestamp of a task's first status, in seconds. A task without a status counts as the newest.
 fn started(task: &Task) -> f64 {
     let statuses = task.record.task().statuses;
     let first = statuses.first().and_then(|status| status.timestamp);
@@ -278,7 +284,7 @@ fn begin(
         }
     }
     if chosen.is_empty() {
-        // What is left of tasks of removed frameworks: it is being killed already.
+        // Only orphans of removed frameworks remain, and they are already being killed.
         return;
     }
     for (framework_role, resources) in &promised {
@@ -286,29 +292,29 @@ fn begin(
     }
     allocation.revocable.totals.recalled += chosen.len() as u64;
     let deadline = step.now.plus(step.config.revocable_grace);
-    let recall = Preemption {
+    let preemption = Preemption {
         deadline,
         killed: false,
         promised,
         tasks: chosen,
     };
-    allocation.revocable.preemptions.insert(agent, recall);
+    allocation.revocable.preemptions.insert(agent, preemption);
     update_lent(allocation, agent);
     allocation.timers.set(Timer::Preemption(agent), deadline);
-    ask(allocation, step, agent);
+    send_inverse_offers(allocation, step, agent);
 }
 
-/// Asks the frameworks of the tasks to give back what they hold.
-fn ask(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
-    let recall = &allocation.revocable.preemptions[&agent];
+/// Sends inverse offers to the victims' frameworks.
+fn send_inverse_offers(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
+    let preemption = &allocation.revocable.preemptions[&agent];
     let window = Unavailability {
         start: TimeInfo {
-            nanoseconds: recall.deadline.as_nanos_i64(),
+            nanoseconds: preemption.deadline.as_nanos_i64(),
         },
         duration: None,
     };
     let mut asked: BTreeMap<FrameworkSlot, Vec<v1::Resource>> = BTreeMap::new();
-    for slot in recall.left(allocation) {
+    for slot in preemption.left(allocation) {
         let task = &allocation.tasks[slot];
         let role = &allocation.framework_roles[task.framework_role].role;
         let lent = task.resources.revocable().allocate(role).to_wire();
@@ -328,14 +334,14 @@ fn ask(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
     }
 }
 
-/// The grace of a recall is over, or a kill is to be told again.
+/// Kills the victims when the grace period ends, and retries the kills.
 pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: AgentSlot) {
-    let Some(recall) = allocation.revocable.preemptions.get(&agent) else {
+    let Some(preemption) = allocation.revocable.preemptions.get(&agent) else {
         return;
     };
-    let (first, left, all) = (!recall.killed, recall.left(allocation), recall.tasks.len());
-    if let Some(recall) = allocation.revocable.preemptions.get_mut(&agent) {
-        recall.killed = true;
+    let (first, left, all) = (!preemption.killed, preemption.left(allocation), preemption.tasks.len());
+    if let Some(preemption) = allocation.revocable.preemptions.get_mut(&agent) {
+        preemption.killed = true;
     }
     if first {
         let totals = &mut allocation.revocable.totals;
@@ -355,6 +361,6 @@ pub(crate) fn due(allocation: &mut Allocation, step: &mut Step<'_>, agent: Agent
     }
     allocation
         .timers
-        .set(Timer::Preemption(agent), step.now.plus(KILL_AGAIN));
+        .set(Timer::Preemption(agent), step.now.plus(KILL_RETRY_INTERVAL));
     allocation.revocable.dirty.insert(agent);
 }

@@ -1,8 +1,8 @@
-//! How much is recalled at once for whom.
+//! Rate limiting for preemption.
 //!
-//! A framework that declared its demand is given back as much as that asks for. One that did not might want one processor or all: it
-//! is given back what is lent on one agent, then, as long as it uses what comes back, on two, on four, and so on. When it
-//! declines what was taken from others for it, nothing is recalled for it for a while, and each time for twice as long.
+//! A framework that declared its demand may preempt as much as it asked for. Any other might want one CPU or all of
+//! them, so it starts with one agent at a time. That number doubles each time it uses the preempted resources. If it
+//! declines them, it may not preempt for a while, with exponential backoff.
 
 use std::collections::BTreeSet;
 
@@ -12,25 +12,25 @@ use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 
-/// The most agents on which something is recalled at once for one role of a framework that declared no demand.
-const AT_ONCE_MAX: u32 = 1024;
-/// The pause after a refusal is doubled up to this many times.
+/// The maximum number of concurrent preemptions for a framework role without declared demand.
+const CONCURRENCY_MAX: u32 = 1024;
+/// The maximum number of times that the backoff doubles.
 const STRIKES_MAX: u32 = 6;
 
-/// What one claim did with what it was given back.
+/// The preemption rate limit of one framework role.
 #[derive(Debug)]
-pub(super) struct Pace {
-    at_once: u32,
+pub(super) struct PreemptionRate {
+    concurrency: u32,
     strikes: u32,
     not_before: Timestamp,
-    /// Where something came back that it has not answered.
+    /// Agents with a completed preemption whose offer the framework has not answered yet.
     given: BTreeSet<AgentSlot>,
 }
 
-impl Default for Pace {
+impl Default for PreemptionRate {
     fn default() -> Self {
-        Pace {
-            at_once: 1,
+        PreemptionRate {
+            concurrency: 1,
             strikes: 0,
             not_before: Timestamp::default(),
             given: BTreeSet::new(),
@@ -38,8 +38,9 @@ impl Default for Pace {
     }
 }
 
-/// Whether more may be recalled for the claim now. Who has offers that it has not answered has not used up what there is.
-pub(super) fn may_recall(allocation: &Allocation, now: Timestamp, framework_role: FrameworkRoleSlot) -> bool {
+/// Returns true if the framework role may start another preemption. It may not while it has unanswered non-revocable
+/// offers.
+pub(super) fn may_preempt(allocation: &Allocation, now: Timestamp, framework_role: FrameworkRoleSlot) -> bool {
     let offers = &allocation.framework_allocations[allocation.framework_roles[framework_role].framework].offers;
     let firm = |offer: &Offer| {
         offer.framework_role == framework_role && offer.resources.iter().any(|entry| !entry.key().is_revocable())
@@ -48,23 +49,25 @@ pub(super) fn may_recall(allocation: &Allocation, now: Timestamp, framework_role
         return false;
     }
     let preemptions = allocation.revocable.preemptions.values();
-    let under_way = preemptions.filter(|recall| recall.is_for(framework_role)).count() as u64;
+    let under_way = preemptions
+        .filter(|preemption| preemption.is_for(framework_role))
+        .count() as u64;
     if let Some(shapes) = demand::wanted(allocation, framework_role) {
         return under_way < shapes.iter().map(|shape| u64::from(shape.count)).sum();
     }
-    match allocation.revocable.paces.get(&framework_role) {
+    match allocation.revocable.rates.get(&framework_role) {
         None => under_way < 1,
-        Some(pace) => under_way < u64::from(pace.at_once) && now >= pace.not_before,
+        Some(rate) => under_way < u64::from(rate.concurrency) && now >= rate.not_before,
     }
 }
 
-/// What was recalled on the agent for the claim is free.
-pub(super) fn came_back(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
-    let pace = allocation.revocable.paces.entry(framework_role).or_default();
-    pace.given.insert(agent);
+/// Records a completed preemption.
+pub(super) fn completed(allocation: &mut Allocation, framework_role: FrameworkRoleSlot, agent: AgentSlot) {
+    let rate = allocation.revocable.rates.entry(framework_role).or_default();
+    rate.given.insert(agent);
 }
 
-/// The claim's framework answered an offer of the agent.
+/// Adjusts the rate limit when the framework answers an offer of the agent.
 pub(crate) fn answered(
     allocation: &mut Allocation,
     step: &Step<'_>,
@@ -72,21 +75,21 @@ pub(crate) fn answered(
     agent: AgentSlot,
     used: bool,
 ) {
-    let Some(pace) = allocation.revocable.paces.get_mut(&framework_role) else {
+    let Some(rate) = allocation.revocable.rates.get_mut(&framework_role) else {
         return;
     };
-    if !pace.given.remove(&agent) {
+    if !rate.given.remove(&agent) {
         return;
     }
     if used {
-        *pace = Pace {
-            at_once: (pace.at_once * 2).min(AT_ONCE_MAX),
-            given: std::mem::take(&mut pace.given),
-            ..Pace::default()
+        *rate = PreemptionRate {
+            concurrency: (rate.concurrency * 2).min(CONCURRENCY_MAX),
+            given: std::mem::take(&mut rate.given),
+            ..PreemptionRate::default()
         };
     } else {
-        pace.at_once = 1;
-        pace.not_before = step.now.plus(step.config.idle_after * (1 << pace.strikes));
-        pace.strikes = (pace.strikes + 1).min(STRIKES_MAX);
+        rate.concurrency = 1;
+        rate.not_before = step.now.plus(step.config.idle_after * (1 << rate.strikes));
+        rate.strikes = (rate.strikes + 1).min(STRIKES_MAX);
     }
 }

@@ -1,4 +1,4 @@
-//! What operators are told of what is lent.
+//! GET_LOANS: the status of revocable resources, for operators.
 
 use proffer_proto::resources::Resources;
 use proffer_proto::v1::master::response::{GetLoans, get_loans};
@@ -9,26 +9,26 @@ use crate::state::agent::Agent;
 use crate::state::slots::{AgentSlot, FrameworkRoleSlot};
 use crate::state::time::Timestamp;
 
-/// What happened since the election.
+/// Counters since the election.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
-    /// Offers of what was idle.
+    /// Revocable offers made.
     pub(crate) offers: u64,
-    /// Tasks whose frameworks were asked to end them.
+    /// Tasks chosen for preemption.
     pub(crate) recalled: u64,
-    /// Of these, the tasks that ended within the grace...
+    /// Chosen tasks that terminated within the grace period.
     pub(crate) returned: u64,
-    /// ...and those that were killed.
+    /// Chosen tasks that were killed.
     pub(crate) killed: u64,
 }
 
-/// Who has borrowed something on an agent, until when it is asked for at most, and for whom.
+/// The borrowers on an agent, and the deadline of its preemption, if any.
 pub(crate) struct Loans {
     pub(crate) borrowers: Vec<(FrameworkRoleSlot, Resources)>,
     pub(crate) until: Option<Timestamp>,
 }
 
-/// What tasks hold on an agent that is lent.
+/// Returns the revocable resources that tasks hold on an agent.
 pub(crate) fn loans_on(allocation: &Allocation, agent: AgentSlot) -> Loans {
     let tasks = allocation.agents[agent]
         .tasks
@@ -95,18 +95,18 @@ fn loan(allocation: &Allocation, framework_role: FrameworkRoleSlot, resources: &
     }
 }
 
-fn preemption_on(allocation: &Allocation, recall: &Preemption) -> get_loans::Preemption {
+fn preemption_on(allocation: &Allocation, recall: &Preemption) -> get_loans::Recall {
     let wants = |(framework_role, resources): &(FrameworkRoleSlot, Resources)| {
         let state = &allocation.framework_roles[*framework_role];
         let framework = &allocation.frameworks[state.framework];
-        get_loans::RequestedShape {
+        get_loans::Wanted {
             framework_id: framework.id.clone(),
             framework_name: framework.info.name.clone(),
             role: state.role.clone(),
             resources: resources.to_wire(),
         }
     };
-    get_loans::Preemption {
+    get_loans::Recall {
         deadline: recall.deadline.to_wire(),
         killed: recall.killed,
         wanted: recall.promised.iter().map(wants).collect(),

@@ -31,7 +31,7 @@ use crate::allocation::{offer_hoarding, optimistic, revocable};
 use crate::calls::{LeaderState, decline, operations};
 use crate::cluster::operation_status;
 use crate::cluster::pending_accept::{self, Acceptance};
-use crate::state::call_error::Fault;
+use crate::state::call_error::CallError;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::sequence_numbers::OfferNumber;
@@ -68,9 +68,9 @@ pub(crate) fn accept(
     }
     let checked = match check(leader, slot, &call) {
         Ok(checked) => checked,
-        Err(fault) => {
+        Err(error) => {
             offers::release_all(leader, redeemed);
-            return step.effects.answer(request, fault.within("accept").into());
+            return step.effects.answer(request, error.within("accept").into());
         }
     };
     step.effects.answer(request, Answer::Accepted);
@@ -177,7 +177,7 @@ fn drop_malformed(leader: &LeaderState, step: &mut Step<'_>, slot: FrameworkSlot
     });
 }
 
-fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Checked, Fault> {
+fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Checked, CallError> {
     let refusal = decline::refusal(call.filters.as_ref())?;
     for (index, operation) in call.operations.iter().enumerate() {
         check_operation(operation).map_err(|rejection| rejection.at(index).within("operations"))?;
@@ -190,7 +190,7 @@ fn check(leader: &LeaderState, slot: FrameworkSlot, call: &Accept) -> Result<Che
             offers: open_offers(leader, slot, call),
             stale: Some(rejection.within("accept").to_string()),
         }),
-        Err(rejection) => Err(Fault::Pointless(rejection)),
+        Err(rejection) => Err(CallError::NoEffect(rejection)),
     }
 }
 

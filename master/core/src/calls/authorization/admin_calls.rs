@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proffer_proto::Rejection;
 use proffer_proto::access::{
-    self as wire, AddPrincipal, ApplyGrants, ChangeGrants, Changes, Done, Grants, Principal, RenewToken, SwitchMode,
-    Token, UnknownCaller, answer, call,
+    self as wire, AddPrincipal, ApplyGrants, ChangeGrants, ChangeTracker, Done, Grants, Principal, RenewToken,
+    SwitchMode, Token, UnknownCaller, answer, call,
 };
 use proffer_proto::registry::change::Body;
 use proffer_proto::registry::{SetAccess, SetPrincipals};
@@ -94,7 +94,7 @@ pub(crate) fn call(
         }
         _ => {}
     }
-    if let Err(why) = feature_level::check_at(step, LEVEL, "principals and tokens are kept") {
+    if let Err(why) = feature_level::check_at(step, LEVEL, "managing principals and tokens") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     if leader.access.orders.in_flight {
@@ -143,11 +143,11 @@ fn answered(body: answer::Body) -> Answer {
 /// The registry has what was proposed.
 pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, body: answer::Body) {
     respond(step, request, body);
-    settled(leader, step);
+    run_deferred(leader, step);
 }
 
 /// No order is on its way any more: the next one is carried out.
-pub(crate) fn settled(leader: &mut LeaderState, step: &mut Step<'_>) {
+pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.access.orders.in_flight = false;
     while !leader.access.orders.in_flight
         && let Some((request, caller, waiting)) = leader.access.orders.queue.pop_front()
@@ -336,9 +336,9 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
     }
     let names: BTreeSet<&String> = known.principals().map(|principal| &principal.name).collect();
     let gone = names.into_iter().filter(|name| !wanted.contains_key(*name));
-    let mut changes = Changes {
+    let mut changes = ChangeTracker {
         removed: gone.cloned().collect(),
-        ..Changes::default()
+        ..ChangeTracker::default()
     };
     let mut principals = Vec::new();
     for (name, grants) in wanted {
@@ -361,9 +361,9 @@ fn applied(known: &Access, apply: &ApplyGrants, now_ms: i64) -> Result<Outcome, 
             ..present.cloned().unwrap_or_else(fresh)
         });
     }
-    let is_same = changes == Changes::default();
+    let is_same = changes == ChangeTracker::default();
     let removed = changes.removed.clone();
-    let answer = answer::Body::Changes(changes);
+    let answer = answer::Body::ChangeTracker(changes);
     if is_same || apply.dry_run() {
         return Ok(Outcome::Answer(answer));
     }

@@ -12,7 +12,7 @@ use crate::calls::{LeaderState, authorization};
 use crate::state::caller::Caller;
 use crate::state::effect::{Answer, Effect, Effects};
 use crate::state::input::{RequestId, StreamId};
-use crate::state::registry::{Applied, Written};
+use crate::state::registry::{Applied, WriteResult};
 use crate::state::step::Step;
 
 #[derive(Debug)]
@@ -137,7 +137,7 @@ pub(crate) fn applied(
     applied: &Applied,
 ) {
     match (applied, &change.body) {
-        (Applied::Written(written), Some(Change::WriteState(write))) => {
+        (Applied::WriteResult(written), Some(Change::WriteState(write))) => {
             if let Some(event) = event(step, index, write, written) {
                 tell(&leader.state.watches, step, &write.namespace, &write.key, &event);
             }
@@ -152,14 +152,14 @@ pub(crate) fn applied(
     }
 }
 
-fn event(step: &Step<'_>, index: u64, write: &log::WriteState, written: &Written) -> Option<Body> {
+fn event(step: &Step<'_>, index: u64, write: &log::WriteState, written: &WriteResult) -> Option<Body> {
     match written {
-        Written::Put => {
+        WriteResult::Put => {
             let entry = step.registry.state.get(&write.namespace, &write.key)?;
             Some(Body::Put(to_wire(&write.key, entry)))
         }
-        Written::Deleted => Some(deleted(&write.key, index)),
-        Written::Unchanged | Written::Conflict(_) => None,
+        WriteResult::Deleted => Some(deleted(&write.key, index)),
+        WriteResult::Unchanged | WriteResult::Conflict(_) => None,
     }
 }
 

@@ -19,7 +19,7 @@ use crate::calls::pending_calls::{Pending, propose};
 use crate::state::effect::Answer;
 use crate::state::feature_level;
 use crate::state::input::RequestId;
-use crate::state::registry::{Applied, Written, cost};
+use crate::state::registry::{Applied, WriteResult, cost};
 use crate::state::step::Step;
 
 /// A namespace and a key.
@@ -97,7 +97,7 @@ pub(super) fn delete(
 }
 
 fn begin(leader: &mut LeaderState, step: &mut Step<'_>, request: RequestId, change: WriteState) {
-    if let Err(why) = feature_level::check(step, "state is written") {
+    if let Err(why) = feature_level::check(step, "writing framework state") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     let name = Name::new((change.namespace.clone(), change.key.clone()));
@@ -139,12 +139,12 @@ pub(crate) fn written(leader: &mut LeaderState, step: &mut Step<'_>, write: &Wri
     leader.state.under_way.end(write);
     let (namespace, key) = &*write.name;
     match applied {
-        Applied::Written(Written::Conflict(present)) => {
+        Applied::WriteResult(WriteResult::Conflict(present)) => {
             let entry = present.as_ref().map(|entry| to_wire(key, entry));
             let conflict = answer::Body::Conflict(wire::Conflict { entry });
             super::answer(step, write.request, conflict);
         }
-        Applied::Written(_) => {
+        Applied::WriteResult(_) => {
             let done = answer::Body::Done(wire::Done { version: index });
             super::answer(step, write.request, done);
         }

@@ -86,7 +86,7 @@ pub(crate) fn begin(
         let operations = acceptance.ids();
         let parked = park(leader, &acceptance, operations);
         let continuation = Continuation::Accept(parked, acceptance);
-        leader.agent_queues.push(slot, Deferred::GoOn(continuation));
+        leader.agent_queues.push(slot, Deferred::Continue(continuation));
         return None;
     }
     let mut left = acceptance.launcher.left.clone();
@@ -200,7 +200,7 @@ fn check(
 
 /// Why operations cannot be done on the agent at all.
 fn able(agent: &Agent, step: &Step<'_>) -> Result<(), String> {
-    feature_level::check_at(step, LEVEL, "resources are reserved, and volumes made,")?;
+    feature_level::check_at(step, LEVEL, "changing reservations or volumes")?;
     if agent.follows_layouts() {
         return Ok(());
     }
@@ -254,7 +254,7 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, slot: Age
         }
     }
     if !leader.agents[slot].in_flight {
-        agents::settled(leader, step, slot);
+        agents::run_deferred(leader, step, slot);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::allocation::parked_resources::{self, ParkedResources};
 use crate::allocation::{agent_usage, offers};
 use crate::calls::LeaderState;
 use crate::calls::pending_calls::{Pending, propose};
-use crate::cluster::deferred::{Continuation, Deferred, ResourceOrder};
+use crate::cluster::deferred::{Continuation, Deferred, OperatorOperation};
 use crate::cluster::resource_layout;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
@@ -25,7 +25,7 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
 /// The agent and the operation of a call; `None` for calls about something else.
-pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::AgentId, ResourceOrder)>, Rejection> {
+pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::AgentId, OperatorOperation)>, Rejection> {
     let mut operation = Operation::default();
     let missing = |field: &str| Rejection::missing(field);
     let (agent, kind, field) = match call.r#type() {
@@ -80,7 +80,7 @@ pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::Agent
     };
     operation.set_type(kind);
     let agent = agent.ok_or_else(|| missing("agent_id").within(field))?;
-    let order = ResourceOrder {
+    let order = OperatorOperation {
         request,
         operation,
         field,
@@ -88,7 +88,7 @@ pub(crate) fn order(call: &Call, request: RequestId) -> Result<Option<(v1::Agent
     Ok(Some((agent, order)))
 }
 
-impl ResourceOrder {
+impl OperatorOperation {
     /// Begins, or waits until no change of the agent is on its way.
     pub(crate) fn give(self, leader: &mut LeaderState, step: &mut Step<'_>, agent: &v1::AgentId) {
         let Some(&slot) = leader.agent_ids.get(agent) else {
@@ -103,7 +103,7 @@ impl ResourceOrder {
         }
         if state.in_flight {
             let continuation = Continuation::Convert(Box::new(self));
-            return leader.agent_queues.push(slot, Deferred::GoOn(continuation));
+            return leader.agent_queues.push(slot, Deferred::Continue(continuation));
         }
         if let Err(why) = able(&leader.agents[slot], step) {
             return step.effects.answer(self.request, Answer::Refused(why));

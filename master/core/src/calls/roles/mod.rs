@@ -57,7 +57,7 @@ pub(crate) enum Order {
 
 /// An operator's order.
 pub(crate) fn order(leader: &mut LeaderState, step: &mut Step<'_>, order: Order, request: RequestId) {
-    if let Err(why) = feature_level::check_at(step, LEVEL, "quotas and weights are set") {
+    if let Err(why) = feature_level::check_at(step, LEVEL, "setting quotas or weights") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     if leader.roles.in_flight {
@@ -151,11 +151,11 @@ pub(crate) fn committed(leader: &mut LeaderState, step: &mut Step<'_>, request: 
     for role in roles {
         quota::rescind_over_limit(leader, step, role);
     }
-    settled(leader, step);
+    run_deferred(leader, step);
 }
 
 /// No order is on its way any more: the next one is carried out.
-pub(crate) fn settled(leader: &mut LeaderState, step: &mut Step<'_>) {
+pub(crate) fn run_deferred(leader: &mut LeaderState, step: &mut Step<'_>) {
     leader.roles.in_flight = false;
     while !leader.roles.in_flight
         && let Some((waiting, request)) = leader.roles.queue.pop_front()

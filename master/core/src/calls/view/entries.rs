@@ -120,7 +120,7 @@ impl View {
     pub(super) fn tasks_of(&self, slot: FrameworkSlot, list: List) -> Vec<Entry> {
         let framework = &self.allocation.frameworks[slot];
         if list == List::CompletedTasks {
-            let places = framework.completed.places();
+            let places = framework.completed.positions();
             let entries = places.map(|place| Entry(Place::Ended(slot, place)));
             return entries.filter(|entry| self.shows(*entry)).collect();
         }

@@ -36,7 +36,7 @@ use crate::calls::{LeaderState, roles};
 use crate::cluster::{maintenance, operation_status};
 use crate::state::agent::Phase;
 use crate::state::config::Config;
-use crate::state::event_history::{self, History};
+use crate::state::event_history::{self, EventHistory};
 use crate::state::registry::{Access, Registry, RegistrySnapshot};
 use crate::state::slots::TaskSlot;
 use crate::state::time::Timestamp;
@@ -45,7 +45,7 @@ use crate::state::time::Timestamp;
 pub(crate) struct Known<'a> {
     pub(crate) config: &'a Config,
     pub(crate) registry: &'a Registry,
-    pub(crate) history: &'a History,
+    pub(crate) history: &'a EventHistory,
     pub(crate) now: Timestamp,
 }
 
@@ -59,7 +59,7 @@ pub struct View {
     version: String,
     master_info: Option<v1::MasterInfo>,
     heartbeat_interval: Duration,
-    history: History,
+    history: EventHistory,
     at: Timestamp,
     /// The tasks that are unreachable, once somebody has asked.
     unreachable: Arc<OnceLock<BTreeSet<TaskSlot>>>,

@@ -1,4 +1,4 @@
-//! What agents with a certificate are told of those who call their ports.
+//! Sends the access policy for the agent API to agents that have a certificate.
 
 use proffer_proto::link::{Access, master_message};
 
@@ -6,8 +6,8 @@ use crate::cluster::Cluster;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// Tells an attached agent. `removed` are the principals that are not there any more since it was told last.
-pub(crate) fn tell(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, removed: &[String]) {
+/// Sends the policy to an attached agent. `removed` lists the principals that were deleted since the last message.
+pub(crate) fn send(cluster: &Cluster, step: &mut Step<'_>, slot: AgentSlot, removed: &[String]) {
     let agent = &cluster.agents[slot];
     let Some(connection) = agent.connection() else { return };
     let known = step.registry.agents.get(&agent.id);

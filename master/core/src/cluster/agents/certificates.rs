@@ -1,8 +1,8 @@
-//! Certificates of agents: each belongs to one agent, which is one machine.
+//! Binding of agent certificates to agent ids.
 //!
-//! The registry binds a certificate to the id of the agent that first registers with it. From then on nobody else registers under this
-//! id: no machine with another certificate, and none without. A copy of a whole work directory has the same certificate. It shows by its
-//! machine's boot while the original is attached.
+//! The registry binds a certificate to the id of the first agent that registers with it. After that, a machine with a
+//! different certificate, or with none, cannot register under this id. A cloned work directory has the same
+//! certificate, and is detected by its boot id while the original is attached.
 
 use proffer_proto::v1::AgentId;
 
@@ -10,15 +10,15 @@ use super::Registration;
 use crate::cluster::Cluster;
 use crate::state::step::Step;
 
-/// The level that introduced them.
+/// The registry level that added agent certificates.
 const LEVEL: u32 = 4;
-/// The part of a certificate's id that tells the key of the cluster that has signed it.
+/// The length of the prefix of a certificate id that identifies the signing cluster key.
 const KEY_LENGTH: usize = 8;
 
-/// Whether it may be the agent that it says.
+/// Checks that a registration may use the agent id.
 ///
 /// # Errors
-/// Who it is not.
+/// The rejection message for the agent.
 pub(super) fn check(
     cluster: &Cluster,
     step: &Step<'_>,
@@ -31,24 +31,25 @@ pub(super) fn check(
     };
     match shown {
         None => Err(format!(
-            "agent {id} has a certificate, and this one shows none: empty the work directory to join as a new agent"
+            "agent {id} is bound to a certificate, but this machine presented none: empty the work directory \
+             to join as a new agent"
         )),
         Some(credential) if credential != known => Err(format!(
-            "agent {id} has another certificate: empty the work directory to join as a new agent"
+            "agent {id} is bound to another certificate: empty the work directory to join as a new agent"
         )),
         Some(_) => check_boot(cluster, id, registration),
     }
 }
 
-/// The certificate that an agent has, as far as it counts: one that an earlier key of the cluster has signed does not, for a machine that
-/// shows one of the present key.
+/// Returns the certificate that is bound to the agent. A binding under an earlier cluster key is ignored if the machine
+/// presents a certificate under a different key.
 fn bound<'a>(step: &Step<'a>, id: &AgentId, shown: Option<&str>) -> Option<&'a String> {
     let known = step.registry.agents.get(id)?.credential.as_ref()?;
     let is_of_same_key = shown.is_none_or(|shown| shown.get(..KEY_LENGTH) == known.get(..KEY_LENGTH));
     is_of_same_key.then_some(known)
 }
 
-/// An agent that lost its stream comes back from the same boot, or after its old stream was found dead.
+/// Rejects a registration from a different boot while the agent is still attached.
 fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> Result<(), String> {
     let agent = cluster.agent_ids.get(id).map(|&slot| &cluster.agents[slot]);
     let attached = agent.filter(|agent| agent.connection().is_some());
@@ -61,13 +62,13 @@ fn check_boot(cluster: &Cluster, id: &AgentId, registration: &Registration) -> R
     }
 }
 
-/// The certificate to admit a new agent with.
+/// Returns the certificate to bind to a new agent.
 pub(super) fn to_admit(step: &Step<'_>, registration: &Registration) -> Option<String> {
     let is_understood = step.config.level >= LEVEL && step.registry.level() >= LEVEL;
     registration.from.credential.clone().filter(|_| is_understood)
 }
 
-/// The certificate that a known agent has now, and had not before.
+/// Returns the certificate to bind to a known agent that has no valid binding yet.
 pub(super) fn to_bind(step: &Step<'_>, id: &AgentId, registration: &Registration) -> Option<String> {
     to_admit(step, registration).filter(|shown| bound(step, id, Some(shown)).is_none())
 }

@@ -1,4 +1,5 @@
-//! Agents whose stream ends, or that do not answer: their offers end at once, their tasks when they are unreachable.
+//! Agent disconnection and health checks. Offers are rescinded immediately; tasks are affected only once the agent is
+//! unreachable.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::TaskState;
@@ -10,7 +11,7 @@ use crate::allocation;
 use crate::cluster::proposals::{Proposal, RETRY, propose};
 use crate::cluster::{Cluster, executors, orphans, pending_accept, tasks};
 use crate::state::agent::{Agent, Phase};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
 use crate::state::input::ConnectionId;
 use crate::state::slots::AgentSlot;
@@ -26,14 +27,14 @@ pub(super) fn await_return(cluster: &mut Cluster, step: &mut Step<'_>, slot: Age
     timeout::schedule(cluster, step, slot);
 }
 
-/// A stream ended.
+/// Handles the end of a link stream.
 pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
     if let Some(Some(slot)) = cluster.connections.remove(&connection) {
         detach(cluster, step, slot);
     }
 }
 
-/// The agent has no stream any more: its offers end at once, its tasks do not.
+/// Marks an agent as disconnected. Its offers are rescinded, and its tasks stay.
 pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     (agent.phase, agent.disk_full) = (Phase::Disconnected, false);
@@ -46,13 +47,13 @@ pub(super) fn detach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot
         let end = tasks::End {
             state: TaskState::TaskGone,
             reason: Reason::AgentDisconnected,
-            message: "the agent has gone away",
+            message: "the agent disconnected",
         };
         tasks::end_all(cluster, step, slot, end);
     }
 }
 
-/// The next ping of an agent is due.
+/// Sends the next ping, or disconnects an agent that has missed too many.
 pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let Some(Agent {
         phase: Phase::Attached(link),
@@ -67,8 +68,8 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
         registration::close(cluster, step, connection);
         cluster.timers.cancel(Timer::AgentAway(slot));
         let agent = &mut cluster.agents[slot];
-        (agent.away_since, agent.is_missed) = (step.now.minus(step.config.agent_timeout), true);
-        away_too_long(cluster, step, slot);
+        (agent.away_since, agent.absence_recorded) = (step.now.minus(step.config.agent_timeout), true);
+        check_timeout(cluster, step, slot);
         return;
     }
     link.sequence += 1;
@@ -83,15 +84,15 @@ pub(crate) fn ping(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
     cluster.timers.set(Timer::Ping(slot), at);
 }
 
-/// Any message of an agent shows that it lives.
+/// Resets the missed ping count. Any message proves that the agent is alive.
 pub(crate) fn heard(cluster: &mut Cluster, slot: AgentSlot) {
     if let Phase::Attached(link) = &mut cluster.agents[slot].phase {
         link.unanswered = 0;
     }
 }
 
-/// The timer of an agent without a stream is due. If its time is up, the registry is the first to hear that it is unreachable.
-pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Handles the timer of a disconnected agent. If it has timed out, proposes to mark it unreachable.
+pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let Some(agent) = cluster.agents.get(slot) else {
         return;
     };
@@ -116,7 +117,7 @@ pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     );
 }
 
-/// The registry knows that the agent is unreachable; now its frameworks hear it.
+/// Notifies the frameworks once the unreachable mark is committed.
 pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let since = step
@@ -125,14 +126,14 @@ pub(crate) fn unreachable(cluster: &mut Cluster, step: &mut Step<'_>, slot: Agen
         .get(&agent.id)
         .and_then(|known| known.unreachable_ms);
     let since = since.map_or(step.now, Timestamp::from_millis_i64);
-    (agent.phase, agent.is_missed) = (Phase::Unreachable { since }, false);
+    (agent.phase, agent.absence_recorded) = (Phase::Unreachable { since }, false);
     let id = agent.id.clone();
     cluster.timers.cancel(Timer::AgentAway(slot));
     tasks::agent_unreachable(cluster, step, slot, since);
     orphans::forget(cluster, slot);
     executors::forget(cluster, slot);
     allocation::agent_lost(cluster, slot);
-    cluster.changes.note(|| Noted::AgentRemoved(id.clone()));
+    cluster.changes.note(|| TrackedChange::AgentRemoved(id.clone()));
     send::event_to_all(cluster, step, &scheduler_events::failure(id, None));
-    super::settled(cluster, step, slot);
+    super::run_deferred(cluster, step, slot);
 }

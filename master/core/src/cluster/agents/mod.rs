@@ -1,4 +1,4 @@
-//! Agents: from the first message of a link stream to the mark in the registry that an agent is unreachable or gone.
+//! The life cycle of agents, from registration until they are unreachable or gone.
 //!
 //! ```text
 //! (new) --Register, AdmitAgent committed--> Attached <--Register-- Recovered (known from the registry at an election)
@@ -7,7 +7,7 @@
 //! any --MarkGone or RemoveAgent committed--> (removed)
 //! ```
 //!
-//! The tasks that an agent lists when it registers are the whole truth about its tasks.
+//! The task list in an agent's registration is authoritative.
 
 mod access_policy;
 mod certificates;
@@ -24,20 +24,20 @@ use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, RETRY, propose};
 use crate::cluster::{Cluster, drain, operation_status};
 use crate::state::agent::{Agent, Phase};
-use crate::state::agent_info::Known;
+use crate::state::agent_info::SharedAgentInfo;
 use crate::state::input::ConnectionId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-pub(crate) use access_policy::tell as tell_of_callers;
-pub(crate) use disconnection::{away_too_long, disconnected, heard, ping, unreachable};
+pub(crate) use access_policy::send as send_access_policy;
+pub(crate) use disconnection::{check_timeout, disconnected, heard, ping, unreachable};
 pub(crate) use registration::{Origin, Registration, admitted, close, register, returned};
 pub(crate) use removal::{gone, leave, left, mark_gone};
-pub(crate) use timeout::Attendance;
+pub(crate) use timeout::ReregistrationCount;
 
-/// Takes the agents over from the registry at an election.
+/// Loads the agents from the registry after an election.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     let recorded = timeout::recorded(step);
     for (id, known) in step.registry.agents.iter() {
@@ -49,12 +49,12 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
         };
         let away = phase == Phase::Recovered;
         let admitted = Timestamp::from_millis_i64(known.admitted_ms);
-        let mut agent = Agent::new(id.clone(), Known::from(known.clone()), phase, admitted);
+        let mut agent = Agent::new(id.clone(), SharedAgentInfo::from(known.clone()), phase, admitted);
         agent.standing = known.standing.unwrap_or_default();
         agent.set_layout(known.layout.as_ref());
         let slot = allocation::add_agent(cluster, agent);
         if away {
-            // It counts in what the cluster has, so that shares do not change with every agent that comes back.
+            // Count the agent in the cluster total now, so that shares do not change with every reregistration.
             allocation::describe_agent(cluster, slot);
             agent_usage::refresh(cluster, slot);
             timeout::expect(cluster, step, slot, recorded.get(id).copied());
@@ -63,7 +63,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     }
 }
 
-/// An attached agent reports on its disk. Nothing of it is offered while that is full.
+/// Handles an agent's disk status. An agent with a full disk is not offered.
 pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, is_full: bool) {
     if cluster.agents[slot].disk_full == is_full {
         return;
@@ -77,7 +77,7 @@ pub(crate) fn set_disk_full(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     }
 }
 
-/// An attached agent says that its total has changed.
+/// Handles a change of an attached agent's total resources.
 pub(crate) fn resize(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -93,7 +93,7 @@ pub(crate) fn resize(
     if agent.connection() != Some(connection) {
         return;
     }
-    if let Err(rejection) = registration::declared(&resources) {
+    if let Err(rejection) = registration::check_declared_resources(&resources) {
         disconnection::detach(cluster, step, slot);
         let message = rejection.within("resources.total").to_string();
         registration::refuse(cluster, step, connection, message, false);
@@ -110,12 +110,12 @@ pub(crate) fn resize(
     propose(cluster, step, Body::UpdateAgent(change), Proposal::Resize(slot));
 }
 
-/// The registry knows the new total. Offers of an agent that has shrunk are taken back: they may promise too much.
+/// Applies a committed total. If the agent shrank, its offers are rescinded, because they may exceed it.
 pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let agent = &mut cluster.agents[slot];
     let before = agent.total.clone();
     if let Some(known) = step.registry.agents.get(&agent.id) {
-        agent.info = Known::from(known.clone());
+        agent.info = SharedAgentInfo::from(known.clone());
     }
     agent.count_total();
     let shrunk = !agent.total.contains(&before);
@@ -127,11 +127,11 @@ pub(crate) fn resized(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
     }
     quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
-    settled(cluster, step, slot);
+    run_deferred(cluster, step, slot);
 }
 
-/// A change was refused by the log. An agent that is away is looked at again soon.
-pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Handles a dropped proposal. A disconnected agent's timeout is checked again soon.
+pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     match cluster.agents[slot].phase {
         Phase::Attached(_) => allocation::agent_returned(cluster, slot),
         Phase::Recovered | Phase::Disconnected => {
@@ -139,11 +139,11 @@ pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentS
         }
         Phase::Unreachable { .. } => {}
     }
-    settled(cluster, step, slot);
+    run_deferred(cluster, step, slot);
 }
 
-/// No change of the agent is on its way any more: what waited is next.
-pub(crate) fn settled(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Runs the deferred work of an agent once it has no pending registry change.
+pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     cluster.agents[slot].in_flight = false;
     while cluster.agents.get(slot).is_some_and(|agent| !agent.in_flight) {
         let Some(deferred) = cluster.agent_queues.pop(slot) else {
@@ -158,8 +158,8 @@ pub(crate) fn settled(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlo
             Deferred::Gone(request) => removal::mark_gone(cluster, step, &id, request),
             Deferred::Order(order, request) => drain::order(cluster, step, &id, order, request),
             Deferred::Forget(uuid) => operation_status::forget(cluster, step, slot, uuid),
-            Deferred::GoOn(continuation) => {
-                // Nothing overtakes it: the agent is settled again when the calls have gone on with it.
+            Deferred::Continue(continuation) => {
+                // Keep the order: the agent stays blocked until the calls layer has run the continuation.
                 agent.in_flight = true;
                 cluster.due.push_back((id, continuation));
             }

@@ -1,4 +1,4 @@
-//! Agents that register: for the first time, or again.
+//! Agent registration and reregistration.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::resources::Resources;
@@ -10,8 +10,8 @@ use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, drain, executors, maintenance, resource_layout, tasks};
 use crate::state::agent::{Agent, Link, Phase};
-use crate::state::agent_info::Known;
-use crate::state::change_tracking::Noted;
+use crate::state::agent_info::SharedAgentInfo;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
 use crate::state::effect::Effect;
 use crate::state::input::ConnectionId;
@@ -19,19 +19,19 @@ use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 
-/// The version of the link protocol that is spoken here.
+/// The supported version of the link protocol.
 const PROTOCOL: u32 = 1;
 
-/// Where an agent's stream comes from.
+/// The remote end of an agent's stream.
 #[derive(Debug, Default)]
 pub(crate) struct Origin {
-    /// `ip:port`, for people.
+    /// The address as `ip:port`, for display.
     pub(crate) address: String,
-    /// The id of its certificate.
+    /// The id of the client certificate.
     pub(crate) credential: Option<String>,
 }
 
-/// What an agent says of itself, checked.
+/// A validated registration.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) connection: ConnectionId,
@@ -39,7 +39,7 @@ pub(crate) struct Registration {
     pub(super) from: Origin,
 }
 
-/// An agent's first message.
+/// Handles the first message of a link stream.
 pub(crate) fn register(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -48,16 +48,20 @@ pub(crate) fn register(
     from: Origin,
 ) {
     if let Some(known) = cluster.connections.get(&connection) {
-        // A second Register on one stream breaks the protocol: the stream ends.
+        // A second Register on one stream violates the protocol, so the stream is closed.
         if let Some(slot) = *known {
             disconnection::detach(cluster, step, slot);
         }
-        let rejection = Rejection::new("register", "was sent twice on one stream", "one Register, first");
+        let rejection = Rejection::new(
+            "register",
+            "was sent twice on one stream",
+            "one Register, as the first message",
+        );
         refuse(cluster, step, connection, rejection.to_string(), false);
         return;
     }
     cluster.connections.insert(connection, None);
-    // An empty id is how some clients write none.
+    // Some clients send an empty id instead of none.
     register.agent.id = register.agent.id.filter(|id| !id.value.is_empty());
     match check(&register) {
         Ok(()) => {
@@ -89,17 +93,20 @@ fn check(register: &link::Register) -> Result<(), Rejection> {
     if let Some(id) = &register.agent.id {
         ids::check_chosen(&id.value, "agent.id.value")?;
     }
-    declared(&register.agent.resources).map_err(|rejection| rejection.within("agent.resources"))
+    check_declared_resources(&register.agent.resources).map_err(|rejection| rejection.within("agent.resources"))
 }
 
-/// Checks what an agent says that it has.
-pub(super) fn declared(resources: &[v1::Resource]) -> Result<(), Rejection> {
-    let declared = Resources::from_wire(resources)?;
-    if declared.converted().is_empty() {
+/// Validates the resources that an agent declares.
+pub(super) fn check_declared_resources(resources: &[v1::Resource]) -> Result<(), Rejection> {
+    let check_declared_resources = Resources::from_wire(resources)?;
+    if check_declared_resources.converted().is_empty() {
         return Ok(());
     }
-    let problem = format!("hold {}, which only operations make", declared.converted());
-    let accepted = "resources without dynamic reservations and persistent volumes: the masters know these";
+    let problem = format!(
+        "contain {}, which only operations can create",
+        check_declared_resources.converted()
+    );
+    let accepted = "resources without dynamic reservations or persistent volumes, which the masters track themselves";
     Err(Rejection::new("", problem, accepted))
 }
 
@@ -119,14 +126,14 @@ pub(super) fn refuse(
     close(cluster, step, connection);
 }
 
-/// Closes a stream that no agent is attached to.
+/// Closes a stream that has no attached agent.
 pub(crate) fn close(cluster: &mut Cluster, step: &mut Step<'_>, connection: ConnectionId) {
     if cluster.connections.remove(&connection).is_some() {
         step.effects.push(Effect::CloseAgent { connection });
     }
 }
 
-/// Finds out who it is that registers.
+/// Handles a registration as a new, known or gone agent.
 pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registration: Box<Registration>) {
     let connection = registration.connection;
     if !cluster.connections.contains_key(&connection) {
@@ -137,9 +144,9 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         &registration.register.agent.hostname,
         &registration.from.address,
     ) {
-        // Whatever it runs is not counted on any more.
+        // A known agent must give up its id and its tasks.
         let gone = registration.register.agent.id.is_some();
-        let message = "its machine is down for maintenance; STOP_MAINTENANCE lets its agent register".to_owned();
+        let message = "the agent's machine is down for maintenance; it can register after STOP_MAINTENANCE".to_owned();
         refuse(cluster, step, connection, message, gone);
         return;
     }
@@ -160,7 +167,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
         return;
     }
     match cluster.agent_ids.get(&id).copied() {
-        Some(slot) => come_back(cluster, step, slot, registration),
+        Some(slot) => reregister(cluster, step, slot, registration),
         None if cluster.admitting.contains(&id) => {
             let message = format!("agent {id} is being admitted on another stream; try again");
             refuse(cluster, step, connection, message, false);
@@ -169,7 +176,7 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut registrat
     }
 }
 
-fn tell_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::AgentId) {
+fn send_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::AgentId) {
     let registered = link::Registered {
         agent_id,
         ping_interval_seconds: step.config.ping_interval.as_secs_f64(),
@@ -180,7 +187,7 @@ fn tell_registered(step: &mut Step<'_>, connection: ConnectionId, agent_id: v1::
 
 fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registration: Box<Registration>) {
     if step.config.plants(PlantedBug::AdmittedTooEarly) {
-        tell_registered(step, registration.connection, id.clone());
+        send_registered(step, registration.connection, id.clone());
     }
     cluster.admitting.insert(id);
     let info = registration.register.agent.clone();
@@ -197,11 +204,16 @@ fn admit(cluster: &mut Cluster, step: &mut Step<'_>, id: v1::AgentId, registrati
     );
 }
 
-/// A new agent is in the registry.
+/// Handles the committed admission of a new agent.
 pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration: Registration, info: v1::AgentInfo) {
     let Some(id) = info.id.clone() else { return };
     cluster.admitting.remove(&id);
-    let mut agent = Agent::new(id.clone(), Known::of(step, info), Phase::Disconnected, step.now);
+    let mut agent = Agent::new(
+        id.clone(),
+        SharedAgentInfo::of(step, info),
+        Phase::Disconnected,
+        step.now,
+    );
     if let Some(known) = step.registry.agents.get(&id) {
         agent.lineage = known.admitted_ms;
     }
@@ -209,13 +221,13 @@ pub(crate) fn admitted(cluster: &mut Cluster, step: &mut Step<'_>, registration:
     if cluster.connections.contains_key(&registration.connection) {
         attach(cluster, step, slot, registration);
     } else {
-        // It never heard of its id: it will register as a new agent.
+        // The agent never learned its id, so it will register as a new one.
         removal::propose_leave(cluster, step, slot);
     }
 }
 
-/// A known agent registers.
-fn come_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
+/// Handles the reregistration of a known agent.
+fn reregister(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Box<Registration>) {
     if cluster.agents[slot].in_flight {
         let queues = &mut cluster.agent_queues;
         let older = queues.find(slot, |deferred| matches!(deferred, Deferred::Register(_)));
@@ -250,28 +262,28 @@ fn come_back(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, regist
     propose(cluster, step, change, Proposal::Return(slot, registration));
 }
 
-/// The registry knows something new of an agent that registers; there may be more that it has to know.
+/// Continues a reregistration after a registry change was committed. Another change may be needed.
 pub(crate) fn returned(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Registration) {
     let agent = &mut cluster.agents[slot];
     agent.in_flight = false;
     if let Some(known) = step.registry.agents.get(&agent.id) {
-        agent.info = Known::from(known.clone());
+        agent.info = SharedAgentInfo::from(known.clone());
         if known.unreachable_ms.is_none() && agent.unreachable_since().is_some() {
             agent.phase = Phase::Disconnected;
             agent.was_unreachable = true;
         }
     }
     if cluster.connections.contains_key(&registration.connection) {
-        come_back(cluster, step, slot, Box::new(registration));
+        reregister(cluster, step, slot, Box::new(registration));
     } else {
         disconnection::await_return(cluster, step, slot);
     }
     if !cluster.agents[slot].in_flight {
-        super::settled(cluster, step, slot);
+        super::run_deferred(cluster, step, slot);
     }
 }
 
-/// From here on the agent is spoken to and offered.
+/// Completes a registration: attaches the stream, reconciles tasks and starts offering the agent.
 fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registration: Registration) {
     let Registration {
         connection,
@@ -282,17 +294,17 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     let ping_at = step.now.plus(step.config.ping_interval);
     cluster.timers.set(Timer::Ping(slot), ping_at);
     let agent = &mut cluster.agents[slot];
-    agent.info = Known::of(step, register.agent);
+    agent.info = SharedAgentInfo::of(step, register.agent);
     agent.count_total();
     let agent = &mut cluster.agents[slot];
     if agent.registered != step.now {
         agent.reregistered = Some(step.now);
     }
     let was_unreachable = std::mem::take(&mut agent.was_unreachable);
-    // Where this master has heard of it before, it has an address.
+    // The address is empty only if this master has not seen the agent before.
     if was_unreachable || agent.address.is_empty() {
         let id = agent.id.clone();
-        cluster.changes.note(|| Noted::AgentAdded(id));
+        cluster.changes.note(|| TrackedChange::AgentAdded(id));
     }
     let agent = &mut cluster.agents[slot];
     agent.phase = Phase::Attached(Link {
@@ -306,17 +318,17 @@ fn attach(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, registrat
     agent.capabilities = register.capabilities;
     allocation::describe_agent(cluster, slot);
     quota::agent_resolved(cluster, slot);
-    tell_registered(step, connection, cluster.agents[slot].id.clone());
+    send_registered(step, connection, cluster.agents[slot].id.clone());
     timeout::attached(cluster, step, slot);
-    // Before anything is launched that strangers must not reach.
-    access_policy::tell(cluster, step, slot, &[]);
+    // The agent needs the access policy before it launches anything that must be protected.
+    access_policy::send(cluster, step, slot, &[]);
     resource_layout::send(cluster, step, slot);
-    let unknown = executors::relist(cluster, slot, register.executors);
-    tasks::relist(cluster, step, slot, register.tasks, was_unreachable, unknown);
+    let unknown = executors::reconcile_reported(cluster, slot, register.executors);
+    tasks::reconcile_reported(cluster, step, slot, register.tasks, was_unreachable, unknown);
     quota::enforce_limits(cluster, step, slot);
     agent_usage::refresh(cluster, slot);
     allocation::agent_returned(cluster, slot);
     drain::resume(cluster, step, slot);
-    maintenance::place(cluster, step, slot);
+    maintenance::apply_to_agent(cluster, step, slot);
     evacuation::touch(cluster, slot);
 }

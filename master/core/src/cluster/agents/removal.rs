@@ -1,4 +1,4 @@
-//! Agents that are gone for good: by an operator, or because they leave in order.
+//! Permanent removal of agents: marked gone by an operator, or shut down gracefully.
 
 use proffer_proto::registry::change::Body;
 use proffer_proto::v1::task_status::Reason;
@@ -6,12 +6,12 @@ use proffer_proto::v1::{self, TaskState};
 use proffer_proto::{Rejection, registry as wire};
 
 use super::registration;
-use crate::allocation::inverse_offers::{self, About};
+use crate::allocation::inverse_offers::{self, Cause};
 use crate::allocation::{self, evacuation};
 use crate::cluster::deferred::Deferred;
 use crate::cluster::proposals::{self, Proposal, propose};
 use crate::cluster::{Cluster, drain, executors, maintenance, operation_status, pending_accept, tasks};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::Answer;
 use crate::state::input::{ConnectionId, RequestId};
 use crate::state::slots::AgentSlot;
@@ -19,13 +19,13 @@ use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// An operator says that an agent is gone for good, or said so when it began to drain it.
+/// Proposes to mark an agent gone, for MARK_AGENT_GONE or at the end of a drain with `mark_gone`.
 pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::AgentId, request: Option<RequestId>) {
     let Some(&slot) = cluster.agent_ids.get(id) else {
         let answer = if step.registry.is_gone(id) {
             Answer::Accepted
         } else {
-            let problem = format!("is {:?}, which names no agent", id.value);
+            let problem = format!("is {:?}, which is not a known agent", id.value);
             Answer::Rejected(Rejection::new(
                 "mark_agent_gone.agent_id",
                 problem,
@@ -52,7 +52,7 @@ pub(crate) fn mark_gone(cluster: &mut Cluster, step: &mut Step<'_>, id: &v1::Age
     propose(cluster, step, Body::MarkGone(change), Proposal::Gone(slot, request));
 }
 
-/// The registry knows that the agent is gone.
+/// Handles the committed gone mark.
 pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, request: Option<RequestId>) {
     if let Some(request) = request {
         step.effects.answer(request, Answer::Accepted);
@@ -72,7 +72,7 @@ pub(crate) fn gone(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, 
     proposals::forget_excess(cluster, step);
 }
 
-/// An attached agent says that it leaves in order.
+/// Handles an attached agent's graceful shutdown.
 pub(crate) fn leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, connection: ConnectionId) {
     if cluster.agents[slot].in_flight {
         cluster.agent_queues.push(slot, Deferred::Leave(connection));
@@ -91,7 +91,7 @@ pub(super) fn propose_leave(cluster: &mut Cluster, step: &mut Step<'_>, slot: Ag
     propose(cluster, step, Body::RemoveAgent(change), Proposal::Leave(slot));
 }
 
-/// The registry has forgotten the agent.
+/// Handles the committed removal of an agent that shut down.
 pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     if let Some(connection) = cluster.agents[slot].connection() {
         registration::close(cluster, step, connection);
@@ -105,12 +105,12 @@ pub(crate) fn left(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) 
     remove(cluster, step, slot, end);
 }
 
-/// Removes an agent that the registry does not hold any more, with all that was on it.
+/// Removes an agent that is no longer in the registry, and everything on it.
 fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: tasks::End) {
     allocation::agent_left(cluster, step, slot);
     pending_accept::give_up_waiting(cluster, step, slot);
     evacuation::forget_agent(cluster, step, slot);
-    inverse_offers::rescind_agent(cluster, step, slot, About::Recall);
+    inverse_offers::rescind_agent(cluster, step, slot, Cause::Preemption);
     tasks::end_all(cluster, step, slot, end);
     executors::forget(cluster, slot);
     if cluster.agents[slot].connection().is_some() {
@@ -124,7 +124,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
         return;
     };
     if agent.unreachable_since().is_none() {
-        cluster.changes.note(|| Noted::AgentRemoved(agent.id.clone()));
+        cluster.changes.note(|| TrackedChange::AgentRemoved(agent.id.clone()));
     }
     send::event_to_all(cluster, step, &scheduler_events::failure(agent.id.clone(), None));
     for deferred in queue {
@@ -132,7 +132,7 @@ fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot, end: task
             Deferred::Register(registration) => registration::dispatch(cluster, step, registration),
             Deferred::Gone(request) => mark_gone(cluster, step, &agent.id, request),
             Deferred::Order(order, request) => drain::order(cluster, step, &agent.id, order, request),
-            Deferred::GoOn(continuation) => cluster.due.push_back((agent.id.clone(), continuation)),
+            Deferred::Continue(continuation) => cluster.due.push_back((agent.id.clone(), continuation)),
             Deferred::Resize(..) | Deferred::Leave(_) | Deferred::Forget(_) => {}
         }
     }

@@ -1,12 +1,13 @@
-//! The time after which an agent without a stream is unreachable.
+//! Agent timeouts: when a disconnected agent is marked unreachable.
 //!
-//! | the agent | its timeout |
+//! | situation | timeout |
 //! |---|---|
-//! | lost its stream to this leader | `agent_timeout` |
-//! | is missing since the election, and half of the agents are back | `agent_timeout`, from when they were back |
-//! | is missing since the election, like most | `agent_reregister_timeout`: the network is the likelier fault |
+//! | The agent disconnected from this leader | `agent_timeout` |
+//! | It is missing since the election, and half of the agents are back | `agent_timeout`, from when they were back |
+//! | It is missing since the election, like most agents | `agent_reregister_timeout`, since a network fault is likelier |
 //!
-//! An absence is recorded as the event `agent-away`. Events are replicated, so the next leader deducts the time that has passed.
+//! A disconnection is recorded as an `agent-away` event. Events are replicated, so the next leader can deduct the
+//! elapsed time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,22 +21,22 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// How many agents are back since the election.
+/// Counts the agents that have reregistered since the election.
 #[derive(Debug, Default)]
-pub(crate) struct Attendance {
-    /// The agents that were not unreachable at the election.
+pub(crate) struct ReregistrationCount {
+    /// The number of agents that were not unreachable at the election.
     expected: usize,
     attached: usize,
-    /// Since when at least half of the expected number are attached.
+    /// The time since which at least half of the expected agents are attached.
     half_since: Option<Timestamp>,
 }
 
-/// The absence that is worth an event; also the least time that an election leaves to an agent.
+/// The shortest disconnection that gets an event. Also the minimum time that an agent has after an election.
 fn short_absence(step: &Step<'_>) -> Duration {
     step.config.ping_interval.min(RECONNECT)
 }
 
-/// The agents that were away under earlier leaders, and since when.
+/// Returns the agents that disconnected under earlier leaders, and when.
 pub(super) fn recorded<'a>(step: &Step<'a>) -> BTreeMap<&'a AgentId, Timestamp> {
     let mut away = BTreeMap::new();
     for event in step.history.events() {
@@ -49,30 +50,30 @@ pub(super) fn recorded<'a>(step: &Step<'a>) -> BTreeMap<&'a AgentId, Timestamp> 
     away
 }
 
-/// Starts the timeout of an agent of the registry at an election, or continues it.
+/// Starts or continues the timeout of a recovered agent after an election.
 pub(super) fn expect(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot, recorded: Option<Timestamp>) {
-    cluster.attendance.expected += 1;
-    // An older record has outlasted an outage of the masters, or is by a wrong clock.
+    cluster.reregistration.expected += 1;
+    // An older record predates an outage of the masters, or comes from a wrong clock.
     let since = recorded.filter(|since| step.now.since(*since) < step.config.agent_reregister_timeout);
     let agent = &mut cluster.agents[slot];
     agent.away_since = since.map_or(step.now, |since| since.min(step.now));
-    agent.is_missed = recorded.is_some();
+    agent.absence_recorded = recorded.is_some();
     schedule(cluster, step, slot);
 }
 
-/// An agent has a stream now.
+/// Cancels the timeout of an agent that has attached.
 pub(super) fn attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     cluster.timers.cancel(Timer::AgentAway(slot));
     let agent = &mut cluster.agents[slot];
-    if std::mem::take(&mut agent.is_missed) {
-        let message = format!("it was away for {} s", step.now.since(agent.away_since).as_secs());
+    if std::mem::take(&mut agent.absence_recorded) {
+        let message = format!("disconnected for {} s", step.now.since(agent.away_since).as_secs());
         let event = event_recording::of_agent(cluster, step, slot, "agent-back", &message);
         proposals::note(cluster, step, event);
     }
-    let attendance = &mut cluster.attendance;
-    attendance.attached += 1;
-    if attendance.half_since.is_none() && attendance.attached * 2 >= attendance.expected {
-        attendance.half_since = Some(step.now);
+    let reregistration = &mut cluster.reregistration;
+    reregistration.attached += 1;
+    if reregistration.half_since.is_none() && reregistration.attached * 2 >= reregistration.expected {
+        reregistration.half_since = Some(step.now);
         let missing = cluster
             .agents
             .iter()
@@ -84,34 +85,34 @@ pub(super) fn attached(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSl
     }
 }
 
-/// An agent that was attached is not any more.
+/// Counts an agent that has disconnected.
 pub(super) fn detached(cluster: &mut Cluster) {
-    let attendance = &mut cluster.attendance;
-    attendance.attached -= 1;
-    if attendance.attached * 2 < attendance.expected {
-        attendance.half_since = None;
+    let reregistration = &mut cluster.reregistration;
+    reregistration.attached -= 1;
+    if reregistration.attached * 2 < reregistration.expected {
+        reregistration.half_since = None;
     }
 }
 
-/// Sets the timer of an agent without a stream.
+/// Sets the timer of a disconnected agent.
 pub(super) fn schedule(cluster: &mut Cluster, step: &Step<'_>, slot: AgentSlot) {
     let agent = &cluster.agents[slot];
     let mut at = deadline(cluster, step, agent);
-    if !agent.is_missed {
+    if !agent.absence_recorded {
         at = at.min(agent.away_since.plus(short_absence(step)));
     }
     cluster.timers.set(Timer::AgentAway(slot), at);
 }
 
-/// Handles that timer, and returns whether the time is up.
+/// Handles the timer. Returns true if the agent has timed out.
 pub(super) fn expire(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) -> bool {
     let agent = &cluster.agents[slot];
     let is_over = deadline(cluster, step, agent) <= step.now;
-    if agent.is_missed && is_over {
+    if agent.absence_recorded && is_over {
         return true;
     }
-    if !agent.is_missed && (is_over || agent.away_since.plus(short_absence(step)) <= step.now) {
-        cluster.agents[slot].is_missed = true;
+    if !agent.absence_recorded && (is_over || agent.away_since.plus(short_absence(step)) <= step.now) {
+        cluster.agents[slot].absence_recorded = true;
         // Otherwise the event `agent-unreachable` follows in this step.
         if !is_over {
             let event = event_recording::of_agent(cluster, step, slot, "agent-away", "");
@@ -128,7 +129,7 @@ fn deadline(cluster: &Cluster, step: &Step<'_>, agent: &Agent) -> Timestamp {
         let passed = cluster.elected.since(agent.away_since);
         let rest = |timeout: Duration| timeout.saturating_sub(passed).max(timeout.min(short_absence(step)));
         let latest = cluster.elected.plus(rest(config.agent_reregister_timeout));
-        let half_since = cluster.attendance.half_since;
+        let half_since = cluster.reregistration.half_since;
         half_since.map_or(latest, |since| latest.min(since.plus(rest(config.agent_timeout))))
     } else {
         agent.away_since.plus(config.agent_timeout)

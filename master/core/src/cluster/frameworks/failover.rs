@@ -1,4 +1,4 @@
-//! Frameworks without a scheduler: the registry knows until when they may come back.
+//! Framework failover: disconnection, and the replicated deadline for resubscribing.
 
 use proffer_proto::registry as wire;
 use proffer_proto::registry::change::Body;
@@ -7,7 +7,7 @@ use super::{StreamState, removal};
 use crate::allocation::{self, framework_roles};
 use crate::cluster::proposals::{Proposal, RETRY, Removal, propose};
 use crate::cluster::{Cluster, RECONNECT};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::config::PlantedBug;
 use crate::state::framework::Phase;
 use crate::state::input::StreamId;
@@ -16,7 +16,7 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// A scheduler's stream ended.
+/// Handles the end of a scheduler's stream.
 pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: StreamId) {
     let slot = match cluster.streams.get_mut(&stream) {
         Some(StreamState::Opening { ended }) => {
@@ -28,11 +28,11 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     };
     cluster.streams.remove(&stream);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| Noted::FrameworkUpdated(id));
+    cluster.changes.note(|| TrackedChange::FrameworkUpdated(id));
     cluster.frameworks[slot].phase = Phase::Away { recovered: false };
     cluster.frameworks[slot].is_behind = false;
     cluster.frameworks[slot].left = step.now;
-    cluster.frameworks[slot].is_missed = true;
+    cluster.frameworks[slot].absence_recorded = true;
     cluster.resending.remove(&slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     allocation::framework_left(cluster, step, slot);
@@ -42,7 +42,7 @@ pub(crate) fn disconnected(cluster: &mut Cluster, step: &mut Step<'_>, stream: S
     }
 }
 
-/// A framework without a stream: the registry has to know until when it may come back.
+/// Proposes the failover deadline of a disconnected framework, or its removal if the timeout is zero.
 pub(super) fn propose_away(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let timeout = cluster.frameworks[slot].failover_timeout();
     let deadline = step.now.plus(timeout).max(cluster.timeouts_resume);
@@ -53,13 +53,14 @@ pub(super) fn propose_away(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fra
     }
 }
 
-/// Starts the failover timeout of a framework of the registry at an election. One that was away before keeps its deadline.
+/// Starts a recovered framework's failover timeout after an election. A framework that was already disconnected keeps
+/// its deadline.
 pub(super) fn expect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let resubscribe = step.config.framework_resubscribe_timeout;
     let latest = step
         .now
         .plus(cluster.frameworks[slot].failover_timeout().max(resubscribe));
-    // A deadline in the past fell into an outage of the masters, or is by a wrong clock.
+    // A past deadline fell into an outage of the masters, or comes from a wrong clock.
     let earlier = deadline(cluster, step, slot).filter(|deadline| *deadline > step.now);
     let earliest = step.now.plus(resubscribe.min(RECONNECT));
     let deadline = earlier.map_or(latest, |deadline| deadline.clamp(earliest, latest));
@@ -81,12 +82,12 @@ fn propose_deadline(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkS
     );
 }
 
-/// The registry knows until when the framework may come back.
+/// Sets the timer for a committed failover deadline.
 pub(crate) fn deadline_set(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     if let Some(deadline) = deadline(cluster, step, slot) {
         cluster.timers.set(Timer::FrameworkAway(slot), deadline);
     }
-    super::settled(cluster, step, slot);
+    super::run_deferred(cluster, step, slot);
 }
 
 pub(super) fn deadline(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot) -> Option<Timestamp> {
@@ -94,8 +95,8 @@ pub(super) fn deadline(cluster: &Cluster, step: &Step<'_>, slot: FrameworkSlot) 
     known.failover_deadline_ms.map(Timestamp::from_millis_i64)
 }
 
-/// A framework did not come back in time.
-pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+/// Handles the failover timer, and removes the framework if its deadline has passed.
+pub(crate) fn check_timeout(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     let Some(framework) = cluster.frameworks.get(slot) else {
         return;
     };
@@ -109,7 +110,7 @@ pub(crate) fn away_too_long(cluster: &mut Cluster, step: &mut Step<'_>, slot: Fr
     let recovered = framework.phase == Phase::Away { recovered: true };
     let deadline = deadline(cluster, step, slot);
     if recovered && deadline.is_none_or(|deadline| deadline < cluster.elected) {
-        // The log refused the deadline that was proposed at the election.
+        // The deadline proposed at the election was dropped.
         return expect(cluster, step, slot);
     }
     match deadline.map(|deadline| deadline.max(cluster.timeouts_resume)) {

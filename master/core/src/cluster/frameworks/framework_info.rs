@@ -1,4 +1,4 @@
-//! What a framework says of itself: roles, capabilities, wishes, constraints; what is accepted, and what may change later.
+//! Validation of `FrameworkInfo` and subscription options, including the fields that must not change.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,16 @@ use proffer_proto::{Rejection, limits, roles};
 
 use crate::allocation::offer_preferences::{self, SubscriptionOptions};
 
-/// The largest encoded description. The registry stores it, and every launch carries it to an agent.
+/// The size limit of an encoded `FrameworkInfo`. The registry stores it, and every launch sends it to an agent.
 const INFO_BYTES_MAX: usize = 512 << 10;
 /// `LOGIN_NAME_MAX` of Linux. Every task's record repeats the user.
 const USER_BYTES_MAX: usize = 256;
-/// The regular expressions in the offer constraints of all roles. Each may compile to thousands of times its length.
+/// The limit for regular expressions in the offer constraints of all roles. Each may compile to thousands of times its
+/// length.
 const REGEXES_MAX: usize = 256;
 const REGEX_BYTES_MAX: usize = 8 << 10;
 
-/// Checks what SUBSCRIBE and UPDATE_FRAMEWORK share.
+/// Validates the fields that SUBSCRIBE and UPDATE_FRAMEWORK share.
 pub(super) fn check(
     info: &v1::FrameworkInfo,
     suppressed: Vec<String>,
@@ -27,7 +28,7 @@ pub(super) fn check(
     let roles = offer_preferences::roles_of(info);
     for (index, role) in suppressed.iter().enumerate() {
         if !roles.contains(role) {
-            let problem = format!("is {role:?}, which is no role of the framework");
+            let problem = format!("is {role:?}, which is not a role of the framework");
             let field = format!("suppressed_roles[{index}]");
             return Err(Rejection::new(field, problem, "a role that `framework_info` names"));
         }
@@ -58,7 +59,7 @@ fn check_constraints(stated: &scheduler::OfferConstraints) -> Result<(), Rejecti
     if count <= REGEXES_MAX && longest <= REGEX_BYTES_MAX {
         return Ok(());
     }
-    let problem = format!("hold {count} regular expressions, the longest of {longest} bytes");
+    let problem = format!("contain {count} regular expressions, the longest of {longest} bytes");
     let accepted = format!("up to {REGEXES_MAX} for all roles together, of up to {REGEX_BYTES_MAX} bytes each");
     Err(Rejection::new("role_constraints", problem, accepted))
 }
@@ -96,7 +97,11 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
         let field = format!("roles[{index}]");
         roles::check(role, &field)?;
         if !seen.insert(role) {
-            return Err(Rejection::new(field, format!("is {role:?} again"), "each role once"));
+            return Err(Rejection::new(
+                field,
+                format!("is a duplicate of {role:?}"),
+                "each role once",
+            ));
         }
     }
     for (role, filters) in &info.offer_filters {
@@ -106,23 +111,23 @@ fn check_info(info: &v1::FrameworkInfo) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Keeps what can no longer change as it was when the framework first subscribed: refusing a scheduler that says otherwise would
-/// lock the framework out, and end its tasks.
+/// Keeps the immutable fields from the first subscription. Rejecting a scheduler that sends other values would lock the
+/// framework out and eventually kill its tasks.
 pub(super) fn keep_fixed(old: &v1::FrameworkInfo, new: &mut v1::FrameworkInfo) {
     new.user.clone_from(&old.user);
     new.checkpoint = old.checkpoint;
 }
 
-/// What may never change in a description.
+/// Rejects changes of immutable fields.
 pub(super) fn check_change(old: &v1::FrameworkInfo, new: &v1::FrameworkInfo) -> Result<(), Rejection> {
     let fixed = |field: &str, old: String, new: String| {
         Err(Rejection::new(
             field,
             format!("changes from {old} to {new}"),
-            "what the framework first subscribed with",
+            "the value from the framework's first subscription",
         ))
     };
-    // A framework from before there were credentials gains its principal once.
+    // A framework that predates authentication may set its principal once.
     if old.principal != new.principal && !old.principal().is_empty() {
         let text = |info: &v1::FrameworkInfo| format!("{:?}", info.principal());
         return fixed("principal", text(old), text(new));
@@ -143,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// Constraints for so many roles, with one regular expression each.
+    /// Builds constraints for this many roles, with one regular expression each.
     fn constraints(roles: usize, regex: &str) -> scheduler::OfferConstraints {
         let predicate = Some(Predicate::TextMatches(TextMatches { regex: regex.into() }));
         let attribute_constraints = vec![scheduler::AttributeConstraint {

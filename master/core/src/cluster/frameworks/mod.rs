@@ -1,4 +1,4 @@
-//! Frameworks: subscription, failover with its replicated deadline, change of their description, removal.
+//! The life cycle of frameworks: subscription, failover, updates and removal.
 //!
 //! ```text
 //! (new) --SUBSCRIBE, PutFramework committed--> Connected <--SUBSCRIBE with the id-- Away (also after an election)
@@ -6,7 +6,7 @@
 //! any --teardown, RemoveFramework committed--> (completed)
 //! ```
 //!
-//! A framework has one claim on the allocator for each of its roles.
+//! The allocator has one framework role for each role of a framework.
 
 mod failover;
 mod framework_info;
@@ -28,24 +28,24 @@ use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-pub(crate) use failover::{away_too_long, deadline_set, disconnected};
+pub(crate) use failover::{check_timeout, deadline_set, disconnected};
 pub(crate) use removal::{remove, removed};
-pub(crate) use subscription::{Subscription, founded, resubscribed, subscribe};
+pub(crate) use subscription::{Subscription, registered, resubscribed, subscribe};
 pub(crate) use update::{Update, update, updated};
 
-const ID_ACCEPTED: &str = "the id of a framework that is not removed; subscribing without an id gives a new one";
+const ID_ACCEPTED: &str = "the id of a framework that has not been removed; subscribe without an id to get a new one";
 
-/// What is known of a scheduler's stream.
+/// The state of a scheduler's stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StreamState {
-    /// Its SUBSCRIBE is not answered yet; `ended` when the stream is gone already.
+    /// SUBSCRIBE has no response yet. `ended` is true if the stream has already closed.
     Opening {
         ended: bool,
     },
     Open(FrameworkSlot),
 }
 
-/// What waits until the change of the framework that is on its way is settled.
+/// Work that waits for a framework's pending registry change.
 #[derive(Debug)]
 pub(crate) enum Deferred {
     Subscribe(Box<Subscription>),
@@ -63,12 +63,12 @@ impl Deferred {
     }
 }
 
-/// Takes the frameworks over from the registry at an election. None is removed before it could come back.
+/// Loads the frameworks from the registry after an election. Each gets time to resubscribe.
 pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     for (id, known) in step.registry.frameworks.iter() {
         let registered = Timestamp::from_millis_i64(known.registered_ms);
         let framework = Framework {
-            is_missed: known.failover_deadline_ms.is_some(),
+            absence_recorded: known.failover_deadline_ms.is_some(),
             ..Framework::new(id.clone(), known.info.clone(), true, registered)
         };
         let slot = allocation::add_framework(cluster, framework);
@@ -77,7 +77,7 @@ pub(crate) fn recover(cluster: &mut Cluster, step: &mut Step<'_>) {
     }
 }
 
-/// The framework of an id from outside.
+/// Looks up a framework by the id in a call.
 pub(crate) fn find(cluster: &Cluster, step: &Step<'_>, id: &v1::FrameworkId) -> Result<FrameworkSlot, Rejection> {
     if let Some(slot) = cluster.framework_ids.get(id) {
         return Ok(*slot);
@@ -89,14 +89,14 @@ pub(crate) fn find(cluster: &Cluster, step: &Step<'_>, id: &v1::FrameworkId) -> 
     Err(Rejection::new("framework_id", problem, ID_ACCEPTED))
 }
 
-/// What is said of an id that no framework has, or none that the caller may see.
+/// Returns the rejection for an id that is unknown, or hidden from the caller.
 pub(crate) fn unknown(id: &v1::FrameworkId) -> Rejection {
-    let problem = format!("is {:?}, which names no framework of this cluster", id.value);
+    let problem = format!("is {:?}, which is not a framework of this cluster", id.value);
     Rejection::new("framework_id", problem, ID_ACCEPTED)
 }
 
-/// While so much waits for a scheduler it gets no offers: what it would launch makes more events yet. What it was offered stays
-/// offered.
+/// Backpressure: pauses or resumes the offers of a scheduler that lags behind its stream, since new launches would add
+/// more events. Outstanding offers stay valid.
 pub(crate) fn set_behind(cluster: &mut Cluster, stream: StreamId, behind: bool) {
     let Some(StreamState::Open(slot)) = cluster.streams.get(&stream).copied() else {
         return;
@@ -107,15 +107,15 @@ pub(crate) fn set_behind(cluster: &mut Cluster, stream: StreamId, behind: bool) 
     }
 }
 
-/// No change of the framework is on its way any more: what waited is next.
-pub(crate) fn settled(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+/// Runs the deferred work of a framework once it has no pending registry change.
+pub(crate) fn run_deferred(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     drain(cluster, step, slot);
     let Some(framework) = cluster.frameworks.get(slot) else {
         return;
     };
     let away = framework.stream().is_none() && !framework.in_flight;
     if away && failover::deadline(cluster, step, slot).is_none() {
-        // Its stream broke while something else was on its way.
+        // The scheduler disconnected while another change was pending.
         failover::propose_away(cluster, step, slot);
     }
 }
@@ -138,8 +138,8 @@ fn drain(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     }
 }
 
-/// A deadline or a removal was refused by the log.
-pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
+/// Handles a dropped proposal of a deadline or a removal.
+pub(crate) fn retry(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     cluster.frameworks[slot].removing = false;
     if cluster.frameworks[slot].stream().is_none() {
         cluster.timers.set(Timer::FrameworkAway(slot), step.now.plus(RETRY));
@@ -148,7 +148,7 @@ pub(crate) fn try_again(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framew
     drain(cluster, step, slot);
 }
 
-/// The next heartbeat is due.
+/// Sends a heartbeat and schedules the next one.
 pub(crate) fn heartbeat(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot) {
     if cluster
         .frameworks

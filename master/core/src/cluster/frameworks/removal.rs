@@ -1,4 +1,4 @@
-//! Frameworks that are removed: their tasks are killed, and their ids never subscribe again.
+//! Framework removal: its tasks are killed, and its id can never subscribe again.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,14 @@ use super::{Deferred, subscription};
 use crate::allocation::{self, framework_roles, gangs, offers, parked_resources};
 use crate::cluster::proposals::{self, Proposal, Removal, propose};
 use crate::cluster::{Cluster, executors, tasks};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::{Answer, Effect};
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 use crate::state::timers::Timer;
 use crate::state::{scheduler_events, send};
 
-/// A framework is to be removed, for one of the reasons.
+/// Proposes the removal of a framework.
 pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     let framework = &mut cluster.frameworks[slot];
     if framework.in_flight {
@@ -40,7 +40,7 @@ pub(crate) fn remove(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framework
     );
 }
 
-/// The registry knows that the framework is removed: its tasks are killed and its id never subscribes again.
+/// Handles the committed removal.
 pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, removal: Removal) {
     answer_removal(step, removal);
     allocation::framework_left(cluster, step, slot);
@@ -67,14 +67,16 @@ pub(crate) fn removed(cluster: &mut Cluster, step: &mut Step<'_>, slot: Framewor
     executors::forget_framework(cluster, slot);
     cluster.timers.cancel(Timer::Heartbeat(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));
-    cluster.timers.cancel(Timer::Subjects(slot));
+    cluster.timers.cancel(Timer::Workloads(slot));
     cluster.resending.remove(&slot);
     let queue = cluster.framework_queues.take(slot);
     let Some(framework) = allocation::remove_framework(cluster, slot) else {
         return;
     };
     let info = &framework.info;
-    cluster.changes.note(|| Noted::FrameworkRemoved(Box::new(info.clone())));
+    cluster
+        .changes
+        .note(|| TrackedChange::FrameworkRemoved(Box::new(info.clone())));
     for deferred in queue {
         match deferred {
             Deferred::Subscribe(subscription) => subscription::dispatch(cluster, step, subscription),

@@ -1,4 +1,4 @@
-//! Schedulers that subscribe: a new framework, or one that is back.
+//! SUBSCRIBE: registration of new frameworks, and resubscription of known ones.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::allocation::{self, framework_roles, gangs, offers};
 use crate::cluster::proposals::{Proposal, propose};
 use crate::cluster::{Cluster, operation_status, update_replay};
 use crate::state::caller::Caller;
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::{Answer, Effect};
 use crate::state::framework::{Framework, Phase};
 use crate::state::input::{Dialect, RequestId, StreamId};
@@ -23,7 +23,7 @@ use crate::state::step::Step;
 use crate::state::time::Timestamp;
 use crate::state::timers::Timer;
 
-/// A checked SUBSCRIBE.
+/// A validated SUBSCRIBE.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     pub(crate) request: RequestId,
@@ -34,7 +34,7 @@ pub(crate) struct Subscription {
     options: SubscriptionOptions,
 }
 
-/// A scheduler's SUBSCRIBE.
+/// Handles SUBSCRIBE.
 pub(crate) fn subscribe(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -67,7 +67,7 @@ fn check_subscribe(
         return Err(Rejection::missing("subscribe"));
     };
     let mut info = subscribe.framework_info;
-    // An empty id is how some clients write none.
+    // Some clients send an empty id instead of none.
     info.id = info.id.filter(|id| !id.value.is_empty());
     let outer = call.framework_id.filter(|id| !id.value.is_empty());
     match (&outer, &info.id) {
@@ -99,11 +99,11 @@ fn check_subscribe(
     })
 }
 
-/// Finds out who it is that subscribes.
+/// Handles a subscription as a new, known or removed framework.
 pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscription: Box<Subscription>) {
     let Some(id) = subscription.info.id.clone() else {
         subscription.info.id = Some(new_id(cluster));
-        return found(cluster, step, subscription);
+        return register_new(cluster, step, subscription);
     };
     let slot = match super::find(cluster, step, &id) {
         Ok(slot) => slot,
@@ -112,12 +112,12 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
             return step.effects.answer(subscription.request, Answer::Removed(rejection));
         }
         Err(unknown) if subscription.dialect == Dialect::Mesos => {
-            // Its id is from another cluster, or written in its configuration.
+            // The id comes from another cluster, or from the framework's configuration.
             return match ids::check_chosen(&id.value, "framework_id.value") {
                 Ok(()) if is_claimed_by_another(cluster, &subscription.info) => {
                     refuse(cluster, step, &subscription, unknown)
                 }
-                Ok(()) => found(cluster, step, subscription),
+                Ok(()) => register_new(cluster, step, subscription),
                 Err(rejection) => refuse(cluster, step, &subscription, rejection),
             };
         }
@@ -154,14 +154,14 @@ pub(super) fn dispatch(cluster: &mut Cluster, step: &mut Step<'_>, mut subscript
     propose(cluster, step, change, Proposal::Resubscribe(slot, subscription));
 }
 
-/// Returns whether another principal's framework with the same chosen id is proposed and not yet committed.
+/// Returns true if another principal has a pending registration with the same self-chosen id.
 fn is_claimed_by_another(cluster: &Cluster, info: &v1::FrameworkInfo) -> bool {
     cluster.proposals.values().any(|proposal| {
-        matches!(proposal, Proposal::Found(_, first) if first.id == info.id && first.principal() != info.principal())
+        matches!(proposal, Proposal::RegisterFramework(_, first) if first.id == info.id && first.principal() != info.principal())
     })
 }
 
-/// An id that no framework has; one that chose its own might have the next.
+/// Generates an unused id. A framework that chose its own id may have taken the next one.
 fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
     loop {
         cluster.made.frameworks += 1;
@@ -172,11 +172,11 @@ fn new_id(cluster: &mut Cluster) -> v1::FrameworkId {
     }
 }
 
-/// Puts a new framework into the registry.
-fn found(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Box<Subscription>) {
+/// Proposes the registration of a new framework.
+fn register_new(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Box<Subscription>) {
     let info = subscription.info.clone();
     let change = put(&info, step.now);
-    propose(cluster, step, change, Proposal::Found(subscription, info));
+    propose(cluster, step, change, Proposal::RegisterFramework(subscription, info));
 }
 
 pub(super) fn put(info: &v1::FrameworkInfo, now: Timestamp) -> Body {
@@ -191,21 +191,26 @@ fn refuse(cluster: &mut Cluster, step: &mut Step<'_>, subscription: &Subscriptio
     step.effects.answer(subscription.request, Answer::Rejected(rejection));
 }
 
-/// A new framework is in the registry.
-pub(crate) fn founded(cluster: &mut Cluster, step: &mut Step<'_>, subscription: Subscription, info: v1::FrameworkInfo) {
+/// Handles the committed registration of a new framework.
+pub(crate) fn registered(
+    cluster: &mut Cluster,
+    step: &mut Step<'_>,
+    subscription: Subscription,
+    info: v1::FrameworkInfo,
+) {
     let Some(id) = info.id.clone() else { return };
     if let Some(slot) = cluster.framework_ids.get(&id).copied() {
-        // Two schedulers came with the same id of their own, at the same time.
+        // Two schedulers subscribed concurrently with the same self-chosen id.
         return connect(cluster, step, slot, subscription);
     }
     let framework = Framework::new(id.clone(), info, false, step.now);
     let slot = allocation::add_framework(cluster, framework);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| Noted::FrameworkAdded(id));
+    cluster.changes.note(|| TrackedChange::FrameworkAdded(id));
     connect(cluster, step, slot, subscription);
 }
 
-/// The registry knows that the framework is back.
+/// Handles the committed resubscription.
 pub(crate) fn resubscribed(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -213,10 +218,10 @@ pub(crate) fn resubscribed(
     subscription: Subscription,
 ) {
     connect(cluster, step, slot, subscription);
-    super::settled(cluster, step, slot);
+    super::run_deferred(cluster, step, slot);
 }
 
-/// From here on the framework hears of everything on the new stream.
+/// Completes a subscription: replaces the old stream and starts sending events on the new one.
 fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subscription: Subscription) {
     let Subscription {
         request,
@@ -242,13 +247,13 @@ fn connect(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, subs
     framework.dialect = dialect;
     framework.caller = Some(caller);
     framework.is_behind = false;
-    framework.is_missed = false;
-    // Its scheduler tells anew what there is.
+    framework.absence_recorded = false;
+    // The new scheduler publishes its workloads again.
     framework.subjects = Arc::default();
     framework.takes_requests = false;
     let id = framework.id.clone();
     if framework.reregistered.is_some() {
-        cluster.changes.note(|| Noted::FrameworkUpdated(id.clone()));
+        cluster.changes.note(|| TrackedChange::FrameworkUpdated(id.clone()));
     }
     let before = cluster.streams.insert(stream, StreamState::Open(slot));
     cluster.timers.cancel(Timer::FrameworkAway(slot));

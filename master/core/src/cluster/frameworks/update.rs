@@ -1,4 +1,4 @@
-//! UPDATE_FRAMEWORK: a framework describes itself anew.
+//! UPDATE_FRAMEWORK: changes a subscribed framework's `FrameworkInfo` and options.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use crate::allocation::offer_preferences::SubscriptionOptions;
 use crate::allocation::{framework_roles, gangs, offers};
 use crate::cluster::Cluster;
 use crate::cluster::proposals::{Proposal, propose};
-use crate::state::change_tracking::Noted;
+use crate::state::change_tracking::TrackedChange;
 use crate::state::effect::Answer;
 use crate::state::input::RequestId;
 use crate::state::slots::{AgentSlot, FrameworkSlot};
 use crate::state::step::Step;
 
-/// A checked UPDATE_FRAMEWORK.
+/// A validated UPDATE_FRAMEWORK.
 #[derive(Debug)]
 pub(crate) struct Update {
     pub(crate) request: RequestId,
@@ -24,7 +24,7 @@ pub(crate) struct Update {
     options: SubscriptionOptions,
 }
 
-/// A scheduler's UPDATE_FRAMEWORK; the call's framework is found already.
+/// Handles UPDATE_FRAMEWORK for a framework that the caller has looked up.
 pub(crate) fn update(
     cluster: &mut Cluster,
     step: &mut Step<'_>,
@@ -38,7 +38,7 @@ pub(crate) fn update(
         Some(inner) if inner == id => framework_info::check(&info, call.suppressed_roles, call.offer_constraints),
         _ => {
             let accepted = format!("{:?}, the call's `framework_id`", id.value);
-            Err(Rejection::new("framework_info.id", "is another id, or none", accepted))
+            Err(Rejection::new("framework_info.id", "is missing or differs", accepted))
         }
     };
     match checked {
@@ -75,10 +75,10 @@ pub(super) fn dispatch_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: 
     propose(cluster, step, change, Proposal::UpdateFramework(slot, update));
 }
 
-/// The registry has the new description.
+/// Applies the committed update.
 pub(crate) fn updated(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
     take_update(cluster, step, slot, update);
-    super::settled(cluster, step, slot);
+    super::run_deferred(cluster, step, slot);
 }
 
 fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, update: Update) {
@@ -87,7 +87,7 @@ fn take_update(cluster: &mut Cluster, step: &mut Step<'_>, slot: FrameworkSlot, 
     gangs::leave_roles(cluster, step, slot);
     offers::leave_roles(cluster, step, slot);
     let id = cluster.frameworks[slot].id.clone();
-    cluster.changes.note(|| Noted::FrameworkUpdated(id));
+    cluster.changes.note(|| TrackedChange::FrameworkUpdated(id));
     let framework = &cluster.frameworks[slot];
     let agents: BTreeSet<AgentSlot> = framework.tasks.iter().map(|task| cluster.tasks[task].agent).collect();
     for agent in agents {

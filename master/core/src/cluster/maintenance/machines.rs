@@ -1,12 +1,12 @@
-//! Which machine an agent runs on.
+//! Matches the machine ids of a maintenance schedule to agents.
 
 use std::net::IpAddr;
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::MachineId;
 
-/// Whether a machine is the one of an agent, which is known by its host name and the address of its stream, `ip:port`. All that
-/// the machine's name says must be so.
+/// Returns true if the machine id matches an agent's host name and stream address (`ip:port`). Every field that is set
+/// must match.
 pub(super) fn matches(machine: &MachineId, hostname: &str, address: &str) -> bool {
     let named = machine.hostname.as_deref().filter(|name| !name.is_empty());
     let ip = machine.ip.as_deref().filter(|ip| !ip.is_empty());
@@ -20,7 +20,7 @@ fn ip_of(address: &str) -> Option<IpAddr> {
     ip.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Refuses a name that is none.
+/// Rejects an empty machine id or an invalid IP address.
 pub(super) fn check(machine: &MachineId, field: &str) -> Result<(), Rejection> {
     if let Some(ip) = machine.ip.as_deref().filter(|ip| !ip.is_empty())
         && ip.parse::<IpAddr>().is_err()
@@ -38,7 +38,7 @@ pub(super) fn check(machine: &MachineId, field: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// As people read it.
+/// Formats a machine id for messages.
 pub(crate) fn show(machine: &MachineId) -> String {
     match (machine.hostname(), machine.ip()) {
         (name, "") => name.to_owned(),

@@ -1,4 +1,4 @@
-//! Maintenance: operators say when machines will be unavailable, and frameworks are asked to leave them before.
+//! Maintenance: operators schedule downtime for machines, and frameworks are asked to leave them beforehand.
 //!
 //! ```text
 //! (up) --UPDATE_MAINTENANCE_SCHEDULE--> draining: offers of its agents carry the window, inverse offers ask for what runs there
@@ -6,8 +6,8 @@
 //! down --STOP_MAINTENANCE--> (up)
 //! ```
 //!
-//! The schedule is one document in the registry. Nothing is forced before START_MAINTENANCE. To end tasks, drain the
-//! agents.
+//! The schedule is one document in the registry. Nothing is enforced before START_MAINTENANCE. To kill tasks earlier,
+//! drain the agents.
 
 mod machines;
 mod schedule;
@@ -25,37 +25,37 @@ use crate::state::input::RequestId;
 use crate::state::slots::AgentSlot;
 use crate::state::step::Step;
 
-/// What a leader knows beside the plan.
+/// The leader's pending maintenance requests.
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance {
-    /// A change of the plan is proposed; what comes meanwhile waits in the queue.
+    /// True while a change of the schedule is pending. Further requests wait in `queue`.
     in_flight: bool,
     queue: VecDeque<(Order, RequestId)>,
 }
 
 impl Maintenance {
-    /// Every request that waits for a change of the plan.
+    /// Returns the queued requests.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = RequestId> {
         self.queue.iter().map(|(_, request)| *request)
     }
 }
 
-/// Whether an agent's machine is down: no agent may register from there.
+/// Returns true if the agent's machine is down, so that it may not register.
 pub(crate) fn is_down(plan: &wire::Maintenance, hostname: &str, address: &str) -> bool {
     let mut down = plan.down.iter();
     down.any(|machine| machines::matches(machine, hostname, address))
 }
 
-/// Compares all agents with the plan.
+/// Applies the schedule to all agents.
 pub(crate) fn replan(cluster: &mut Cluster, step: &mut Step<'_>) {
     let slots: Vec<AgentSlot> = cluster.agents.iter().map(|(slot, _)| slot).collect();
     for slot in slots {
-        place(cluster, step, slot);
+        apply_to_agent(cluster, step, slot);
     }
 }
 
-/// Compares an agent with the plan: the plan is new, or the agent's address is.
-pub(crate) fn place(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
+/// Applies the schedule to one agent, after the schedule or the agent's address changed.
+pub(crate) fn apply_to_agent(cluster: &mut Cluster, step: &mut Step<'_>, slot: AgentSlot) {
     let plan = &step.registry.maintenance;
     if plan.schedule.is_none() && cluster.evacuations.is_empty() {
         return;

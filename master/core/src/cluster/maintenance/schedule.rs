@@ -30,7 +30,7 @@ pub(crate) enum Order {
 
 /// An operator's order.
 pub(crate) fn order(cluster: &mut Cluster, step: &mut Step<'_>, order: Order, request: RequestId) {
-    if let Err(why) = feature_level::check(step, "maintenance is planned") {
+    if let Err(why) = feature_level::check(step, "scheduling maintenance") {
         return step.effects.answer(request, Answer::Refused(why));
     }
     if cluster.maintenance.in_flight {

@@ -1,5 +1,5 @@
-//! Who may call the cluster: whether it is closed, the principals with their permissions and tokens, join tokens that were used, and
-//! the certificates that are not accepted any more.
+//! The access control data in the registry: whether authentication is required, principals with their permissions and
+//! tokens, used join tokens, and revoked certificates.
 
 use std::sync::Arc;
 
@@ -11,23 +11,23 @@ use proffer_proto::registry as wire;
 use super::SharedMap;
 use crate::state::caller::Caller;
 
-/// A join token is remembered for so long after its end: the clocks of masters differ.
-const REMEMBERED_MS: i64 = 24 * 60 * 60 * 1000;
+/// A join token is retained this long after it expires, to allow for clock skew between masters.
+const RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// What the registry knows of callers. A copy costs next to nothing.
+/// The access control data of the registry. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
     closed: bool,
     principals: SharedMap<String, Arc<Principal>>,
-    /// The names of the principals, by the ids of their tokens.
+    /// Principal names by token id.
     owners: SharedMap<Vec<u8>, Arc<str>>,
-    /// The names of those that may read figures and nothing else.
-    readers: SharedMap<String, ()>,
+    /// The principals whose only permission is to read metrics.
+    metrics_readers: SharedMap<String, ()>,
     spent: SharedMap<Vec<u8>, wire::SpentToken>,
     revoked: SharedMap<String, ()>,
 }
 
-/// What is known of a join token after it was used once more, or revoked; nothing where it may not be used.
+/// Returns a join token's record after one more use or a revocation, or `None` if the token may not be used.
 pub fn spend(known: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Option<wire::SpentToken> {
     let mut token = known.unwrap_or_else(|| wire::SpentToken {
         id: spend.id.clone(),
@@ -43,11 +43,11 @@ pub fn spend(known: Option<wire::SpentToken>, spend: &wire::SpendToken) -> Optio
     may_be_used.then_some(token)
 }
 
-/// Whether a join token ended so long ago that nothing of it need be known.
+/// Returns true if a join token expired so long ago that its record can be dropped.
 pub fn is_forgotten(token: &wire::SpentToken, now_ms: i64) -> bool {
     token
         .ends_ms
-        .is_some_and(|end| end.saturating_add(REMEMBERED_MS) < now_ms)
+        .is_some_and(|end| end.saturating_add(RETENTION_MS) < now_ms)
 }
 
 impl Access {
@@ -71,12 +71,12 @@ impl Access {
         known
     }
 
-    /// Absent where the cluster is open.
+    /// Returns `None` if authentication is not required.
     pub(super) fn to_wire(&self) -> Option<access::Access> {
         self.closed.then_some(access::Access { closed: Some(true) })
     }
 
-    /// Whether every caller needs a credential.
+    /// Returns true if authentication is required.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
@@ -86,22 +86,26 @@ impl Access {
         self.principals.values().map(|principal| &**principal)
     }
 
-    /// The principal of that name.
+    /// Looks up a principal by name.
     pub fn principal(&self, name: &str) -> Option<&Principal> {
         self.principals.get(name).map(|principal| &**principal)
     }
 
-    /// A token that was issued, and whose it is. It may have ended.
+    /// Looks up a token and its principal. Does not check expiry.
     pub fn token(&self, id: &[u8]) -> Option<(&Principal, &Token)> {
         let principal = self.principal(self.owners.get(id)?)?;
         let token = principal.tokens.iter().find(|token| token.id == id)?;
         Some((principal, token))
     }
 
-    /// The tokens of programs that may read figures and nothing else. Agents know them, as such programs get no passes.
+    /// Returns the tokens of metrics-only principals. Agents get them directly, because scrapers do not request scoped
+    /// tokens.
     pub(crate) fn figures_tokens(&self) -> impl Iterator<Item = FiguresToken> {
-        let readers = self.readers.iter().filter_map(|(name, ())| self.principal(name));
-        readers.flat_map(|reader| {
+        let metrics_readers = self
+            .metrics_readers
+            .iter()
+            .filter_map(|(name, ())| self.principal(name));
+        metrics_readers.flat_map(|reader| {
             reader.tokens.iter().map(|token| FiguresToken {
                 principal: reader.name.clone(),
                 id: token.id.clone(),
@@ -111,7 +115,7 @@ impl Access {
         })
     }
 
-    /// Whether the tasks of a caller may not run as root, whatever name root has on an agent.
+    /// Returns true if the caller's tasks must not run as root, under any user name.
     pub(crate) fn is_kept_from_root(&self, caller: Option<&Caller>) -> bool {
         let Some(Caller::Principal(name)) = caller else {
             return false;
@@ -120,12 +124,12 @@ impl Access {
         users.is_none_or(|users| !users.iter().any(|user| user == ROOT))
     }
 
-    /// What is known of a join token that was used or revoked.
+    /// Returns the record of a join token that was used or revoked.
     pub fn spent(&self, id: &[u8]) -> Option<&wire::SpentToken> {
         self.spent.get(id)
     }
 
-    /// Whether a machine's certificate is not accepted any more.
+    /// Returns true if a machine's certificate is revoked.
     pub fn is_revoked(&self, credential: &str) -> bool {
         self.revoked.contains_key(credential)
     }
@@ -153,7 +157,7 @@ impl Access {
         }
     }
 
-    /// Counts the use of a join token, if it may be used once more.
+    /// Counts one use of a join token, unless it is used up.
     pub(super) fn spend(&mut self, change: &wire::SpendToken) {
         let forgotten = self.spent.values().filter(|token| is_forgotten(token, change.at_ms));
         let forgotten: Vec<_> = forgotten.map(|token| token.id.clone()).collect();
@@ -176,13 +180,13 @@ impl Access {
             self.owners.insert(token.id.clone(), name.clone());
         }
         if matches!(&principal.grants.rights[..], [only] if only.right() == Right::Metrics) {
-            self.readers.insert(principal.name.clone(), ());
+            self.metrics_readers.insert(principal.name.clone(), ());
         }
         self.principals.insert(principal.name.clone(), Arc::new(principal));
     }
 
     fn remove(&mut self, name: &str) {
-        self.readers.remove(name);
+        self.metrics_readers.remove(name);
         let principal = self.principals.remove(name);
         for token in principal.iter().flat_map(|principal| &principal.tokens) {
             self.owners.remove(&token.id);
@@ -213,7 +217,7 @@ mod tests {
         assert_eq!([2, 2, 2].map(|max| uses("a", max)), [Some(1), Some(2), Some(2)]);
         assert_eq!(uses("b", 0), Some(0), "it is revoked");
         assert_eq!(uses("b", 9), Some(0));
-        access.spend(&use_of("c", 1, 1001 + REMEMBERED_MS));
+        access.spend(&use_of("c", 1, 1001 + RETENTION_MS));
         let known: Vec<_> = access.all_spent().map(|token| &token.id[..]).collect();
         assert_eq!(known, [b"c"]);
     }

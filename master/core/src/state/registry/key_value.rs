@@ -1,7 +1,7 @@
-//! The frameworks' replicated state: keys with their values and versions, by namespace.
+//! The replicated key-value store for framework state, with namespaces and versions.
 //!
-//! A version is the index of the log entry that wrote the key, so it grows over deletions too. Values are shared, not copied,
-//! by whoever reads them; so is everything by a copy of the whole.
+//! A version is the index of the log entry that wrote the key, so it also increases across deletions. Readers and
+//! clones share the data instead of copying it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,10 +12,10 @@ use proffer_proto::registry as wire;
 
 use super::SharedMap;
 
-/// What an entry costs beside its namespace, key and value, in the count of bytes that is limited.
+/// The per-entry overhead that counts towards the size limit.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// What is under one key.
+/// The value and version of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) value: Bytes,
@@ -27,30 +27,30 @@ type Keys = SharedMap<Arc<str>, Entry>;
 
 /// All keys of all namespaces. No namespace is empty.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Entries {
+pub(crate) struct KeyValueStore {
     namespaces: BTreeMap<String, Keys>,
     bytes: u64,
 }
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum WriteResult {
     Put,
     Deleted,
     /// There was nothing to delete.
     Unchanged,
-    /// The key did not have the expected version; this is what it has.
+    /// The key did not have the expected version. Holds the current entry.
     Conflict(Option<Entry>),
 }
 
-/// What an entry counts for in the limit of the whole state.
+/// Returns the bytes that an entry counts towards the size limit.
 pub(crate) fn cost(namespace: &str, key: &str, value: &Bytes) -> u64 {
     (namespace.len() + key.len() + value.len()) as u64 + OVERHEAD_BYTES
 }
 
-impl Entries {
+impl KeyValueStore {
     pub(crate) fn from_wire(state: Vec<wire::StateEntry>) -> Self {
-        let mut entries = Entries::default();
+        let mut entries = KeyValueStore::default();
         for entry in state {
             entries.put(&entry.namespace, &entry.key, &entry.value, entry.version);
         }
@@ -68,7 +68,7 @@ impl Entries {
         })
     }
 
-    /// What all entries together count for in the limit.
+    /// Returns the total size that counts towards the limit.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -77,7 +77,7 @@ impl Entries {
         self.namespaces.get(namespace)?.get(key)
     }
 
-    /// The keys that begin with `prefix` and come after `after`, in order.
+    /// Iterates in order over the keys that start with `prefix` and follow `after`.
     pub(crate) fn range<'a>(
         &'a self,
         namespace: &str,
@@ -95,27 +95,27 @@ impl Entries {
     }
 
     /// Applies a write of the log entry `index`.
-    pub(crate) fn write(&mut self, index: u64, write: &wire::WriteState) -> Written {
+    pub(crate) fn write(&mut self, index: u64, write: &wire::WriteState) -> WriteResult {
         let present = self.get(&write.namespace, &write.key);
         if let Some(expected) = write.expected_version
             && present.map_or(0, |entry| entry.version) != expected
         {
-            return Written::Conflict(present.cloned());
+            return WriteResult::Conflict(present.cloned());
         }
         match &write.value {
             Some(value) => {
                 self.put(&write.namespace, &write.key, value, index);
-                Written::Put
+                WriteResult::Put
             }
             None if present.is_some() => {
                 self.delete(&write.namespace, &write.key);
-                Written::Deleted
+                WriteResult::Deleted
             }
-            None => Written::Unchanged,
+            None => WriteResult::Unchanged,
         }
     }
 
-    /// The value is copied: a decoded one may be a small part of a large buffer, which it would keep.
+    /// Copies the value, because a decoded one may be a small slice that keeps a large buffer alive.
     fn put(&mut self, namespace: &str, key: &str, value: &Bytes, version: u64) {
         let entry = Entry {
             value: Bytes::copy_from_slice(value),
@@ -148,7 +148,7 @@ impl Entries {
         }
     }
 
-    /// Deletes a whole namespace, and says which keys it had.
+    /// Deletes a namespace and returns its keys.
     pub(crate) fn clear(&mut self, namespace: &str) -> Vec<String> {
         let keys = self.namespaces.remove(namespace).unwrap_or_default();
         let costs = keys.iter().map(|(key, entry)| cost(namespace, key, &entry.value));
@@ -156,7 +156,7 @@ impl Entries {
         keys.iter().map(|(key, _)| key.to_string()).collect()
     }
 
-    /// Says what is inconsistent inside.
+    /// Checks the internal invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut bytes = 0;
         for (namespace, keys) in &self.namespaces {

@@ -1,11 +1,11 @@
-//! The masters of the group, as the registry knows them: where each is reached and what it understands.
+//! The registry's list of masters, with their addresses and supported levels.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use proffer_proto::registry as wire;
 
-/// How many masters that left are remembered; beyond that the one that left first is forgotten. A part of what is
-/// replicated: every master forgets alike.
+/// The number of removed masters to retain; the oldest is evicted first. All masters must use the same value, because
+/// the list is replicated.
 pub const REMOVED_MEMBERS_MAX: usize = 1000;
 
 /// Members and former members.
@@ -32,7 +32,7 @@ impl Members {
         &self.removed
     }
 
-    /// Who left never comes back under its id.
+    /// Adds or updates a member. A removed id cannot return.
     pub(crate) fn put(&mut self, member: &wire::Member) {
         if !self.removed.contains(&member.id) {
             self.present.insert(member.id, member.clone());

@@ -1,9 +1,8 @@
-//! The registry: the facts that all masters replicate. These are agents, frameworks with their failover deadlines, ids
-//! that must not return, the masters of the group, quotas and weights of roles, permissions, and the state of
-//! frameworks.
+//! The registry: the state that all masters replicate. It holds agents, frameworks and their failover deadlines, ids
+//! that must not return, the masters, quotas and weights, permissions, and framework state.
 //!
-//! Only committed changes change it, on leaders and followers alike. Two registries that applied the same changes are
-//! equal. A change that names something unknown changes nothing.
+//! Only committed changes modify it, on leaders and followers alike. Two registries that applied the same changes are
+//! equal. A change that refers to an unknown object is ignored.
 
 mod access;
 mod key_value;
@@ -21,7 +20,7 @@ use proffer_proto::registry::change::Body;
 use proffer_proto::v1;
 
 pub use access::{Access, is_forgotten, spend};
-pub(crate) use key_value::{Entries, Entry, Written, cost};
+pub(crate) use key_value::{Entry, KeyValueStore, WriteResult, cost};
 pub(crate) use members::Members;
 pub use members::REMOVED_MEMBERS_MAX;
 pub(crate) use roles::Roles;
@@ -29,12 +28,12 @@ pub use roles::WEIGHT_DEFAULT;
 pub(crate) use shared_map::SharedMap;
 pub use snapshot::RegistrySnapshot;
 
-/// The level of a registry that says nothing of it.
+/// The level of a registry that has none recorded.
 const LEVEL_FIRST: u32 = 1;
-/// What the namespaces of the state that belong to frameworks begin with; the framework's id follows.
+/// The prefix of a framework's own state namespace. The framework id follows.
 pub const OWNED_PREFIX: &str = "framework/";
 
-/// The registry as it is after the changes so far.
+/// The registry after all applied changes.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     pub(crate) agents: SharedMap<v1::AgentId, Arc<wire::Agent>>,
@@ -44,23 +43,23 @@ pub(crate) struct Registry {
     gone: Arc<VecDeque<wire::Gone>>,
     gone_ids: BTreeSet<v1::AgentId>,
     pub(crate) members: Members,
-    /// 0 where nothing was said of it.
+    /// Zero if no level is recorded.
     level: u32,
     pub(crate) maintenance: wire::Maintenance,
     pub(crate) roles: Roles,
     pub(crate) access: Arc<Access>,
-    pub(crate) state: Entries,
+    pub(crate) state: KeyValueStore,
 }
 
-/// What a change of the frameworks' state did.
+/// The effect of a registry change on the framework state.
 #[derive(Debug)]
 pub(crate) enum Applied {
-    /// It changed something else.
+    /// The change did not touch the framework state.
     Other,
-    Written(Written),
+    WriteResult(WriteResult),
     /// The namespace of the write belongs to a framework that is not registered.
     Refused,
-    /// A framework was removed, and these keys of its namespace with it.
+    /// A framework was removed, together with these keys of its namespace.
     Cleared {
         namespace: String,
         keys: Vec<String>,
@@ -68,7 +67,7 @@ pub(crate) enum Applied {
 }
 
 impl Registry {
-    /// The registry of a snapshot.
+    /// Restores the registry from a snapshot.
     pub(crate) fn from_wire(snapshot: wire::Registry) -> Self {
         let mut registry = Registry::default();
         for agent in snapshot.agents {
@@ -97,11 +96,11 @@ impl Registry {
             snapshot.spent_tokens,
             snapshot.revoked_credentials,
         ));
-        registry.state = Entries::from_wire(snapshot.state);
+        registry.state = KeyValueStore::from_wire(snapshot.state);
         registry
     }
 
-    /// As it is now, for a snapshot.
+    /// Returns a cheap point-in-time copy.
     pub(crate) fn image(&self) -> RegistrySnapshot {
         RegistrySnapshot {
             agents: self.agents.clone(),
@@ -117,12 +116,12 @@ impl Registry {
         }
     }
 
-    /// Changes that a later level introduced must not be proposed.
+    /// Returns the registry level. Changes from a higher level must not be proposed.
     pub(crate) fn level(&self) -> u32 {
         self.level.max(LEVEL_FIRST)
     }
 
-    /// Whether a namespace may be used: one that belongs to a framework, only while that is registered.
+    /// Returns true if a namespace may be used. A framework's own namespace is usable only while it is registered.
     pub(crate) fn is_open(&self, namespace: &str) -> bool {
         let owner = namespace.strip_prefix(OWNED_PREFIX);
         owner.is_none_or(|id| self.frameworks.contains_key(&v1::FrameworkId::from(id)))
@@ -136,13 +135,13 @@ impl Registry {
         self.completed_ids.contains(framework)
     }
 
-    /// The last description of a removed framework, while it is remembered.
+    /// Returns the last `FrameworkInfo` of a removed framework, if it is still retained.
     pub(crate) fn completed_info(&self, framework: &v1::FrameworkId) -> Option<&v1::FrameworkInfo> {
         let mut all = self.completed.iter().map(|completed| &completed.info);
         all.rfind(|info| info.id.as_ref() == Some(framework))
     }
 
-    /// What has to be forgotten so that the bounds hold; `None` when they do.
+    /// Returns the change that evicts the entries beyond the limits, if any.
     pub(crate) fn excess(&self, completed_max: usize, gone_max: usize) -> Option<wire::ForgetCompleted> {
         let completed = self.completed.len().saturating_sub(completed_max);
         let gone = self.gone.len().saturating_sub(gone_max);
@@ -164,7 +163,7 @@ impl Registry {
     pub(crate) fn apply(&mut self, index: u64, change: &wire::Change) -> Applied {
         match &change.body {
             Some(Body::WriteState(write)) if self.is_open(&write.namespace) => {
-                return Applied::Written(self.state.write(index, write));
+                return Applied::WriteResult(self.state.write(index, write));
             }
             Some(Body::WriteState(_)) => return Applied::Refused,
             Some(Body::RemoveFramework(remove)) => return self.remove_framework(remove),
@@ -201,7 +200,7 @@ impl Registry {
                 if let Some(agent) = self.agents.get_mut(&set.agent_id).map(Arc::make_mut) {
                     let mut layout = set.layout.clone();
                     for operation in &mut layout.operations {
-                        // A decoded one may be a small part of a large buffer, which it would keep.
+                        // A decoded value may be a small slice that keeps a large buffer alive.
                         operation.uuid = Bytes::copy_from_slice(&operation.uuid);
                     }
                     agent.layout = Some(layout);
@@ -245,14 +244,14 @@ impl Registry {
         Applied::Other
     }
 
-    /// The certificate of a machine is not accepted any more, if it had one.
+    /// Revokes a machine's certificate, if it had one.
     fn revoke(&mut self, credential: Option<String>) {
         if let Some(credential) = credential {
             Arc::make_mut(&mut self.access).revoke(&credential);
         }
     }
 
-    /// A framework's namespace goes with it.
+    /// Removes a framework and its state namespace.
     fn remove_framework(&mut self, remove: &wire::RemoveFramework) -> Applied {
         let Some(framework) = self.frameworks.remove(&remove.framework_id) else {
             return Applied::Other;
@@ -282,7 +281,7 @@ impl Registry {
         self.agents.insert(id, Arc::new(agent));
     }
 
-    /// Only a connected framework puts, so its deadline ends.
+    /// Adds or updates a framework. It is connected, so its failover deadline is cleared.
     fn put_framework(&mut self, put: &wire::PutFramework) {
         let Some(id) = put.framework.id.clone() else { return };
         if self.completed_ids.contains(&id) {

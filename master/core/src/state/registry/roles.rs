@@ -1,4 +1,4 @@
-//! The quotas and weights of roles, as the registry has them.
+//! The registry's quotas and weights of roles.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use proffer_proto::registry as wire;
 
 use super::SharedMap;
 
-/// The weight of a role that nobody gave one, in thousandths.
+/// The default role weight, in thousandths.
 pub const WEIGHT_DEFAULT: u64 = 1000;
 
-/// What operators have set of roles. A role of which nothing is set is not here.
+/// The quotas and weights that operators have set. Roles with defaults have no entry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Roles {
     quotas: SharedMap<String, Arc<wire::Quota>>,
@@ -46,7 +46,7 @@ impl Roles {
         self.weights.get(role).copied().unwrap_or(WEIGHT_DEFAULT)
     }
 
-    /// Every role that has a quota or a weight; one that has both comes twice.
+    /// Iterates over the roles with a quota or a weight. A role with both appears twice.
     pub(crate) fn named(&self) -> impl Iterator<Item = &str> {
         let quotas = self.quotas.iter().map(|(role, _)| role.as_str());
         quotas.chain(self.weights.iter().map(|(role, _)| role.as_str()))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proffer_proto::registry as wire;
 use proffer_proto::v1;
 
-use super::{Access, Entries, Members, Roles, SharedMap};
+use super::{Access, KeyValueStore, Members, Roles, SharedMap};
 
 /// The registry as it was at one moment.
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ pub struct RegistrySnapshot {
     pub(super) gone: Arc<VecDeque<wire::Gone>>,
     pub(super) members: Members,
     pub(super) level: Option<u32>,
-    pub(super) state: Entries,
+    pub(super) state: KeyValueStore,
     pub(super) roles: Roles,
     pub(super) maintenance: Option<wire::Maintenance>,
     pub(super) access: Arc<Access>,
