@@ -1,6 +1,6 @@
-//! What the master logs: as its settings say, or more for a while.
+//! Log setup, and temporary changes of the log level.
 //!
-//! Level 0 is what the settings say. Level 1 adds what developers log of Proffer's own parts (`debug`), level 2 everything (`trace`).
+//! Level 0 is the configured filter. Level 1 adds `debug` for Proffer's crates, and level 2 adds `trace`.
 
 use std::io;
 use std::sync::OnceLock;
@@ -15,28 +15,28 @@ use crate::config::{Config, LogFormat};
 /// The highest level.
 pub(crate) const LEVEL_MAX: u32 = 2;
 
-/// The log of this process; empty where another program set it up.
+/// The process's logger. Empty if an embedding program installed its own.
 static LOG: OnceLock<Log> = OnceLock::new();
 
 struct Log {
     configured: String,
     filter: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
-    now: Mutex<Now>,
+    now: Mutex<CurrentLevel>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Now {
+struct CurrentLevel {
     level: u32,
-    /// How often the level was set: who set it last decides when it ends.
+    /// Counts level changes, so that only the latest change's timer resets the level.
     changes: u64,
 }
 
-/// Begins to log to standard error.
+/// Starts logging to standard error.
 pub(crate) fn start(config: &Config) {
     let lines = fmt()
         .with_env_filter(EnvFilter::new(&config.log_level))
         .with_writer(io::stderr);
-    // A program that has set up logging before keeps it.
+    // An embedding program keeps the logger that it installed.
     let filter: Option<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = match config.log_format {
         LogFormat::Text => {
             let lines = lines.with_ansi(false).with_filter_reloading();
@@ -57,39 +57,35 @@ pub(crate) fn start(config: &Config) {
             filter,
             now: Mutex::default(),
         };
-        // Only the first log of a process is taken, so there is no other.
+        // Cannot fail: only the first logger of a process is installed.
         let _ = LOG.set(log);
     }
 }
 
-/// The level at which this process logs now.
+/// Returns the current level.
 pub(crate) fn level() -> u32 {
     LOG.get().map_or(0, |log| log.now.lock().level)
 }
 
-/// The log of this process was not set up by the master.
+/// The master did not install the process's logger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the program around this master decides what is logged")]
-pub(crate) struct Foreign;
+#[error("the log level is controlled by the program that embeds this master")]
+pub(crate) struct ExternalLogger;
 
-/// Sets the level for some time; then the settings hold again.
+/// Sets the level for `duration`, then restores the configured filter.
 ///
 /// # Errors
-/// The log is not the master's.
-pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), Foreign> {
-    let log = LOG.get().ok_or(Foreign)?;
-    let change = log.change(level).ok_or(Foreign)?;
-    tracing::info!(
-        level,
-        duration_s = duration.as_secs_f64(),
-        "the logging level is changed"
-    );
+/// The master did not install the logger.
+pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), ExternalLogger> {
+    let log = LOG.get().ok_or(ExternalLogger)?;
+    let change = log.change(level).ok_or(ExternalLogger)?;
+    tracing::info!(level, duration_s = duration.as_secs_f64(), "changed the log level");
     if level > 0 {
         tokio::spawn(async move {
             tokio::time::sleep(duration).await;
             if log.now.lock().changes == change {
                 log.change(0);
-                tracing::info!("the logging level is that of the settings again");
+                tracing::info!("restored the configured log level");
             }
         });
     }
@@ -97,13 +93,13 @@ pub(crate) fn set_level(level: u32, duration: Duration) -> Result<(), Foreign> {
 }
 
 impl Log {
-    /// Says how many changes there were then.
+    /// Sets the level, and returns the number of the change.
     fn change(&self, level: u32) -> Option<u64> {
         let mut now = self.now.lock();
         if !(self.filter)(EnvFilter::new(directives(&self.configured, level))) {
             return None;
         }
-        *now = Now {
+        *now = CurrentLevel {
             level,
             changes: now.changes + 1,
         };

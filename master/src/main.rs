@@ -1,9 +1,9 @@
-//! `proffer-master`: the master as a program of its own.
+//! `proffer-master`: the standalone master binary.
 
 use clap::Parser;
 
-/// A master moves many small messages: with this allocator it launches a fifth more tasks a second than with the system's
-/// (`cargo bench -p proffer-tests --bench cluster-scale`).
+/// A master handles many small messages. With this allocator it launches 20 % more tasks a second than with the
+/// system's (`cargo bench -p proffer-tests --bench cluster-scale`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

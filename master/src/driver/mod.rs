@@ -62,8 +62,8 @@ pub use subscriber::Subscriber;
 
 use crate::clock::Clock;
 use crate::encoded_event::EncodedEvent;
-use crate::log::{ADVICE, Failure, Writer};
-use crate::peers::{Dial, Me, Peers};
+use crate::log::{ADVICE, WriteError, Writer};
+use crate::peers::{Dial, LocalMember, Peers};
 use crate::reply_queue::{Flusher, Ticket};
 use crate::stream_queue::Outbox;
 
@@ -75,7 +75,7 @@ pub enum Error {
     Replication(#[source] proffer_replication::Error),
     /// A write to the log failed.
     #[error(transparent)]
-    Write(#[from] Failure),
+    Write(#[from] WriteError),
     /// A log entry or snapshot cannot be decoded.
     #[error("failed to decode {what}; a newer version may have written it")]
     Undecodable {
@@ -207,7 +207,7 @@ struct Driver {
     written: u64,
     registry_writer: RegistryWriter,
     peers: Peers,
-    me: Me,
+    me: LocalMember,
     group: Group,
     /// The leader, as far as the raft member knows.
     leader: Option<u64>,

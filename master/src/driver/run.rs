@@ -156,7 +156,7 @@ impl Driver {
         if !self.must_tick() || !self.ticks.take() {
             return;
         }
-        if self.overload.take() {
+        if self.overload.allows_tick() {
             self.member.tick();
             self.tick_group();
         } else {

@@ -21,7 +21,7 @@ use super::{Driver, Error, EventCursor, Group, Handle, Publishers, QUEUE_LENGTH,
 use crate::applied::AppliedRegistry;
 use crate::clock::Clock;
 use crate::log::Writer;
-use crate::peers::{Incoming, Me, Peers};
+use crate::peers::{Incoming, LocalMember, Peers};
 use crate::work_directory::Home;
 
 /// A started driver.
@@ -48,7 +48,7 @@ pub fn start(home: Home, mut core: proffer_master_core::Config, settings: Settin
     let (access, access_receiver) = watch::channel(Arc::default());
     let (latest, latest_receiver) = watch::channel(EventCursor::default());
     let (ended, ended_receiver) = oneshot::channel();
-    let me = Me {
+    let me = LocalMember {
         cluster_id: home.identity.cluster_id.clone(),
         cluster: home.identity.cluster.clone(),
         member: home.identity.member,
@@ -107,7 +107,7 @@ impl Driver {
         home: Home,
         core: proffer_master_core::Config,
         settings: Settings,
-        me: Me,
+        me: LocalMember,
         peers: Peers,
         publishers: Publishers,
     ) -> Result<Self, Error> {

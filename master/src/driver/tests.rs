@@ -13,7 +13,7 @@ use tokio_stream::StreamExt as _;
 use super::*;
 use crate::applied::AppliedRegistry;
 use crate::log::snapshots::Snapshots;
-use crate::log::{self, Batch, Failure, LogStore, Position};
+use crate::log::{self, Batch, LogStore, Position, WriteError};
 use crate::reply_queue::answers;
 use crate::stream_queue::{Bounds, outbox};
 use crate::work_directory::Home;
@@ -66,7 +66,7 @@ fn unsettled(directory: &std::path::Path, level: u32) -> Result<Driver, Error> {
     let (events, _) = mpsc::channel(1);
     let (leader, _) = watch::channel(None);
     let (access, _) = watch::channel(Arc::default());
-    let me = Me {
+    let me = LocalMember {
         cluster_id: home.identity.cluster_id.clone(),
         cluster: home.identity.cluster.clone(),
         member: home.identity.member,
@@ -179,7 +179,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
             reply,
         });
         let failure = settled(&mut driver).await.unwrap_err();
-        assert!(matches!(failure, Error::Write(Failure::Log(_))), "{failure:?}");
+        assert!(matches!(failure, Error::Write(WriteError::Log(_))), "{failure:?}");
         assert!(failure.to_string().contains("has room"), "{failure}");
         assert!(answer.try_recv().is_err());
         drop(driver);
@@ -337,7 +337,7 @@ async fn a_registry_beyond_the_masters_level_is_refused_at_once_and_at_the_next_
     driver_of_two.stop().unwrap();
     drop(driver_of_two);
     let refusal = driver(directory.path(), 2).await.map(drop).unwrap_err();
-    assert!(refusal.to_string().contains("start a newer version"), "{refusal}");
+    assert!(refusal.to_string().contains("upgrade it"), "{refusal}");
 }
 
 fn newcomer(level: u32) -> Introduction {

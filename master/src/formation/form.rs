@@ -136,7 +136,7 @@ async fn poll_peer(dial: Dial, peer: String, introduction: Introduction, heard: 
         if client.is_none() {
             client = match dial.connect(&peer).await {
                 // Masters with different keys fail the TLS handshake, so only plaintext can reveal the mismatch.
-                Err(_) => dial.plainly().connect(&peer).await.ok(),
+                Err(_) => dial.without_tls().connect(&peer).await.ok(),
                 connected => connected.ok(),
             };
         }

@@ -192,16 +192,16 @@ fn a_master_that_is_not_among_the_founded_refuses() {
             }),
         ],
         &[
-            "answer 1 this master has the id 2, which is not among the initial members of cluster made-by-1: its work directory was \
-             made after they had found each other",
+            "answer 1 this master's id 2 is not among the initial members of cluster made-by-1: its work directory was \
+             created after the group formed",
             waits,
             waits_too,
-            "answer 1 two members have the same id, or one has the id 0",
+            "answer 1 member ids must be unique and not 0",
             "answer 1 the protocol is 2, and this master speaks 1",
             "write made-by-1 [1, 2, 3]",
             "answer 1 yes",
             "formed made-by-1 [1, 2, 3] follower",
-            "answer 1 this master is of cluster made-by-1",
+            "answer 1 this master belongs to cluster made-by-1",
         ],
     );
 }
@@ -223,10 +223,8 @@ fn differing_lists_are_told_with_both() {
             heard(exchange(2, "b:1", &["b:1", "a:1"]).introduction()),
         ],
         &[
-            "tell the master at b:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all must name the same masters in \
-             the same way",
-            "tell the master at d:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all must name the same masters in \
-             the same way",
+            "tell the master at b:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all masters need the same list",
+            "tell the master at d:1 was started with --peers a:1,b:1,d:1, this one with --peers a:1,b:1: all masters need the same list",
             "write made-by-1 [1, 2]",
         ],
     );
@@ -252,25 +250,25 @@ fn a_wrong_name_a_copied_directory_and_another_protocol_are_told() {
             alias,
         ],
         &[
-            "tell the master at b:1 was started with --cluster red, this one with --cluster blue: all must have the same",
+            "tell the master at b:1 was started with --cluster red, this one with --cluster blue: all masters need the same name",
             "tell the masters at b:1 and a:1 have the same id 1, so one has a copy of the other's work directory: empty one of the two",
-            "tell the master at b:1 speaks version 9 of the masters' protocol, this one version 1: run the same program",
-            "tell the master at b:1 says that it is reached at 10.0.0.1:1: --peers must name each master as its --advertise does",
+            "tell the master at b:1 uses peer protocol version 9, this one version 1: run the same release on both",
+            "tell the master at b:1 advertises the address 10.0.0.1:1: --peers must list each master by its --advertise address",
         ],
     );
 }
 
 #[test]
 fn a_new_master_among_those_who_have_a_cluster_founds_nothing_and_says_so_again_and_again() {
-    let answer = "this master is of cluster x, and you are not; use --join".to_owned();
+    let answer = "this master belongs to cluster x, and you are not; use --join".to_owned();
     let foreign = Input::Foreign {
         peer: "b:1".to_owned(),
         answer,
     };
     let mut formed = exchange(3, "c:1", ABC).introduction();
     formed.cluster_id = Some("x".to_owned());
-    let told_b = "tell the master at b:1 answers: this master is of cluster x, and you are not; use --join";
-    let told_c = "tell the master at c:1 is of cluster x, and has not said yet that this one is too";
+    let told_b = "tell the master at b:1 answers: this master belongs to cluster x, and you are not; use --join";
+    let told_c = "tell the master at c:1 belongs to cluster x, and has not yet confirmed that this one is a member";
     check(
         exchange(1, "a:1", ABC),
         vec![heard(formed), foreign.clone(), foreign, Input::Remind],

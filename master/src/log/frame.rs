@@ -1,4 +1,4 @@
-//! Frames: one durable write each, and the records inside.
+//! The frame format of the write-ahead log. A frame is one durable write, and contains records.
 //!
 //! ```text
 //! frame:   magic u32 | length u32 | payload crc u32 | header crc u32 | payload, padded to 16 bytes
@@ -9,13 +9,13 @@
 //!            4 snapshot   index u64 | term u64  the log is complete up to here by a snapshot
 //!            5 start      sequence u64 | first u64, only at the start of a segment
 //! ```
-//! Little-endian. Both checksums (CRC-32C) cover the segment's random id and the frame's offset too, so that a frame is
-//! valid at its own place only.
+//! All numbers are little-endian. Both checksums (CRC-32C) also cover the segment's random id and the frame's offset,
+//! so a frame is valid only at its own position.
 //!
-//! A frame is on disk before the next one is written, so a crash can tear only the last frame. What a torn frame looks
-//! like: sectors of 512 bytes are written whole or not at all, and what was not written reads as zeros. The payload is
-//! stored xor-ed with a constant so that a written sector is not all zeros; that is how [`read`] tells a torn frame,
-//! which was never acknowledged, from a damaged one.
+//! Each frame is synced before the next is written, so a crash can tear only the last one. Sectors of 512 bytes are
+//! written atomically, and unwritten sectors read as zeros. The payload is XORed with a constant so that a written
+//! sector is never all zeros. That lets [`read`] distinguish a torn frame, which was never acknowledged, from a corrupt
+//! one.
 
 use proffer_replication::eraftpb::{Entry, EntryType, HardState};
 
@@ -24,7 +24,7 @@ use super::Position;
 pub(super) const ALIGNMENT: usize = 16;
 pub(super) const HEADER_LENGTH: usize = 16;
 pub(super) const SECTOR: usize = 512;
-/// Longer frames are refused when written, and so are damage when read.
+/// Longer frames are never written, so a longer length indicates corruption.
 pub(super) const LENGTH_MAX: usize = 256 << 20;
 const MAGIC: u32 = 0x57a1_f7a3;
 const WHITENING: u8 = 0xa5;
@@ -44,15 +44,15 @@ pub(super) enum Record {
 
 /// Collects records and seals them into a frame.
 #[derive(Debug, Default)]
-pub(super) struct Builder {
+pub(super) struct FrameBuilder {
     bytes: Vec<u8>,
 }
 
-impl Builder {
+impl FrameBuilder {
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.resize(HEADER_LENGTH, 0);
-        // A large snapshot of entries should not hold its memory for ever.
+        // Release the memory of a large batch.
         self.bytes.shrink_to(1 << 20);
     }
 
@@ -95,12 +95,12 @@ impl Builder {
         self.u64(first);
     }
 
-    /// How long the frame will be.
+    /// Returns the frame's length, including padding.
     pub(super) fn frame_length(&self) -> usize {
         self.bytes.len().next_multiple_of(ALIGNMENT)
     }
 
-    /// The finished frame for its place.
+    /// Finishes the frame for the given position.
     pub(super) fn seal(&mut self, segment: &SegmentId, offset: u64) -> &[u8] {
         let length = self.bytes.len() - HEADER_LENGTH;
         self.bytes.resize(self.frame_length(), 0);
@@ -125,16 +125,16 @@ impl Builder {
     }
 }
 
-/// What stands at an offset of a segment.
+/// The result of reading at an offset of a segment.
 #[derive(Debug, PartialEq)]
 pub(super) enum Read {
-    /// A valid frame with its records, and where the next one begins.
+    /// A valid frame, with its records and the offset of the next frame.
     Frame { records: Vec<Record>, next: usize },
     /// Nothing was written here.
     Empty,
-    /// A write that did not finish.
+    /// An interrupted write.
     Torn,
-    /// Something that no crash leaves behind.
+    /// Corruption that a crash cannot cause.
     Damaged(&'static str),
 }
 
@@ -145,7 +145,7 @@ pub(super) fn read(segment: &SegmentId, bytes: &[u8], offset: usize) -> Read {
         return Read::Empty;
     }
     let Some((length, payload_crc)) = header_at(segment, bytes, offset) else {
-        return Read::Damaged("the header of a frame is wrong");
+        return Read::Damaged("invalid frame header");
     };
     let end = (offset + HEADER_LENGTH + length).next_multiple_of(ALIGNMENT);
     let stored = bytes.get(offset + HEADER_LENGTH..end);
@@ -155,17 +155,17 @@ pub(super) fn read(segment: &SegmentId, bytes: &[u8], offset: usize) -> Read {
         let payload: Vec<u8> = stored[..length].iter().map(|byte| byte ^ WHITENING).collect();
         return match records(&payload) {
             Some(records) => Read::Frame { records, next: end },
-            None => Read::Damaged("a frame holds a record of an unknown kind"),
+            None => Read::Damaged("unknown record type"),
         };
     }
     if has_unwritten_sector(bytes, offset, end) {
         Read::Torn
     } else {
-        Read::Damaged("the checksum of a frame is wrong")
+        Read::Damaged("frame checksum mismatch")
     }
 }
 
-/// The first whole frame that begins at or after `from`.
+/// Returns the offset of the first valid frame at or after `from`.
 pub(super) fn find_valid(segment: &SegmentId, bytes: &[u8], from: usize) -> Option<usize> {
     (from.next_multiple_of(ALIGNMENT)..bytes.len())
         .step_by(ALIGNMENT)
@@ -175,7 +175,7 @@ pub(super) fn find_valid(segment: &SegmentId, bytes: &[u8], from: usize) -> Opti
         })
 }
 
-/// The payload's length and checksum, if the header is valid.
+/// Returns the payload's length and checksum, if the header is valid.
 fn header_at(segment: &SegmentId, bytes: &[u8], offset: usize) -> Option<(usize, u32)> {
     let header = bytes.get(offset..offset + HEADER_LENGTH)?;
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
@@ -184,7 +184,7 @@ fn header_at(segment: &SegmentId, bytes: &[u8], offset: usize) -> Option<(usize,
     valid.then(|| (length, word(8)))
 }
 
-/// True where some sector's part of the range is all zeros (beyond the end of the file counts as that).
+/// Returns true if the range is all zeros within some sector. Bytes beyond the end of the file count as zeros.
 fn has_unwritten_sector(bytes: &[u8], start: usize, end: usize) -> bool {
     let mut at = start;
     while at < end {
@@ -287,7 +287,7 @@ mod tests {
             data: data.to_vec().into(),
             ..Entry::default()
         };
-        let mut builder = Builder::default();
+        let mut builder = FrameBuilder::default();
         builder.clear();
         builder.entry(&entry);
         builder.seal(&SEGMENT, offset).to_vec()
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_of_a_frame_is_damage() {
-        // The data is zeros: a sector of zeros must not pass for one that was never written.
+        // Data that is all zeros must not look like an unwritten sector.
         let bytes = sealed(0, &[0; 1500]);
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();

@@ -1,25 +1,27 @@
-//! Opening a log after a stop of any kind.
+//! Crash recovery of the write-ahead log.
 //!
-//! 1. The segments with the highest consecutive sequences are the log; older ones outlived an interrupted compaction.
-//! 2. Every frame is replayed. A frame that was torn by a crash may stand only at the end of the last segment, with no valid
-//!    frame after it; a segment that was never written only in the last place. Anything else is damage, and refused.
-//! 3. The entries must reach back to the snapshot without a gap.
-//! 4. Only then is the disk changed: the torn tail is cut, the last segment is written again, leftovers are removed.
+//! 1. The log consists of the segments with the highest consecutive sequence numbers. Older ones are left over from an
+//!    interrupted compaction.
+//! 2. Every frame is replayed. A torn frame is allowed only at the end of the last segment, with no valid frame after
+//!    it, and a blank segment only as the last one. Anything else is corruption, and recovery fails.
+//! 3. The entries must follow the snapshot without a gap.
+//! 4. Only then is the disk modified: the torn tail is truncated, the last segment is rewritten, and leftovers are
+//!    removed.
 //!
-//! The last segment is written again because what was read may be in the page cache alone: after a failed write the kernel keeps
-//! its pages, calls them clean and reports the error once (fsync(2)). A master that ended over such an error must not count them
-//! as durable when it is started again. The segments before the last one were synced before it began.
+//! The last segment is rewritten because its data may exist only in the page cache: after a failed write, the kernel
+//! marks the pages clean and reports the error once (fsync(2)). A master that exited on that error must not treat them
+//! as durable after a restart. Earlier segments were synced before the last one was created.
 
 use std::collections::VecDeque;
 
 use proffer_replication::eraftpb::{Entry, HardState};
 
 use super::disk::Disk;
-use super::frame::{self, Builder, Read, Record};
-use super::wal::{Active, Closed, Options, Wal, fault};
+use super::frame::{self, FrameBuilder, Read, Record};
+use super::wal::{ActiveSegment, ClosedSegment, Options, Wal, io_error};
 use super::{Error, Position, Recovered, segment};
 
-struct Found {
+struct SegmentFile {
     name: String,
     sequence: u64,
     bytes: Vec<u8>,
@@ -28,7 +30,7 @@ struct Found {
 pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recovered), Error> {
     let mut names: Vec<(u64, String)> = disk
         .list()
-        .map_err(|source| fault("list", "the directory", source))?
+        .map_err(|source| io_error("list", "the directory", source))?
         .into_iter()
         .filter_map(|name| Some((segment::sequence_of(&name)?, name)))
         .collect();
@@ -47,18 +49,18 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
     leftovers.extend(names.drain(..chain_start).map(|(_, name)| name));
 
     let mut replay: Option<Replay> = None;
-    let mut closed: VecDeque<Closed> = VecDeque::new();
+    let mut closed: VecDeque<ClosedSegment> = VecDeque::new();
     let mut tail = None;
     let count = names.len();
     for (at, (sequence, name)) in names.into_iter().enumerate() {
         let bytes = read(&disk, &name)?;
-        let found = Found { name, sequence, bytes };
+        let found = SegmentFile { name, sequence, bytes };
         let offset = segment(&found, at + 1 == count, &mut replay)?;
         if at + 1 == count {
             tail = Some((found, offset));
         } else {
             let last = replay.as_ref().map_or(0, Replay::last);
-            closed.push_back(Closed { name: found.name, last });
+            closed.push_back(ClosedSegment { name: found.name, last });
         }
     }
     let (Some(mut replay), Some((found, offset))) = (replay, tail) else {
@@ -70,11 +72,11 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
 
     let active = reopen(&disk, &found, offset)?;
     for name in &leftovers {
-        disk.remove(name).map_err(|source| fault("remove", name, source))?;
+        disk.remove(name).map_err(|source| io_error("remove", name, source))?;
     }
     if !leftovers.is_empty() {
         disk.sync_directory()
-            .map_err(|source| fault("sync", "the directory", source))?;
+            .map_err(|source| io_error("sync", "the directory", source))?;
     }
     let wal = Wal {
         disk,
@@ -85,7 +87,7 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
         hard_state: replay.hard_state.clone(),
         snapshot: replay.snapshot,
         last: replay.last(),
-        builder: Builder::default(),
+        builder: FrameBuilder::default(),
         failed: false,
     };
     let recovered = Recovered {
@@ -97,13 +99,13 @@ pub(super) fn open<D: Disk>(disk: D, options: Options) -> Result<(Wal<D>, Recove
 }
 
 fn read<D: Disk>(disk: &D, name: &str) -> Result<Vec<u8>, Error> {
-    disk.read(name).map_err(|source| fault("read", name, source))
+    disk.read(name).map_err(|source| io_error("read", name, source))
 }
 
-/// Replays one segment and returns where its last valid frame ends.
-fn segment(found: &Found, is_last: bool, replay: &mut Option<Replay>) -> Result<usize, Error> {
+/// Replays one segment, and returns the end offset of its last valid frame.
+fn segment(found: &SegmentFile, is_last: bool, replay: &mut Option<Replay>) -> Result<usize, Error> {
     let Some(id) = segment::id_of(&found.bytes) else {
-        return Err(damaged(found, 0, "the head of the segment is wrong"));
+        return Err(damaged(found, 0, "invalid segment header"));
     };
     let mut offset = segment::HEAD_LENGTH;
     loop {
@@ -115,7 +117,7 @@ fn segment(found: &Found, is_last: bool, replay: &mut Option<Replay>) -> Result<
                 offset = next;
             }
             Read::Damaged(problem) => return Err(damaged(found, offset as u64, problem)),
-            Read::Torn if !is_last => return Err(damaged(found, offset as u64, "a frame is not whole")),
+            Read::Torn if !is_last => return Err(damaged(found, offset as u64, "incomplete frame")),
             Read::Empty | Read::Torn => break,
         }
     }
@@ -123,14 +125,14 @@ fn segment(found: &Found, is_last: bool, replay: &mut Option<Replay>) -> Result<
         return Err(damaged(found, offset as u64, "the first frame is missing"));
     }
     if let Some(later) = frame::find_valid(&id, &found.bytes, offset) {
-        let problem = format!("a frame is missing, but one that was written later is there at byte {later}");
+        let problem = format!("a frame is missing before the valid frame at byte {later}");
         return Err(damaged(found, offset as u64, problem));
     }
     Ok(offset)
 }
 
 fn replay_frame(
-    found: &Found,
+    found: &SegmentFile,
     is_start: bool,
     records: Vec<Record>,
     replay: &mut Option<Replay>,
@@ -144,7 +146,7 @@ fn replay_frame(
     records.into_iter().try_for_each(|record| replay.record(record))
 }
 
-/// The first frame of a segment begins the replay, or must say where the replay stands.
+/// Handles a segment's first frame, which starts the replay or must match its state.
 fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) -> Result<(), String> {
     let [
         Record::Start { sequence, first },
@@ -152,10 +154,12 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) ->
         Record::HardState(state),
     ] = records
     else {
-        return Err("the segment does not begin with its state".to_owned());
+        return Err("the segment does not start with a state frame".to_owned());
     };
     if *sequence != name_sequence {
-        return Err(format!("the segment is number {sequence}, not what its name says"));
+        return Err(format!(
+            "the segment's sequence number {sequence} does not match its file name"
+        ));
     }
     let begins = Replay {
         first: *first,
@@ -168,32 +172,33 @@ fn start(name_sequence: u64, records: &[Record], replay: &mut Option<Replay>) ->
         Some(replay) => {
             let same = replay.last() + 1 == *first && replay.snapshot == *snapshot && replay.hard_state == *state;
             if !same {
-                return Err("the segment does not continue the one before it".to_owned());
+                return Err("the segment does not continue the previous one".to_owned());
             }
         }
     }
     Ok(())
 }
 
-/// Cuts what a crash left unfinished, makes what was read durable, and opens the segment for more.
-fn reopen<D: Disk>(disk: &D, found: &Found, offset: usize) -> Result<Active<D::File>, Error> {
+/// Truncates a torn tail, makes the replayed data durable, and opens the segment for appending.
+fn reopen<D: Disk>(disk: &D, found: &SegmentFile, offset: usize) -> Result<ActiveSegment<D::File>, Error> {
     let file = disk
         .open(&found.name)
-        .map_err(|source| fault("open", &found.name, source))?;
+        .map_err(|source| io_error("open", &found.name, source))?;
     let (valid, rest) = found.bytes.split_at(offset.min(found.bytes.len()));
     if !segment::is_blank(rest) {
         tracing::info!(
             segment = found.name,
             offset,
-            "a write that a crash interrupted is cut off the raft log"
+            "truncating an interrupted write at the end of the raft log"
         );
         disk.set_length(&file, offset as u64)
-            .map_err(|source| fault("cut", &found.name, source))?;
+            .map_err(|source| io_error("truncate", &found.name, source))?;
     }
     disk.write_at(&file, 0, valid)
-        .map_err(|source| fault("write", &found.name, source))?;
-    disk.sync(&file).map_err(|source| fault("sync", &found.name, source))?;
-    Ok(Active {
+        .map_err(|source| io_error("write", &found.name, source))?;
+    disk.sync(&file)
+        .map_err(|source| io_error("sync", &found.name, source))?;
+    Ok(ActiveSegment {
         name: found.name.clone(),
         id: segment::id_of(&found.bytes).unwrap_or_default(),
         sequence: found.sequence,
@@ -202,7 +207,7 @@ fn reopen<D: Disk>(disk: &D, found: &Found, offset: usize) -> Result<Active<D::F
     })
 }
 
-fn damaged(found: &Found, offset: u64, problem: impl Into<String>) -> Error {
+fn damaged(found: &SegmentFile, offset: u64, problem: impl Into<String>) -> Error {
     Error::Damaged {
         name: found.name.clone(),
         offset,
@@ -210,9 +215,9 @@ fn damaged(found: &Found, offset: u64, problem: impl Into<String>) -> Error {
     }
 }
 
-/// The log as its records say.
+/// The log state during replay.
 struct Replay {
-    /// The index of the first of `entries`, or of the next one where there is none.
+    /// The index of the first of `entries`, or of the next entry if there is none.
     first: u64,
     entries: VecDeque<Entry>,
     snapshot: Position,
@@ -231,7 +236,7 @@ impl Replay {
                 return Err(format!("entry {} follows entry {}", entry.index, self.last()));
             }
             Record::HardState(state) => self.hard_state = state,
-            Record::Truncate(0) => return Err("entry 0 is cut off, which no log has".to_owned()),
+            Record::Truncate(0) => return Err("invalid truncation at entry 0".to_owned()),
             Record::Truncate(index) if index <= self.first => {
                 self.entries.clear();
                 self.first = index;
@@ -244,12 +249,12 @@ impl Replay {
                     self.first = position.index + 1;
                 }
             }
-            Record::Start { .. } => return Err("a segment begins inside another".to_owned()),
+            Record::Start { .. } => return Err("unexpected start record inside a segment".to_owned()),
         }
         Ok(())
     }
 
-    /// Drops what the snapshot covers.
+    /// Drops the entries that the snapshot covers, and checks for gaps.
     fn finish(&mut self) -> Result<(), Error> {
         let wanted = self.snapshot.index + 1;
         if self.first > wanted {
@@ -263,7 +268,7 @@ impl Replay {
         if self.last() < self.snapshot.index || self.last() < self.hard_state.commit {
             return Err(Error::Incomplete {
                 problem: format!(
-                    "it ends with entry {}, but the snapshot reaches to {} and what is committed to {}",
+                    "it ends at entry {}, but the snapshot index is {} and the commit index is {}",
                     self.last(),
                     self.snapshot.index,
                     self.hard_state.commit

@@ -1,15 +1,15 @@
-//! Segments: the files of the log.
+//! The segment file format of the write-ahead log.
 //!
-//! A segment is called `<sequence>-<first>.wal` (hexadecimal; `first` is the index that its first entry will have where
-//! nothing is replaced). It begins with a head of 32 bytes, `magic 8 | random id 16 | crc u32 | zeros`, and one frame
-//! with the state of the log at that moment: sequence, first index, snapshot marker and hard state. So the segments before
-//! it can go as soon as a snapshot covers their entries. Head and first frame lie in one sector: they are there whole or
-//! not at all.
+//! A segment is named `<sequence>-<first>.wal`, in hexadecimal, where `first` is the index of its first entry unless
+//! entries are overwritten. It starts with a 32-byte header, `magic 8 | random id 16 | crc u32 | zeros`, and a frame
+//! with the log's state: sequence, first index, snapshot marker and hard state. Earlier segments can therefore be
+//! removed as soon as a snapshot covers their entries. The header and the first frame share one sector, so they are
+//! written atomically.
 
 use proffer_replication::eraftpb::HardState;
 
 use super::Position;
-use super::frame::{Builder, SECTOR, SegmentId};
+use super::frame::{FrameBuilder, SECTOR, SegmentId};
 
 pub(super) const HEAD_LENGTH: usize = 32;
 const MAGIC: &[u8; 8] = b"PROFWAL\x01";
@@ -19,7 +19,7 @@ pub(super) fn name(sequence: u64, first: u64) -> String {
     format!("{sequence:016x}-{first:016x}{SUFFIX}")
 }
 
-/// The sequence in a segment's name; `None` for other files.
+/// Parses the sequence number from a segment's name. Returns `None` for other files.
 pub(super) fn sequence_of(name: &str) -> Option<u64> {
     let (sequence, first) = name.strip_suffix(SUFFIX)?.split_once('-')?;
     u64::from_str_radix(first, 16).ok()?;
@@ -27,14 +27,14 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
     u64::from_str_radix(sequence, 16).ok()
 }
 
-/// The first sector of a new segment: its head and its first frame.
+/// Encodes the first sector of a new segment: the header and the first frame.
 pub(super) fn opening(id: &SegmentId, sequence: u64, first: u64, snapshot: Position, state: &HardState) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SECTOR);
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(id);
     bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
     bytes.resize(HEAD_LENGTH, 0);
-    let mut builder = Builder::default();
+    let mut builder = FrameBuilder::default();
     builder.clear();
     builder.start(sequence, first);
     builder.snapshot(snapshot);
@@ -44,7 +44,7 @@ pub(super) fn opening(id: &SegmentId, sequence: u64, first: u64, snapshot: Posit
     bytes
 }
 
-/// The id in a segment's head, if the head is valid.
+/// Returns the id in a segment's header, if the header is valid.
 pub(super) fn id_of(bytes: &[u8]) -> Option<SegmentId> {
     let head = bytes.get(..HEAD_LENGTH)?;
     let crc = u32::from_le_bytes(head[24..28].try_into().ok()?);
@@ -52,7 +52,7 @@ pub(super) fn id_of(bytes: &[u8]) -> Option<SegmentId> {
     valid.then(|| head[8..24].try_into().ok())?
 }
 
-/// True where nothing of the segment was ever written: it was being created when the machine stopped.
+/// Returns true if nothing was written, as after a crash during the segment's creation.
 pub(super) fn is_blank(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }

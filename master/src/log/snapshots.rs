@@ -1,8 +1,8 @@
 //! Snapshot files: `<index>-<term>.snapshot`, each `magic 8 | crc u32 | eraftpb.Snapshot`.
 //!
-//! A file is written under another name, synced, and renamed; only then does the log's marker name it. At start the file that
-//! the marker names must be there and whole, because the entries it stands for are gone; any other file is left over
-//! from a crash between the two, and is removed.
+//! A file is written under a temporary name, synced and renamed before the log's snapshot marker references it. At
+//! startup the referenced file must be intact, because the entries that it covers are gone. Any other file is left over
+//! from a crash, and is removed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -18,46 +18,46 @@ use crate::faults;
 const MAGIC: &[u8; 8] = b"PROFSNP\x01";
 const SUFFIX: &str = ".snapshot";
 
-/// The directory of the snapshots.
+/// The snapshot directory.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     directory: PathBuf,
 }
 
-/// A snapshot cannot be written or read.
+/// A failure to write or read a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk failed.
-    #[error("cannot {action} snapshot {}", path.display())]
+    #[error("failed to {action} snapshot {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
-    /// It is missing or wrong.
-    #[error("snapshot {} is damaged: {problem}. {}", path.display(), crate::log::ADVICE)]
+    /// The snapshot is missing or corrupt.
+    #[error("failed to load snapshot {}: {problem}. {}", path.display(), crate::log::ADVICE)]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         problem: &'static str,
     },
 }
 
 impl Snapshots {
-    /// Uses a directory, and makes it where it is missing.
+    /// Opens the directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The directory cannot be created.
     pub fn create(directory: PathBuf) -> io::Result<Self> {
         modes::create_directory(&directory, modes::PRIVATE_DIRECTORY)?;
         Ok(Self { directory })
     }
 
-    /// Makes a snapshot durable.
+    /// Writes a snapshot durably.
     ///
     /// # Errors
     /// The disk failed.
@@ -70,10 +70,10 @@ impl Snapshots {
         })
     }
 
-    /// Reads the snapshot that the log's marker names.
+    /// Reads the snapshot that the log references.
     ///
     /// # Errors
-    /// It is missing or damaged, or the disk failed.
+    /// The snapshot is missing or corrupt, or the disk failed.
     pub fn load(&self, position: Position) -> Result<Snapshot, Error> {
         let path = self.path(position);
         let bytes = match fs::read(&path) {
@@ -92,13 +92,13 @@ impl Snapshots {
             problem,
         })?;
         if proffer_replication::position(&snapshot) != position {
-            let problem = "it is not the one that its name says";
+            let problem = "its content does not match its file name";
             return Err(Error::Damaged { path, problem });
         }
         Ok(snapshot)
     }
 
-    /// Removes every file but the snapshot at `position`. What cannot be removed does no harm.
+    /// Removes all files except the snapshot at `position`. Failures are harmless and ignored.
     pub fn remove_others(&self, position: Position) {
         let keep = self.path(position);
         let Ok(entries) = fs::read_dir(&self.directory) else {
@@ -131,12 +131,10 @@ impl Snapshots {
 }
 
 fn decode(bytes: &[u8]) -> Result<Snapshot, &'static str> {
-    let body = bytes
-        .strip_prefix(MAGIC)
-        .ok_or("it is not a snapshot of this version")?;
-    let (crc, body) = body.split_at_checked(4).ok_or("it is cut short")?;
+    let body = bytes.strip_prefix(MAGIC).ok_or("it has an unknown format")?;
+    let (crc, body) = body.split_at_checked(4).ok_or("it is truncated")?;
     if crc != crc32c::crc32c(body).to_le_bytes() {
-        return Err("its checksum is wrong");
+        return Err("checksum mismatch");
     }
     Snapshot::parse_from_bytes(body).map_err(|_| "it cannot be decoded")
 }

@@ -1,4 +1,4 @@
-//! The write-ahead log: one frame, one write and one sync for batches that are written together.
+//! The write-ahead log. Each group of batches takes one frame, one write and one sync.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,17 +6,17 @@ use std::io;
 use proffer_replication::eraftpb::HardState;
 
 use super::disk::Disk;
-use super::frame::{Builder, LENGTH_MAX, SegmentId};
+use super::frame::{FrameBuilder, LENGTH_MAX, SegmentId};
 use super::{Batch, Directory, Error, LogStore, Position, Recovered, recover, segment};
 use crate::faults;
 
-/// Sizes of the log.
+/// The segment size limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The least and the most to which a segment grows before it is closed. In between it is a small part of the registry: space
-    /// is reserved and freed by whole segments, and should be in proportion to what is kept.
+    /// The minimum size at which a segment is closed. Between the limits, the size is proportional to the registry,
+    /// because space is allocated and freed in whole segments.
     pub segment_bytes_min: u64,
-    /// See there.
+    /// The maximum size at which a segment is closed.
     pub segment_bytes_max: u64,
 }
 
@@ -29,25 +29,25 @@ impl Default for Options {
     }
 }
 
-/// A segment is as large as this part of the newest snapshot.
-const SEGMENT_PART: u64 = 8;
+/// The segment size is the latest snapshot's size divided by this.
+const SEGMENT_DIVISOR: u64 = 8;
 
 /// A closed segment.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedSegment {
     pub(super) name: String,
-    /// Where the log ended when the next segment began.
+    /// The last index when the next segment was started.
     pub(super) last: u64,
 }
 
-/// The segment that is written to.
+/// The segment being appended to.
 #[derive(Debug)]
-pub(super) struct Active<F> {
+pub(super) struct ActiveSegment<F> {
     pub(super) name: String,
     pub(super) id: SegmentId,
     pub(super) sequence: u64,
     pub(super) file: F,
-    /// Where the next frame begins.
+    /// The offset of the next frame.
     pub(super) offset: u64,
 }
 
@@ -56,23 +56,23 @@ pub(super) struct Active<F> {
 pub struct Wal<D: Disk = Directory> {
     pub(super) disk: D,
     pub(super) options: Options,
-    /// To which segments grow at present.
+    /// The current segment size.
     pub(super) segment_bytes: u64,
-    pub(super) closed: VecDeque<Closed>,
-    pub(super) active: Active<D::File>,
+    pub(super) closed: VecDeque<ClosedSegment>,
+    pub(super) active: ActiveSegment<D::File>,
     pub(super) hard_state: HardState,
     pub(super) snapshot: Position,
-    /// The index of the last entry, or of the snapshot where there is none.
+    /// The index of the last entry, or of the snapshot if there is none.
     pub(super) last: u64,
-    pub(super) builder: Builder,
+    pub(super) builder: FrameBuilder,
     pub(super) failed: bool,
 }
 
 impl<D: Disk> Wal<D> {
-    /// Makes an empty log that continues a durable snapshot.
+    /// Creates an empty log that follows a durable snapshot.
     ///
     /// # Errors
-    /// The disk failed, or there is a log already.
+    /// The disk failed, or a log already exists.
     pub fn create(disk: D, options: Options, snapshot: Position, hard_state: HardState) -> Result<Self, Error> {
         let segment_bytes = options.segment_bytes_min;
         let active = create_segment(&disk, segment_bytes, 1, snapshot.index, snapshot, &hard_state)?;
@@ -85,32 +85,34 @@ impl<D: Disk> Wal<D> {
             hard_state,
             snapshot,
             last: snapshot.index,
-            builder: Builder::default(),
+            builder: FrameBuilder::default(),
             failed: false,
         })
     }
 
-    /// Opens a log and returns what it holds. A write that a crash interrupted is cut off; it was never acknowledged.
+    /// Opens a log and returns its contents. A write interrupted by a crash was never acknowledged, and is truncated.
     ///
     /// # Errors
-    /// The disk failed, or the log is damaged or incomplete: then nothing is changed on disk.
+    /// The disk failed, or the log is corrupt or incomplete. A corrupt or incomplete log is left unmodified.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), Error> {
         recover::open(disk, options)
     }
 
-    /// True where the disk holds a log, damaged or not.
+    /// Returns true if the disk has a log, even a corrupt one.
     ///
     /// # Errors
     /// The disk failed.
     pub fn exists(disk: &D) -> Result<bool, Error> {
-        let names = disk.list().map_err(|source| fault("list", "the directory", source))?;
+        let names = disk
+            .list()
+            .map_err(|source| io_error("list", "the directory", source))?;
         Ok(names.iter().any(|name| segment::sequence_of(name).is_some()))
     }
 
-    /// Segments from the next one on are in proportion to a snapshot of this size.
+    /// Sizes future segments in proportion to a snapshot.
     pub fn size_segments(&mut self, snapshot_bytes: u64) {
         let (min, max) = (self.options.segment_bytes_min, self.options.segment_bytes_max);
-        self.segment_bytes = (snapshot_bytes / SEGMENT_PART).clamp(min, max);
+        self.segment_bytes = (snapshot_bytes / SEGMENT_DIVISOR).clamp(min, max);
     }
 
     fn rotate(&mut self) -> Result<(), Error> {
@@ -124,7 +126,7 @@ impl<D: Disk> Wal<D> {
             &self.hard_state,
         )?;
         let old = std::mem::replace(&mut self.active, next);
-        self.closed.push_back(Closed {
+        self.closed.push_back(ClosedSegment {
             name: old.name,
             last: self.last,
         });
@@ -154,7 +156,7 @@ impl<D: Disk> Wal<D> {
                 self.builder.entry(entry);
             }
         }
-        // Of several the last one counts.
+        // The last hard state wins.
         let hard_state = batches.iter().rev().find_map(|batch| batch.hard_state);
         if let Some(state) = hard_state {
             self.builder.hard_state(state);
@@ -170,12 +172,15 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Makes what was built durable, in a new segment if there is no room in this one.
+    /// Writes and syncs the built frame, in a new segment if the current one is full.
     fn write_frame(&mut self) -> Result<(), Error> {
         let length = self.builder.frame_length();
         if length > LENGTH_MAX {
-            let source = io::Error::new(io::ErrorKind::FileTooLarge, format!("a batch of {length} bytes"));
-            return Err(fault("write", &self.active.name, source));
+            let source = io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                format!("a batch of {length} bytes is too large"),
+            );
+            return Err(io_error("write", &self.active.name, source));
         }
         if self.active.offset + length as u64 > self.segment_bytes {
             self.rotate()?;
@@ -185,11 +190,11 @@ impl<D: Disk> Wal<D> {
         reach(faults::LOG_BEFORE_WRITE, &active.name)?;
         self.disk
             .write_at(&active.file, active.offset, frame)
-            .map_err(|source| fault("write", &active.name, source))?;
+            .map_err(|source| io_error("write", &active.name, source))?;
         reach(faults::LOG_WRITTEN, &active.name)?;
         self.disk
             .sync(&active.file)
-            .map_err(|source| fault("sync", &active.name, source))?;
+            .map_err(|source| io_error("sync", &active.name, source))?;
         reach(faults::LOG_SYNCED, &active.name)?;
         active.offset += length as u64;
         Ok(())
@@ -202,19 +207,19 @@ impl<D: Disk> Wal<D> {
         {
             self.disk
                 .remove(&oldest.name)
-                .map_err(|source| fault("remove", &oldest.name, source))?;
+                .map_err(|source| io_error("remove", &oldest.name, source))?;
             self.closed.pop_front();
             removed = true;
         }
         if removed {
             self.disk
                 .sync_directory()
-                .map_err(|source| fault("sync", "the directory", source))?;
+                .map_err(|source| io_error("sync", "the directory", source))?;
         }
         Ok(())
     }
 
-    /// Runs a change of the disk; after one has failed there are no more.
+    /// Runs a write, unless an earlier one failed.
     fn guarded(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
         if self.failed {
             return Err(Error::Failed);
@@ -256,19 +261,19 @@ fn create_segment<D: Disk>(
     last: u64,
     snapshot: Position,
     hard_state: &HardState,
-) -> Result<Active<D::File>, Error> {
+) -> Result<ActiveSegment<D::File>, Error> {
     let id = *uuid::Uuid::new_v4().as_bytes();
     let name = segment::name(sequence, last + 1);
     let opening = segment::opening(&id, sequence, last + 1, snapshot, hard_state);
     let file = disk
         .create(&name, segment_bytes)
-        .map_err(|source| fault("create", &name, source))?;
+        .map_err(|source| io_error("create", &name, source))?;
     disk.write_at(&file, 0, &opening)
-        .map_err(|source| fault("write", &name, source))?;
-    disk.sync(&file).map_err(|source| fault("sync", &name, source))?;
+        .map_err(|source| io_error("write", &name, source))?;
+    disk.sync(&file).map_err(|source| io_error("sync", &name, source))?;
     disk.sync_directory()
-        .map_err(|source| fault("sync", "the directory", source))?;
-    Ok(Active {
+        .map_err(|source| io_error("sync", "the directory", source))?;
+    Ok(ActiveSegment {
         name,
         id,
         sequence,
@@ -278,10 +283,10 @@ fn create_segment<D: Disk>(
 }
 
 fn reach(place: proffer_faults::Place, name: &str) -> Result<(), Error> {
-    place.reach().map_err(|source| fault("write", name, source))
+    place.reach().map_err(|source| io_error("write", name, source))
 }
 
-pub(super) fn fault(action: &'static str, name: &str, source: io::Error) -> Error {
+pub(super) fn io_error(action: &'static str, name: &str, source: io::Error) -> Error {
     Error::Io {
         action,
         name: name.to_owned(),

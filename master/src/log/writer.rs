@@ -1,8 +1,8 @@
-//! The thread that writes the log: it owns the log and the snapshots, and the driver never waits for the disk.
+//! The log writer thread, which owns the log and the snapshots so that the driver never blocks on the disk.
 //!
-//! Whatever waits is written together, with one sync: the longer a sync takes, the more the next one carries. A write that
-//! nothing waits for is kept back for the next one, but not for long. Snapshots of this master's own state are saved by a
-//! thread each, so that the log goes on meanwhile; only then does the log's marker name them.
+//! It uses group commit: all queued writes share one sync. A write that needs no sync is briefly deferred to join the
+//! next. Local snapshots are saved on their own threads while the log continues, and are referenced by the log only
+//! afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,42 +22,42 @@ use super::{Batch, LogStore};
 use crate::log::snapshots::{self, Snapshots};
 use crate::{fatal, faults};
 
-/// Writes beyond this are left for the next sync.
-const JOINED_BYTES_MAX: usize = 8 << 20;
-/// How long a write that nothing waits for is kept back.
-const KEPT_BACK_MAX: Duration = Duration::from_millis(100);
+/// The size limit of a group commit.
+const GROUP_COMMIT_BYTES_MAX: usize = 8 << 20;
+/// How long a write that needs no sync is deferred.
+const DEFER_MAX: Duration = Duration::from_millis(100);
 
-/// Bounds in seconds by which the times of writes are counted: from fast memory to disks that endanger the leadership.
-const TIMES: [f64; 12] = [
+/// The buckets of the write latency histogram, in seconds: from fast storage to disks slow enough to cause elections.
+const LATENCY_BUCKETS: [f64; 12] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0,
 ];
 
-/// Nothing more can be made durable: the master must end.
+/// A fatal write failure.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum WriteError {
     /// The log failed.
-    #[error("the raft log cannot be written. {ADVICE}")]
+    #[error("failed to write the raft log. {ADVICE}")]
     Log(#[from] super::Error),
     /// A snapshot failed.
-    #[error("the registry's snapshot cannot be saved. {ADVICE}")]
+    #[error("failed to save the registry snapshot. {ADVICE}")]
     Snapshot(#[from] snapshots::Error),
 }
 
 const ADVICE: &str =
-    "The master ends; nothing that it acknowledged is lost. Start it again when its disk works and has room";
+    "The master is exiting; no acknowledged data is lost. Restart it once the disk works and has free space";
 
-/// What was written since the start. How many entries share a sync says how well the load is joined.
+/// Write counters since startup. Entries per sync show how effective group commit is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// How often something was made durable.
+    /// The number of syncs.
     pub syncs: u64,
-    /// How many entries.
+    /// The number of entries.
     pub entries: u64,
-    /// How many bytes they hold.
+    /// The total size of the entries.
     pub bytes: u64,
 }
 
-/// How far the writer has come.
+/// The writer's progress, shared with the driver.
 #[derive(Debug)]
 pub struct Written {
     number: AtomicU64,
@@ -65,23 +65,23 @@ pub struct Written {
     entries: AtomicU64,
     bytes: AtomicU64,
     times: Histogram,
-    failure: Mutex<Option<Failure>>,
-    /// Rung at every change.
-    bell: Arc<Notify>,
+    failure: Mutex<Option<WriteError>>,
+    /// Notified on every change.
+    notify: Arc<Notify>,
 }
 
 impl Written {
-    /// The highest write that is durable, as every write before it is; 0 before the first.
+    /// Returns the number of the last durable write, or 0. All earlier writes are durable too.
     ///
     /// # Errors
-    /// The writer has failed. Told once.
-    pub fn number(&self) -> Result<u64, Failure> {
+    /// The writer has failed. The error is returned only once.
+    pub fn number(&self) -> Result<u64, WriteError> {
         let number = self.number.load(Ordering::Acquire);
         let failure = self.failure.lock().take();
         failure.map_or(Ok(number), Err)
     }
 
-    /// What was written so far.
+    /// Returns the write counters.
     pub fn totals(&self) -> Totals {
         Totals {
             syncs: self.syncs.load(Ordering::Relaxed),
@@ -90,7 +90,7 @@ impl Written {
         }
     }
 
-    /// How long each write took, with its sync.
+    /// Returns the histogram of write latencies, including the sync.
     pub fn times(&self) -> &Histogram {
         &self.times
     }
@@ -105,21 +105,21 @@ impl Written {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn fail(&self, failure: Failure) {
+    fn fail(&self, failure: WriteError) {
         *self.failure.lock() = Some(failure);
-        self.bell.notify_one();
+        self.notify.notify_one();
     }
 }
 
 enum Job {
     Write(Write),
     Compact(Snapshot),
-    /// The thread that saves this snapshot has ended.
+    /// The thread that saves this snapshot has finished.
     Saved(Position),
     Stop,
 }
 
-/// The driver's end. Ends the thread when dropped, after everything that was handed over.
+/// The driver's handle to the thread. Dropping it finishes all queued writes and stops the thread.
 #[derive(Debug)]
 pub struct Writer {
     jobs: Sender<Job>,
@@ -128,34 +128,34 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread. `newest` is the snapshot that the log continues; the bell is rung when something was written.
+    /// Starts the thread. `newest` is the snapshot that the log follows. `notify` is notified after each write.
     ///
     /// # Errors
-    /// There is no thread to be had.
+    /// The thread cannot be spawned.
     pub fn start(
         log: Box<dyn LogStore>,
         snapshots: Snapshots,
         newest: Position,
-        bell: Arc<Notify>,
+        notify: Arc<Notify>,
     ) -> io::Result<Self> {
-        let (jobs, jobs_of_thread) = channel();
+        let (jobs, receiver) = channel();
         let written = Arc::new(Written {
             number: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             entries: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
-            times: Histogram::new(&TIMES),
+            times: Histogram::new(&LATENCY_BUCKETS),
             failure: Mutex::default(),
-            bell,
+            notify,
         });
         let mut worker = Worker {
-            jobs: jobs_of_thread,
+            jobs: receiver,
             saved: jobs.clone(),
             log,
             snapshots,
             newest,
             saving: None,
-            waiting: Waiting::default(),
+            waiting: PendingWrites::default(),
             written: written.clone(),
         };
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
@@ -171,26 +171,26 @@ impl Writer {
         })
     }
 
-    /// Hands a write over. Nothing happens where the writer has failed.
+    /// Queues a write. Does nothing after a failure.
     pub fn write(&self, write: Write) {
         let _ = self.jobs.send(Job::Write(write));
     }
 
-    /// Hands over a snapshot of this master's own state. Nothing happens where the writer has failed.
+    /// Queues a local snapshot and the compaction that follows. Does nothing after a failure.
     pub fn compact(&self, snapshot: Snapshot) {
         let _ = self.jobs.send(Job::Compact(snapshot));
     }
 
-    /// How far it has come.
+    /// Returns the writer's progress.
     pub fn written(&self) -> &Arc<Written> {
         &self.written
     }
 
-    /// Waits until everything that was handed over is durable, and ends the thread.
+    /// Waits until all queued writes are durable, and stops the thread.
     ///
     /// # Errors
-    /// It is not.
-    pub fn stop(&mut self) -> Result<(), Failure> {
+    /// A write failed.
+    pub fn stop(&mut self) -> Result<(), WriteError> {
         self.join();
         self.written.number().map(drop)
     }
@@ -198,7 +198,7 @@ impl Writer {
     fn join(&mut self) {
         let _ = self.jobs.send(Job::Stop);
         if let Some(thread) = self.thread.take() {
-            // A panic there has ended the process.
+            // A panic on that thread aborts the process.
             let _ = thread.join();
         }
     }
@@ -210,16 +210,16 @@ impl Drop for Writer {
     }
 }
 
-/// Writes that were taken and are not yet in the log.
+/// Writes that are received but not yet in the log.
 #[derive(Default)]
-struct Waiting {
+struct PendingWrites {
     writes: Vec<Write>,
     bytes: usize,
-    /// When the first of them was taken.
+    /// When the first of them was received.
     since: Option<Instant>,
 }
 
-impl Waiting {
+impl PendingWrites {
     fn push(&mut self, write: Write) {
         self.since.get_or_insert_with(Instant::now);
         self.bytes += write.entries.iter().map(|entry| entry.data.len() + 64).sum::<usize>();
@@ -228,7 +228,7 @@ impl Waiting {
 }
 
 /// A snapshot that is being saved.
-struct Saving {
+struct PendingSnapshot {
     position: Position,
     bytes: u64,
     thread: JoinHandle<Result<(), snapshots::Error>>,
@@ -239,15 +239,15 @@ struct Worker {
     saved: Sender<Job>,
     log: Box<dyn LogStore>,
     snapshots: Snapshots,
-    /// The newest snapshot that the log's marker names.
+    /// The latest snapshot that the log references.
     newest: Position,
-    saving: Option<Saving>,
-    waiting: Waiting,
+    saving: Option<PendingSnapshot>,
+    waiting: PendingWrites,
     written: Arc<Written>,
 }
 
 impl Worker {
-    fn run(&mut self) -> Result<(), Failure> {
+    fn run(&mut self) -> Result<(), WriteError> {
         loop {
             let mut next = self.receive();
             let mut due = next.is_none();
@@ -266,14 +266,14 @@ impl Worker {
                     }
                     Job::Stop => stop = true,
                 }
-                if stop || self.waiting.bytes >= JOINED_BYTES_MAX {
+                if stop || self.waiting.bytes >= GROUP_COMMIT_BYTES_MAX {
                     due = true;
                     break;
                 }
                 next = self.jobs.try_recv().ok();
             }
-            let kept_back = self.waiting.since.map(|since| since.elapsed());
-            if due || kept_back.is_some_and(|time| time >= KEPT_BACK_MAX) {
+            let deferred_for = self.waiting.since.map(|since| since.elapsed());
+            if due || deferred_for.is_some_and(|time| time >= DEFER_MAX) {
                 self.write()?;
             }
             if stop {
@@ -282,26 +282,26 @@ impl Worker {
         }
     }
 
-    /// The next job; none if what was kept back is due before.
+    /// Waits for the next job. Returns `None` when the deferred writes are due.
     fn receive(&self) -> Option<Job> {
         let Some(since) = self.waiting.since else {
             return Some(self.jobs.recv().unwrap_or(Job::Stop));
         };
-        match self.jobs.recv_timeout(KEPT_BACK_MAX.saturating_sub(since.elapsed())) {
+        match self.jobs.recv_timeout(DEFER_MAX.saturating_sub(since.elapsed())) {
             Ok(job) => Some(job),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => Some(Job::Stop),
         }
     }
 
-    fn write(&mut self) -> Result<(), Failure> {
+    fn write(&mut self) -> Result<(), WriteError> {
         let waiting = std::mem::take(&mut self.waiting);
         let Some(last) = waiting.writes.last() else {
             return Ok(());
         };
         let mut installed = None;
         for snapshot in waiting.writes.iter().filter_map(|write| write.snapshot.as_ref()) {
-            // Its file is not one that an older snapshot's thread may still be making.
+            // The thread of an older snapshot must not still be writing its file.
             self.finish_saving()?;
             self.snapshots.save(snapshot)?;
             installed = Some(position(snapshot));
@@ -316,47 +316,47 @@ impl Worker {
             self.snapshots.remove_others(position);
         }
         self.written.number.store(last.number, Ordering::Release);
-        self.written.bell.notify_one();
+        self.written.notify.notify_one();
         Ok(())
     }
 
-    fn save(&mut self, snapshot: Snapshot) -> Result<(), Failure> {
+    fn save(&mut self, snapshot: Snapshot) -> Result<(), WriteError> {
         self.finish_saving()?;
         let (snapshots, saved) = (self.snapshots.clone(), self.saved.clone());
         let (place, bytes) = (position(&snapshot), snapshot.data.len() as u64);
         let thread = thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             let _fatal = fatal::OnPanic(fatal::abort);
             let result = snapshots.save(&snapshot);
-            // The writer may have ended.
+            // The writer may have stopped.
             let _ = saved.send(Job::Saved(place));
             result
         });
         match thread {
             Ok(thread) => {
                 let position = place;
-                self.saving = Some(Saving {
+                self.saving = Some(PendingSnapshot {
                     position,
                     bytes,
                     thread,
                 });
             }
-            // The next one may fare better; until then the log is longer.
-            Err(error) => tracing::warn!(%error, "no thread can be started to save a snapshot"),
+            // The log keeps growing until the next attempt.
+            Err(error) => tracing::warn!(%error, "failed to spawn a thread to save a snapshot"),
         }
         Ok(())
     }
 
-    /// Waits for the snapshot that is being saved, and frees the space that it covers.
-    fn finish_saving(&mut self) -> Result<(), Failure> {
+    /// Waits for the snapshot being saved, and compacts the log.
+    fn finish_saving(&mut self) -> Result<(), WriteError> {
         let Some(saving) = self.saving.take() else {
             return Ok(());
         };
-        let Saving {
+        let PendingSnapshot {
             position,
             bytes,
             thread,
         } = saving;
-        // A panic there has ended the process.
+        // A panic on that thread aborts the process.
         let Ok(result) = thread.join() else { return Ok(()) };
         result?;
         if position.index > self.newest.index {

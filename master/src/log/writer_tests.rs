@@ -69,7 +69,7 @@ fn write(number: u64, must_sync: bool) -> Write {
 }
 
 /// Waits until a write is durable.
-fn wait_for(writer: &Writer, number: u64) -> Result<(), Failure> {
+fn wait_for(writer: &Writer, number: u64) -> Result<(), WriteError> {
     let deadline = Instant::now() + PATIENCE;
     while writer.written().number()? < number {
         assert!(Instant::now() < deadline, "write {number} does not become durable");

@@ -1,7 +1,7 @@
-//! Where the members are, and who they are not.
+//! The address book of the group's members.
 //!
-//! An address comes from the registry, or from the member itself with its messages; the later word counts. A newcomer, whose
-//! registry is still empty, answers the leader by the latter, and so does a member that came back elsewhere.
+//! An address comes from the registry or from the member's own messages, and the most recent one wins. The second
+//! source lets a new member with an empty registry reply to the leader, and lets a member restart at a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,32 +9,32 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Members that nobody but themselves told of.
+/// The maximum number of members known only from their own messages.
 const UNREGISTERED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 struct Entry {
     address: String,
-    /// As the registry has it; absent where the member itself was the first to tell.
+    /// The address in the registry, if there is one.
     registered: Option<String>,
-    /// Told when the member was heard of or its address changed.
-    stirred: Arc<Notify>,
+    /// Notified when the member makes contact or its address changes.
+    activity: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Members {
     entries: BTreeMap<u64, Entry>,
     removed: BTreeSet<u64>,
-    /// With whom an error was already logged.
-    strangers: BTreeSet<String>,
+    /// The errors already logged, to avoid repeats.
+    logged_errors: BTreeSet<String>,
 }
 
 /// The members and their addresses.
 #[derive(Debug, Default)]
-pub(super) struct Book(Mutex<Members>);
+pub(super) struct AddressBook(Mutex<Members>);
 
-impl Book {
-    /// Takes over what the registry says. Returns who is known now.
+impl AddressBook {
+    /// Updates the addresses from the registry, and returns all known members.
     pub(super) fn set(&self, registered: BTreeMap<u64, String>) -> BTreeSet<u64> {
         let mut members = self.0.lock();
         members
@@ -60,8 +60,8 @@ impl Book {
         self.0.lock().removed.contains(&id)
     }
 
-    /// A member said where it is. False if there are too many that nobody else told of.
-    pub(super) fn heard(&self, id: u64, address: &str) -> bool {
+    /// Records the address that a member reported. Returns false if there are too many unregistered members.
+    pub(super) fn record_address(&self, id: u64, address: &str) -> bool {
         let mut members = self.0.lock();
         let unregistered = members.entries.values().filter(|entry| entry.registered.is_none());
         if !members.entries.contains_key(&id) && unregistered.count() >= UNREGISTERED_MAX {
@@ -71,7 +71,7 @@ impl Book {
         if entry.address != address {
             entry.move_to(address.to_owned());
         }
-        entry.stirred.notify_one();
+        entry.activity.notify_one();
         true
     }
 
@@ -79,27 +79,27 @@ impl Book {
         self.0.lock().entries.get(&id).map(|entry| entry.address.clone())
     }
 
-    /// Told when the member was heard of, or its address changed.
-    pub(super) fn stirred(&self, id: u64) -> Arc<Notify> {
+    /// Returns a notifier for contact from the member or a change of its address.
+    pub(super) fn activity(&self, id: u64) -> Arc<Notify> {
         let members = self.0.lock();
         members
             .entries
             .get(&id)
-            .map(|entry| entry.stirred.clone())
+            .map(|entry| entry.activity.clone())
             .unwrap_or_default()
     }
 
-    /// Whether this is the first time that there is something to log about a stranger.
-    pub(super) fn is_news(&self, stranger: &str) -> bool {
+    /// Returns true the first time that an error is seen, so that it is logged once.
+    pub(super) fn is_first_occurrence(&self, error: &str) -> bool {
         let mut members = self.0.lock();
-        members.strangers.len() < 1024 && members.strangers.insert(stranger.to_owned())
+        members.logged_errors.len() < 1024 && members.logged_errors.insert(error.to_owned())
     }
 }
 
 impl Entry {
     fn move_to(&mut self, address: String) {
         self.address = address;
-        self.stirred.notify_one();
+        self.activity.notify_one();
     }
 }
 
@@ -116,9 +116,9 @@ mod tests {
 
     #[test]
     fn the_later_word_counts() {
-        let book = Book::default();
+        let book = AddressBook::default();
         book.set(registry(&[(1, "a:1"), (2, "b:1")]));
-        assert!(book.heard(2, "b:2"));
+        assert!(book.record_address(2, "b:2"));
         assert_eq!(book.address(2).as_deref(), Some("b:2"));
         book.set(registry(&[(1, "a:1"), (2, "b:1"), (3, "c:1")]));
         assert_eq!(
@@ -133,12 +133,12 @@ mod tests {
 
     #[test]
     fn a_newcomer_knows_who_spoke_to_it_but_not_any_number_of_them() {
-        let book = Book::default();
+        let book = AddressBook::default();
         for id in 1..=UNREGISTERED_MAX as u64 {
-            assert!(book.heard(id, "a:1"));
+            assert!(book.record_address(id, "a:1"));
         }
-        assert!(!book.heard(100, "a:1"));
-        assert!(book.heard(1, "a:2"));
+        assert!(!book.record_address(100, "a:1"));
+        assert!(book.record_address(1, "a:2"));
         let known = book.set(registry(&[(100, "d:1")]));
         assert!(known.contains(&1) && known.contains(&100));
         book.set_removed([1].into());

@@ -1,18 +1,18 @@
-//! How long to wait before the next attempt: longer from time to time, and never in step with other masters.
+//! Exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// The waits of one connection.
+/// The backoff state of one connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Pause {
+pub(crate) struct Backoff {
     first: Duration,
     last: Duration,
     next: Duration,
     random: u64,
 }
 
-impl Pause {
-    /// Between `first` and `last`; each about half as long again as the one before. What differs between masters is the seed.
+impl Backoff {
+    /// Creates a backoff that grows by half with each attempt, from `first` to `last`. Masters use different seeds.
     pub(crate) fn new(first: Duration, last: Duration, seed: u64) -> Self {
         Self {
             first,
@@ -22,12 +22,12 @@ impl Pause {
         }
     }
 
-    /// Begins with the shortest again.
+    /// Restarts from the shortest delay.
     pub(crate) fn reset(&mut self) {
         self.next = self.first;
     }
 
-    /// The next wait: between a half and the whole of what is due.
+    /// Returns the next delay, with jitter between 50 % and 100 %.
     pub(crate) fn next(&mut self) -> Duration {
         let due = self.next;
         self.next = (due * 3 / 2).min(self.last);
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn waits_grow_to_the_longest_and_begin_anew() {
         let (first, last) = (Duration::from_millis(50), Duration::from_secs(1));
-        let mut pause = Pause::new(first, last, 7);
+        let mut pause = Backoff::new(first, last, 7);
         let mut due = first;
         for _ in 0..20 {
             let wait = pause.next();
@@ -58,7 +58,7 @@ mod tests {
         assert_eq!(due, last);
         pause.reset();
         assert!(pause.next() <= first);
-        let (mut one, mut other) = (Pause::new(first, last, 1), Pause::new(first, last, 2));
+        let (mut one, mut other) = (Backoff::new(first, last, 1), Backoff::new(first, last, 2));
         assert_ne!(one.next(), other.next());
     }
 }

@@ -1,6 +1,7 @@
-//! Connections to other masters: over TLS, as soon as this master has the cluster's key.
+//! Connections to other masters, over TLS once this master has the cluster key.
 //!
-//! While a cluster is upgraded, some masters have no key yet. They answer TLS with an error of HTTP, and are then spoken to without TLS.
+//! During an upgrade some masters have no key yet. They answer a TLS handshake with an HTTP error, and the connection
+//! falls back to plaintext.
 
 use std::fmt;
 use std::io;
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use proffer_errors::{append_causes, with_causes};
 use parking_lot::Mutex;
+use proffer_errors::{append_causes, with_causes};
 use proffer_http::channel::{Duplex, open_by};
 use proffer_http::tls::Connector;
 use proffer_identity::client;
@@ -22,12 +23,12 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// A master that does not answer a ping for so long is taken for dead; pings are as far apart.
+/// The interval and the timeout of keep-alive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After a key rotation step, a peer with a different key is expected for this long.
-const KEY_CHANGES_WITHIN: Duration = Duration::from_secs(120);
+const KEY_ROTATION_WINDOW: Duration = Duration::from_secs(120);
 
 /// A failure to connect to another master.
 #[derive(Debug, thiserror::Error)]
@@ -67,13 +68,13 @@ impl From<ConnectError> for String {
 type Stream = Box<dyn Duplex>;
 type Opening = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
 
-/// How a connection is opened; over TCP, unless a test has a network of its own.
+/// A connector to other masters. It uses TCP, unless a test supplies a simulated network.
 #[derive(Clone)]
 pub struct Dial {
     open: Arc<dyn Fn(Uri) -> Opening + Send + Sync>,
-    /// The cluster that is trusted, and this master's certificate.
+    /// The trusted cluster and this master's certificate.
     tls: Option<Connector>,
-    /// When this master last did something to replace its key. Clones share it.
+    /// The time of the last key rotation step. Clones share it.
     key_changed: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -95,7 +96,7 @@ impl Default for Dial {
 }
 
 impl Dial {
-    /// Connections are opened by this.
+    /// Creates a connector with a custom transport.
     pub fn new<F, T>(open: impl Fn(Uri) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = io::Result<T>> + Send + 'static,
@@ -111,7 +112,7 @@ impl Dial {
         }
     }
 
-    /// The same, encrypted wherever the other master can do it.
+    /// Returns a connector that uses TLS if the peer supports it.
     pub fn over_tls(&self, settings: Arc<ClientConfig>) -> Self {
         Self {
             tls: Some(Connector::to_masters(settings)),
@@ -119,15 +120,15 @@ impl Dial {
         }
     }
 
-    /// The same, without TLS.
-    pub fn plainly(&self) -> Self {
+    /// Returns a connector without TLS.
+    pub fn without_tls(&self) -> Self {
         Self {
             tls: None,
             ..self.clone()
         }
     }
 
-    /// The key of the cluster is being replaced: for a while, a master with another one is no stranger.
+    /// Notes a key rotation step, after which a peer with a different key is expected for a while.
     pub fn expect_other_key(&self) {
         *self.key_changed.lock() = Some(Instant::now());
     }
@@ -135,7 +136,7 @@ impl Dial {
     fn is_rotating_key(&self) -> bool {
         self.key_changed
             .lock()
-            .is_some_and(|at| at.elapsed() < KEY_CHANGES_WITHIN)
+            .is_some_and(|at| at.elapsed() < KEY_ROTATION_WINDOW)
     }
 
     async fn stream(&self, uri: Uri) -> io::Result<Stream> {
@@ -143,7 +144,7 @@ impl Dial {
         let Some(connector) = &self.tls else { return Ok(plain) };
         match shake_hands(plain, connector).await {
             Err(error) if client::speaks_no_tls(&error) => {
-                tracing::debug!(%uri, "a master speaks no TLS: it has no `cluster.key`");
+                tracing::debug!(%uri, "peer has no `cluster.key`; falling back to plaintext");
                 (self.open)(uri).await
             }
             result => result,
@@ -153,7 +154,7 @@ impl Dial {
     /// Opens a connection to the master at `host:port`.
     ///
     /// # Errors
-    /// What is wrong with the address, or why the master cannot be reached, for people.
+    /// The address is invalid, or the master is unreachable.
     pub async fn open(&self, address: &str) -> Result<Stream, String> {
         let uri = format!("http://{address}").parse::<Uri>();
         let uri = uri.map_err(|error| with_causes(&error))?;
@@ -163,7 +164,7 @@ impl Dial {
     /// Connects to the master at `host:port`.
     ///
     /// # Errors
-    /// What is wrong with the address, or why the master cannot be reached, for people.
+    /// The address is invalid, or the master is unreachable.
     pub async fn connect(&self, address: &str) -> Result<RaftClient<Channel>, ConnectError> {
         let dial = self.clone();
         let connector = move |uri| {
@@ -176,19 +177,18 @@ impl Dial {
         }
     }
 
-    /// Connects to the master at `host:port` with what a token says of its cluster. Nothing is said to a master of another one, and nothing
-    /// without TLS.
+    /// Connects to the master at `host:port` to join. Requires TLS and a certificate of the token's cluster.
     ///
     /// # Errors
-    /// As those of [`Dial::connect`].
+    /// See [`Dial::connect`].
     pub async fn connect_to_join(&self, address: &str) -> Result<JoiningClient<Channel>, String> {
         self.encrypted(address).await.map(JoiningClient::new)
     }
 
-    /// Connects to the master at `host:port` to hand it a key, never without TLS.
+    /// Connects to the master at `host:port` to send it a key. Requires TLS.
     ///
     /// # Errors
-    /// As those of [`Dial::connect`].
+    /// See [`Dial::connect`].
     pub async fn connect_for_keys(&self, address: &str) -> Result<KeysClient<Channel>, String> {
         self.encrypted(address).await.map(KeysClient::new)
     }
@@ -198,7 +198,9 @@ impl Dial {
         let connector = move |uri| {
             let dial = dial.clone();
             async move {
-                let connector = dial.tls.ok_or_else(|| io::Error::other("there is no token"))?;
+                let connector = dial
+                    .tls
+                    .ok_or_else(|| io::Error::other("TLS is required, but there is no join token or cluster key"))?;
                 shake_hands((dial.open)(uri).await?, &connector).await
             }
         };
@@ -212,12 +214,12 @@ where
 {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| ConnectError::new(&error))?
-        .connect_timeout(CONNECT_WITHIN)
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
     // A host may resolve slowly, or answer without speaking HTTP/2.
-    let connecting = tokio::time::timeout(2 * CONNECT_WITHIN, open_by(endpoint, connector));
+    let connecting = tokio::time::timeout(2 * CONNECT_TIMEOUT, open_by(endpoint, connector));
     match connecting.await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(ConnectError::new(&error)),
@@ -230,7 +232,7 @@ async fn shake_hands(stream: Stream, connector: &Connector) -> io::Result<Stream
     Ok(Box::new(TokioIo::new(stream)))
 }
 
-/// Why a call failed, for people.
+/// Formats a failed call with its causes.
 pub(crate) fn reason_of(status: &tonic::Status) -> String {
     append_causes(status.message(), status)
 }

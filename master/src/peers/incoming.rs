@@ -1,4 +1,4 @@
-//! What other masters send, checked before the driver hears of it.
+//! Validation of raft messages and snapshots from other masters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::PROTOCOL;
-use super::{Event, Me, Shared, introduce};
+use super::{Event, LocalMember, Shared, introduce};
 
-/// The receiving side.
+/// The receiving side of the peer protocol.
 #[derive(Debug, Clone)]
 pub struct Incoming {
     shared: Arc<Shared>,
-    /// From whom a snapshot is coming.
+    /// The members that are sending a snapshot.
     receiving: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-/// Who sends, to whom; the same for messages and snapshots.
+/// The sender and recipient of an envelope or snapshot.
 struct Head<'a> {
     protocol: u32,
     cluster_id: &'a str,
@@ -38,42 +38,42 @@ impl Incoming {
         }
     }
 
-    /// Who this master is.
-    pub fn me(&self) -> &Me {
+    /// Returns this master's identity.
+    pub fn me(&self) -> &LocalMember {
         &self.shared.me
     }
 
-    /// Looks for others of the group at these addresses as well, until the leader is known.
+    /// Also looks for other members at these addresses, until the leader is known.
     pub fn seek(&self, addresses: Vec<String>) {
         tokio::spawn(introduce::at_addresses(self.shared.clone(), addresses));
     }
 
-    /// A member of this cluster says where it is.
+    /// Records the address that a member reported.
     ///
     /// # Errors
-    /// It was removed.
-    pub fn heard(&self, member: u64, address: &str) -> Result<(), String> {
+    /// The member was removed.
+    pub fn record_address(&self, member: u64, address: &str) -> Result<(), String> {
         self.check_member(member)?;
-        self.shared.book.heard(member, address);
+        self.shared.book.record_address(member, address);
         Ok(())
     }
 
-    /// Tells people, once, of a master of another cluster.
-    pub fn tell_stranger(&self, address: &str, cluster_id: &str) {
-        if self.shared.book.is_news(&format!("{address} {cluster_id}")) {
+    /// Logs, once, that a master of another cluster made contact.
+    pub fn log_foreign_master(&self, address: &str, cluster_id: &str) {
+        if self.shared.book.is_first_occurrence(&format!("{address} {cluster_id}")) {
             tracing::error!(
                 address,
                 their_cluster_id = cluster_id,
                 our_cluster_id = self.shared.me.cluster_id,
-                "a master of another cluster sends messages to this one: check the addresses that both were started with"
+                "received messages from a master of another cluster: check the peer addresses of both"
             );
         }
     }
 
-    /// Takes messages until the sender ends. Where the driver is busy the sender waits.
+    /// Receives messages until the sender closes the stream. A busy driver applies backpressure.
     ///
     /// # Errors
-    /// The stream broke, or this master stops.
+    /// The stream failed, or this master is stopping.
     pub async fn deliver(
         &self,
         mut stream: impl Stream<Item = Result<Envelope, Status>> + Unpin,
@@ -93,34 +93,32 @@ impl Incoming {
             }
             let sender = (envelope.from, envelope.from_address.clone());
             if known.as_ref() != Some(&sender) {
-                if !self.shared.book.heard(sender.0, &sender.1) {
-                    return Ok(refused(
-                        "too many masters that this one does not know send to it".to_owned(),
-                    ));
+                if !self.shared.book.record_address(sender.0, &sender.1) {
+                    return Ok(refused("too many unknown masters are sending to this one".to_owned()));
                 }
                 known = Some(sender);
             }
             for bytes in &envelope.messages {
                 let message = match self.decode(bytes, envelope.from) {
                     Ok(message) if message.get_msg_type() != MessageType::MsgSnapshot => message,
-                    Ok(_) => return Ok(refused("a snapshot is sent by SendSnapshot".to_owned())),
+                    Ok(_) => return Ok(refused("snapshots must be sent with SendSnapshot".to_owned())),
                     Err(refusal) => return Ok(refused(refusal)),
                 };
-                self.hand_over(message).await?;
+                self.forward_to_driver(message).await?;
             }
         }
     }
 
-    /// Takes one snapshot.
+    /// Receives one snapshot.
     ///
     /// # Errors
-    /// The stream broke or stalled, or this master stops.
+    /// The stream failed or stalled, or this master is stopping.
     pub async fn snapshot(
         &self,
         mut pieces: impl Stream<Item = Result<SnapshotPiece, Status>> + Unpin,
     ) -> Result<StreamEnd, Status> {
         let Some(Body::Head(head)) = self.piece(&mut pieces).await? else {
-            return Ok(refused("the first piece must be the head".to_owned()));
+            return Ok(refused("the first piece of a snapshot must be its head".to_owned()));
         };
         let checked = self
             .check(&Head::of_snapshot(&head))
@@ -129,39 +127,42 @@ impl Incoming {
             Ok(message) => message,
             Err(refusal) => return Ok(refused(refusal)),
         };
-        let Some(_receiving) = Receiving::begin(&self.receiving, head.from) else {
-            let refusal = format!("another snapshot of member {} is on its way", head.from);
+        let Some(_receiving) = TransferGuard::begin(&self.receiving, head.from) else {
+            let refusal = format!("member {} is already sending a snapshot", head.from);
             return Ok(refused(refusal));
         };
         let mut data = Vec::new();
         while let Some(body) = self.piece(&mut pieces).await? {
             let Body::Data(piece) = body else {
-                return Ok(refused("there is a second head".to_owned()));
+                return Ok(refused("the snapshot has a second head".to_owned()));
             };
             let wanted = head.data_bytes - data.len() as u64;
             if piece.len() as u64 > wanted {
                 return Ok(refused(format!(
-                    "it has more than the {} bytes that its head says",
+                    "the snapshot is longer than the {} bytes that its head declares",
                     head.data_bytes
                 )));
             }
             if !grow(&mut data, piece.len(), head.data_bytes as usize) {
-                return Ok(refused(format!("there is no memory for its {} bytes", head.data_bytes)));
+                return Ok(refused(format!(
+                    "failed to allocate {} bytes for the snapshot",
+                    head.data_bytes
+                )));
             }
             data.extend_from_slice(&piece);
         }
         if (data.len() as u64) < head.data_bytes {
             return Ok(refused(format!(
-                "it ends after {} of {} bytes",
+                "the snapshot ends after {} of {} bytes",
                 data.len(),
                 head.data_bytes
             )));
         }
         if crc32c::crc32c(&data) != head.data_crc {
-            return Ok(refused("its checksum is wrong".to_owned()));
+            return Ok(refused("snapshot checksum mismatch".to_owned()));
         }
         message.mut_snapshot().data = data.into();
-        self.hand_over(message).await?;
+        self.forward_to_driver(message).await?;
         Ok(StreamEnd::default())
     }
 
@@ -169,11 +170,12 @@ impl Incoming {
         &self,
         pieces: &mut (impl Stream<Item = Result<SnapshotPiece, Status>> + Unpin),
     ) -> Result<Option<Body>, Status> {
-        let piece = tokio::time::timeout(self.shared.patience.piece, pieces.next()).await;
-        let piece = piece.map_err(|_| Status::deadline_exceeded("the next piece of the snapshot does not come"))?;
+        let piece = tokio::time::timeout(self.shared.snapshot_timeouts.piece, pieces.next()).await;
+        let piece =
+            piece.map_err(|_| Status::deadline_exceeded("timed out waiting for the next piece of the snapshot"))?;
         match piece.transpose()? {
             Some(SnapshotPiece { body: Some(body) }) => Ok(Some(body)),
-            Some(SnapshotPiece { body: None }) => Err(Status::invalid_argument("body: a head or data is accepted")),
+            Some(SnapshotPiece { body: None }) => Err(Status::invalid_argument("body: expected a head or data")),
             None => Ok(None),
         }
     }
@@ -182,13 +184,13 @@ impl Incoming {
         let most = self.shared.snapshot_bytes_max;
         if head.data_bytes > most {
             return Err(format!(
-                "it has {} bytes, and at most {most} are taken",
+                "the snapshot has {} bytes, and the limit is {most}",
                 head.data_bytes
             ));
         }
         let message = self.decode(&head.message, head.from)?;
         if message.get_msg_type() != MessageType::MsgSnapshot || !message.get_snapshot().data.is_empty() {
-            return Err("its message must be a MsgSnapshot without data".to_owned());
+            return Err("the snapshot's message must be a MsgSnapshot without data".to_owned());
         }
         Ok(message)
     }
@@ -197,7 +199,8 @@ impl Incoming {
         let message = proffer_replication::decode(bytes).map_err(|refusal| refusal.to_string())?;
         if message.from != from || message.to != self.shared.me.member {
             return Err(format!(
-                "a message from member {} to member {} is not one from member {from} to this one",
+                "a message from member {} to member {} does not belong on the stream from member {from} to \
+                 this one",
                 message.from, message.to
             ));
         }
@@ -208,25 +211,26 @@ impl Incoming {
         let me = &self.shared.me;
         if head.protocol != PROTOCOL {
             return Err(format!(
-                "the protocol is {}, and this master speaks {PROTOCOL}",
+                "protocol version is {}, but this master uses {PROTOCOL}",
                 head.protocol
             ));
         }
         if head.cluster_id != me.cluster_id {
-            self.tell_stranger(head.from_address, head.cluster_id);
+            self.log_foreign_master(head.from_address, head.cluster_id);
             return Err(format!(
-                "this master is of cluster {}, not {}",
+                "this master belongs to cluster {}, not {}",
                 me.cluster_id, head.cluster_id
             ));
         }
         if head.to != me.member {
             return Err(format!(
-                "this master is member {}, not {}, which was here before: `proffer masters rm {}` takes that out of the group",
+                "this master is member {}, not {}, which had this address before; remove that member with \
+                 `proffer masters rm {}`",
                 me.member, head.to, head.to
             ));
         }
         if head.from == 0 || head.from == me.member {
-            return Err(format!("from: {} cannot be another member's id", head.from));
+            return Err(format!("from: {} is not a valid peer id", head.from));
         }
         self.check_member(head.from)?;
         crate::config::host_and_port(head.from_address).map_err(|accepted| format!("from_address: {accepted}"))?;
@@ -236,13 +240,14 @@ impl Incoming {
     fn check_member(&self, member: u64) -> Result<(), String> {
         if self.shared.book.is_removed(member) {
             return Err(format!(
-                "member {member} was removed from the group; to come back, it starts with an empty work directory and --join"
+                "member {member} was removed from the group; to rejoin, start it with an empty work directory \
+                 and --join"
             ));
         }
         Ok(())
     }
 
-    async fn hand_over(&self, message: Message) -> Result<(), Status> {
+    async fn forward_to_driver(&self, message: Message) -> Result<(), Status> {
         let event = Event::Message(Box::new(message));
         let stopping = |_| Status::unavailable("the master is stopping");
         self.shared.events.send(event).await.map_err(stopping)
@@ -271,20 +276,20 @@ impl<'a> Head<'a> {
     }
 }
 
-/// While this lives, no other snapshot is taken from the same member.
-struct Receiving {
+/// A guard that allows one snapshot transfer for each member.
+struct TransferGuard {
     all: Arc<Mutex<BTreeSet<u64>>>,
     from: u64,
 }
 
-impl Receiving {
+impl TransferGuard {
     fn begin(all: &Arc<Mutex<BTreeSet<u64>>>, from: u64) -> Option<Self> {
         let is_first = all.lock().insert(from);
         is_first.then(|| Self { all: all.clone(), from })
     }
 }
 
-impl Drop for Receiving {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
         self.all.lock().remove(&self.from);
     }
@@ -294,7 +299,7 @@ fn refused(refusal: String) -> StreamEnd {
     StreamEnd { refusal: Some(refusal) }
 }
 
-/// Makes room for a piece: memory is taken as data comes, not as the head promises, and never beyond that.
+/// Reserves space for a piece. Memory grows with the data received, not with the declared size, and never exceeds that.
 fn grow(data: &mut Vec<u8>, piece: usize, whole: usize) -> bool {
     let needed = data.len() + piece;
     if needed <= data.capacity() {

@@ -1,4 +1,4 @@
-//! This master introduces itself to whoever leads, who keeps addresses and versions in the registry.
+//! Introductions to the leader, which records each master's address and version in the registry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use proffer_proto::raft::Introduction;
 
 use super::PROTOCOL;
-use super::backoff::Pause;
-use super::{Me, Shared, dial};
+use super::backoff::Backoff;
+use super::{LocalMember, Shared, dial};
 
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-const PAUSE_LAST: Duration = Duration::from_secs(2);
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Me {
-    /// What this master says of itself.
+impl LocalMember {
+    /// Returns this master's introduction.
     pub fn introduction(&self, leader: Option<String>) -> Introduction {
         Introduction {
             protocol: PROTOCOL,
@@ -32,7 +32,7 @@ impl Me {
     }
 }
 
-/// Introduces this master to each new leader for as long as this is polled.
+/// Introduces this master to each new leader, until dropped.
 pub(super) async fn to_leaders(shared: Arc<Shared>) {
     let mut leader = shared.leader.subscribe();
     loop {
@@ -50,39 +50,41 @@ pub(super) async fn to_leaders(shared: Arc<Shared>) {
     }
 }
 
-/// Introduces this master at addresses where others may be, until the leader is known: where every master has
-/// another address than the registry says, none would find another.
+/// Introduces this master at the given addresses until the leader is known. Without this, masters that have all changed
+/// their addresses could not find each other.
 pub(super) async fn at_addresses(shared: Arc<Shared>, addresses: Vec<String>) {
     let mut leader = shared.leader.subscribe();
     let ask_all = async {
-        let mut pause = Pause::new(PAUSE_FIRST, PAUSE_LAST, shared.me.member);
+        let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member);
         loop {
             for address in &addresses {
                 match ask(&shared, address).await {
-                    Ok(there) if there.member != shared.me.member => drop(shared.book.heard(there.member, address)),
+                    Ok(peer) if peer.member != shared.me.member => {
+                        drop(shared.book.record_address(peer.member, address))
+                    }
                     Ok(_) => {}
-                    Err(reason) => tracing::debug!(address, reason, "nobody of the group is known to be there"),
+                    Err(reason) => tracing::debug!(address, reason, "no member of the group found at this address"),
                 }
             }
             tokio::time::sleep(pause.next()).await;
         }
     };
     tokio::select! {
-        // An error means that the master stops.
+        // An error means that the master is stopping.
         _ = leader.wait_for(Option::is_some) => {}
         () = shared.events.closed() => {}
         () = ask_all => {}
     }
 }
 
-/// Again and again: a leader that lost its leadership and won it again has forgotten what it had not yet written down.
+/// Introduces this master repeatedly, because a re-elected leader has forgotten uncommitted introductions.
 async fn to(shared: &Shared, id: u64) {
-    let mut pause = Pause::new(PAUSE_FIRST, PAUSE_LAST, shared.me.member ^ id);
+    let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member ^ id);
     loop {
         let wait = match attempt(shared, id).await {
-            Ok(()) => AGAIN_AFTER,
+            Ok(()) => REPEAT_INTERVAL,
             Err(reason) => {
-                tracing::debug!(member = id, reason, "the leader did not hear who this master is");
+                tracing::debug!(member = id, reason, "failed to introduce this master to the leader");
                 pause.next()
             }
         };
@@ -92,26 +94,26 @@ async fn to(shared: &Shared, id: u64) {
 
 async fn attempt(shared: &Shared, id: u64) -> Result<(), String> {
     let address = shared.book.address(id).ok_or("its address is not known yet")?;
-    let there = ask(shared, &address).await?;
-    if there.member != id {
-        return Err(format!("member {} is there", there.member));
+    let peer = ask(shared, &address).await?;
+    if peer.member != id {
+        return Err(format!("member {} is at its address", peer.member));
     }
-    // Until it has committed something in its term it takes note of nothing.
-    if there.leader.as_ref() != Some(&there.address) {
-        return Err("it does not lead yet".to_owned());
+    // A new leader ignores introductions until it has committed an entry in its term.
+    if peer.leader.as_ref() != Some(&peer.address) {
+        return Err("it is not the leader yet".to_owned());
     }
     Ok(())
 }
 
-/// Introduces this master, and returns who is there.
+/// Introduces this master, and returns the peer's introduction.
 async fn ask(shared: &Shared, address: &str) -> Result<Introduction, String> {
     let mut client = shared.dial.connect(address).await?;
     let call = client.introduce(shared.me.introduction(None));
-    let answer = tokio::time::timeout(ANSWER_WITHIN, call).await;
-    let answer = answer.map_err(|_| "it does not answer")?;
+    let answer = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
+    let answer = answer.map_err(|_| "request timed out")?;
     let answer = answer.map_err(|status| dial::reason_of(&status))?.into_inner();
     if answer.cluster_id.as_ref() != Some(&shared.me.cluster_id) {
-        return Err("a master that is not of this cluster is there".to_owned());
+        return Err("the master at this address belongs to another cluster".to_owned());
     }
     Ok(answer)
 }

@@ -1,8 +1,8 @@
-//! The other masters: the messages to them, and what they know of this master.
+//! The raft transport between masters.
 //!
-//! The driver has one [`Peers`] and never waits for it. A message is queued or lost, as raft allows, and each loss is
-//! reported once ([`Event::Unreachable`]). Messages of other masters reach the driver as [`Event`]s on a bounded queue.
-//! Each master opens a stream to each of the others, and only sends on it. Snapshots have connections of their own.
+//! The driver owns one [`Peers`] and never blocks on it. A message is queued or dropped, as raft allows, and each loss
+//! is reported once ([`Event::Unreachable`]). Incoming messages reach the driver as [`Event`]s on a bounded queue. Each
+//! master opens a one-way stream to each peer. Snapshots use separate connections.
 
 mod addresses;
 mod backoff;
@@ -11,7 +11,7 @@ mod incoming;
 mod introduce;
 mod outgoing;
 mod send_queue;
-mod snapshot;
+mod send_snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -26,98 +26,98 @@ use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use addresses::Book;
+use addresses::AddressBook;
 use send_queue::{Bounds, Queue};
 
-pub(crate) use backoff::Pause;
+pub(crate) use backoff::Backoff;
 pub use dial::Dial;
 pub(crate) use dial::reason_of;
 pub use incoming::Incoming;
 
-/// The version of the protocol among masters.
+/// The version of the peer protocol.
 pub const PROTOCOL: u32 = 1;
 
-/// The largest snapshot that is taken.
+/// The largest snapshot that is accepted.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 
-/// Who this master is to the others.
+/// This master's identity in the group.
 #[derive(Debug, Clone)]
-pub struct Me {
+pub struct LocalMember {
     /// The cluster's random id.
     pub cluster_id: String,
-    /// The cluster's name, for people.
+    /// The cluster's display name.
     pub cluster: String,
     /// This master's id in the group.
     pub member: u64,
-    /// Where it is reached, `host:port`.
+    /// The advertised `host:port`.
     pub address: String,
-    /// The newest format of the registry that it understands.
+    /// The highest registry level that it supports.
     pub level: u32,
-    /// Its version, for people.
+    /// The release version.
     pub version: String,
 }
 
-/// What the driver hears of the other masters.
+/// An event from the peer transport to the driver.
 #[derive(Debug)]
 pub enum Event {
-    /// A message that can be decoded and is for this master. The member decides whether it takes it.
+    /// A well-formed message addressed to this master. The raft member may still reject it.
     Message(Box<Message>),
-    /// Messages to this member were lost; told once for each break of the connection, and for each time that the queue was full.
+    /// Messages to this member were lost. Reported once for each disconnect and each queue overflow.
     Unreachable(u64),
-    /// How sending a `MsgSnapshot` ended; told for each of them.
+    /// The result of sending a `MsgSnapshot`, reported for each one.
     SnapshotSent {
-        /// The member that it was for.
+        /// The recipient.
         id: u64,
-        /// Whether it took the whole of it.
+        /// True if the recipient accepted the whole snapshot.
         whole: bool,
     },
 }
 
-/// How long the sender of a snapshot waits for the receiver, and the other way round.
+/// The timeouts of a snapshot transfer.
 #[derive(Debug, Clone, Copy)]
-struct Patience {
-    /// For the next piece to be taken, or to come.
+struct SnapshotTimeouts {
+    /// For sending or receiving one piece.
     piece: Duration,
-    /// For the answer to the last piece.
+    /// For the response after the last piece.
     answer: Duration,
 }
 
-/// What every connection needs.
+/// The state that all connections share.
 #[derive(Debug)]
 struct Shared {
-    me: Me,
+    me: LocalMember,
     dial: Dial,
-    book: Book,
+    book: AddressBook,
     events: mpsc::Sender<Event>,
     leader: watch::Sender<Option<u64>>,
-    patience: Patience,
+    snapshot_timeouts: SnapshotTimeouts,
     snapshot_bytes_max: u64,
 }
 
-/// The ways to the other masters. Nothing is sent any more once this is dropped.
+/// The outbound connections to the other masters. Dropping this closes them.
 #[derive(Debug)]
 pub struct Peers {
     shared: Arc<Shared>,
-    /// None where there can be no connections.
+    /// `None` outside a runtime, where no connections are made.
     runtime: Option<runtime::Handle>,
     peers: Mutex<BTreeMap<u64, Peer>>,
-    _introducing: Option<Task>,
-    _own: Option<Own>,
+    _introducing: Option<AbortOnDrop>,
+    _runtime: Option<BackgroundRuntime>,
 }
 
-/// The way to one of them.
+/// The queues and tasks of one peer.
 #[derive(Debug)]
 struct Peer {
     queue: Arc<Queue>,
     snapshots: mpsc::UnboundedSender<Message>,
-    _tasks: [Task; 2],
+    _tasks: [AbortOnDrop; 2],
 }
 
-/// A runtime that ends without being waited for: it is dropped in another one.
+/// A runtime that shuts down without blocking, because it is dropped inside another runtime.
 #[derive(Debug)]
-struct Own(Option<runtime::Runtime>);
+struct BackgroundRuntime(Option<runtime::Runtime>);
 
-impl Drop for Own {
+impl Drop for BackgroundRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -125,23 +125,23 @@ impl Drop for Own {
     }
 }
 
-/// Runs until this is dropped.
+/// A task that is aborted on drop.
 #[derive(Debug)]
-struct Task(JoinHandle<()>);
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Task {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 impl Peers {
-    /// Begins; nobody is known yet. What goes to the others goes on a thread of its own: a heartbeat that waits its turn among ten
-    /// thousand agents costs the leadership. `events` is the driver's queue: whoever brings something waits where it is full.
+    /// Starts with no peers. Outbound traffic has its own thread, because a heartbeat queued behind ten thousand agents
+    /// would cost the leadership. `events` is the driver's queue; senders wait while it is full.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(me: Me, events: mpsc::Sender<Event>, dial: Dial) -> io::Result<Self> {
+    pub fn start(me: LocalMember, events: mpsc::Sender<Event>, dial: Dial) -> io::Result<Self> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("peers")
@@ -151,24 +151,24 @@ impl Peers {
         let peers = Self::with_dial(me, events, dial);
         drop(guard);
         Ok(Self {
-            _own: Some(Own(Some(runtime))),
+            _runtime: Some(BackgroundRuntime(Some(runtime))),
             ..peers
         })
     }
 
-    /// As [`Peers::start`], over connections of the caller's making, which the runtime carries that the caller is in.
-    pub fn with_dial(me: Me, events: mpsc::Sender<Event>, dial: Dial) -> Self {
-        let patience = Patience {
+    /// Like [`Peers::start`], but on the caller's runtime.
+    pub fn with_dial(me: LocalMember, events: mpsc::Sender<Event>, dial: Dial) -> Self {
+        let snapshot_timeouts = SnapshotTimeouts {
             piece: Duration::from_secs(10),
             answer: Duration::from_secs(60),
         };
         Self::with(Shared {
             me,
             dial,
-            book: Book::default(),
+            book: AddressBook::default(),
             events,
             leader: watch::Sender::new(None),
-            patience,
+            snapshot_timeouts,
             snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
         })
     }
@@ -178,23 +178,22 @@ impl Peers {
         let runtime = runtime::Handle::try_current().ok();
         let introducing = runtime
             .as_ref()
-            .map(|runtime| Task(runtime.spawn(introduce::to_leaders(shared.clone()))));
+            .map(|runtime| AbortOnDrop(runtime.spawn(introduce::to_leaders(shared.clone()))));
         Self {
             shared,
             runtime,
             peers: Mutex::default(),
             _introducing: introducing,
-            _own: None,
+            _runtime: None,
         }
     }
 
-    /// The receiving side.
+    /// Returns the receiving side.
     pub fn incoming(&self) -> Incoming {
         Incoming::new(self.shared.clone())
     }
 
-    /// Everyone in the group with their addresses, as the registry has them; this master itself may be among them. To be called
-    /// whenever they change.
+    /// Sets the members and their addresses from the registry. The map may include this master.
     pub fn set(&self, mut members: BTreeMap<u64, String>) {
         members.remove(&self.shared.me.member);
         let known = self.shared.book.set(members);
@@ -205,18 +204,18 @@ impl Peers {
         }
     }
 
-    /// Members that left: nothing is taken from them any more, and they are told so. To be called whenever they change.
+    /// Sets the removed members, whose messages are rejected from now on.
     pub fn set_removed(&self, members: Vec<u64>) {
         self.peers.lock().retain(|id, _| !members.contains(id));
         self.shared.book.set_removed(members.into_iter().collect());
     }
 
-    /// Who leads, as far as is known: this master introduces itself there. To be called at start and whenever it changes.
+    /// Sets the known leader, to which this master introduces itself. Call it at startup and on each change.
     pub fn leader(&self, leader: Option<u64>) {
         self.shared.leader.send_replace(leader);
     }
 
-    /// Queues a message for the member that it is for, or drops it. Never waits.
+    /// Queues a message for its recipient, or drops it. Never blocks.
     pub fn send(&self, message: Message) {
         let id = message.to;
         let mut peers = self.peers.lock();
@@ -228,9 +227,9 @@ impl Peers {
             Some(peer) if !is_snapshot => peer.queue.push(message),
             Some(peer) if peer.snapshots.send(message).is_ok() => {}
             _ => {
-                tracing::debug!(member = id, "a message is for a master whose address is not known");
+                tracing::debug!(member = id, "dropping a message for a master with no known address");
                 if is_snapshot {
-                    self.tell_later(Event::SnapshotSent { id, whole: false });
+                    self.emit_later(Event::SnapshotSent { id, whole: false });
                 }
             }
         }
@@ -240,31 +239,34 @@ impl Peers {
         let Some(runtime) = &self.runtime else { return };
         peers.entry(id).or_insert_with(|| {
             let queue = Arc::new(Queue::new(Bounds::default()));
-            // The first connection is being opened from now on.
+            // Accept messages while the first connection is being opened.
             queue.open();
             let (snapshots, to_send) = mpsc::unbounded_channel();
-            let messages = outgoing::keep(self.shared.clone(), id, queue.clone());
-            let snapshots_sent = snapshot::send_all(self.shared.clone(), id, to_send);
+            let messages = outgoing::maintain(self.shared.clone(), id, queue.clone());
+            let snapshots_sent = send_snapshot::send_all(self.shared.clone(), id, to_send);
             Peer {
                 queue,
                 snapshots,
-                _tasks: [Task(runtime.spawn(messages)), Task(runtime.spawn(snapshots_sent))],
+                _tasks: [
+                    AbortOnDrop(runtime.spawn(messages)),
+                    AbortOnDrop(runtime.spawn(snapshots_sent)),
+                ],
             }
         });
     }
 
-    /// Tells the driver, which cannot wait for itself.
-    fn tell_later(&self, event: Event) {
+    /// Sends an event from a new task, because the calling driver must not wait on its own queue.
+    fn emit_later(&self, event: Event) {
         let shared = self.shared.clone();
         if let Some(runtime) = &self.runtime {
-            runtime.spawn(async move { shared.tell(event).await });
+            runtime.spawn(async move { shared.emit(event).await });
         }
     }
 }
 
 impl Shared {
-    async fn tell(&self, event: Event) {
-        // A driver that has stopped needs to hear nothing.
+    async fn emit(&self, event: Event) {
+        // The driver may have stopped.
         let _ = self.events.send(event).await;
     }
 }

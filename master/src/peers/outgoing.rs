@@ -1,4 +1,4 @@
-//! The stream of messages to one master: kept open, and opened again when it breaks.
+//! The outbound message stream to one master, with reconnection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,57 +11,57 @@ use tokio_stream::Stream;
 use tonic::Status;
 
 use super::PROTOCOL;
-use super::backoff::Pause;
+use super::backoff::Backoff;
 use super::dial::{self, ConnectError};
 use super::send_queue::Queue;
 use super::{Event, Shared};
 
-/// Messages of about so many bytes travel in one envelope.
+/// The approximate size limit of an envelope.
 const ENVELOPE_BYTES: usize = 512 << 10;
-/// A stream that lasts so long is taken for accepted: the other says something only when it ends it.
+/// A stream that stays open this long counts as accepted, because the peer responds only when it closes the stream.
 const SETTLED_AFTER: Duration = Duration::from_millis(250);
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-const PAUSE_LAST: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How a stream ended.
+/// The reason why a stream ended.
 #[derive(Debug)]
-enum End {
-    /// Nobody knows where the member is, or it is elsewhere now.
+enum Disconnect {
+    /// The member's address changed or is unknown.
     Moved,
-    /// It cannot be reached, or could no more.
+    /// The connection failed.
     Broken(String),
-    /// It does not take what this master sends.
+    /// The peer rejected this master's messages.
     Refused(String),
-    /// It is not of this cluster, so nothing was sent.
-    Stranger,
+    /// The peer belongs to another cluster, so nothing was sent.
+    OtherCluster,
 }
 
-/// Keeps the stream to a member open for as long as this is polled.
-pub(super) async fn keep(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
-    let mut pause = Pause::new(PAUSE_FIRST, PAUSE_LAST, shared.me.member ^ id);
+/// Keeps the stream to a member open, until dropped.
+pub(super) async fn maintain(shared: Arc<Shared>, id: u64, queue: Arc<Queue>) {
+    let mut pause = Backoff::new(BACKOFF_MIN, BACKOFF_MAX, shared.me.member ^ id);
     let mut stream = Outgoing {
         shared,
         id,
         queue,
         lost: false,
-        said: false,
+        is_logged: false,
     };
     loop {
-        let stirred = stream.shared.book.stirred(id);
+        let activity = stream.shared.book.activity(id);
         if let Some(address) = stream.shared.book.address(id) {
             let began = Instant::now();
             stream.queue.open();
             let end = stream.run(&address).await;
             stream.queue.close();
-            stream.tell(&address, end).await;
-            if began.elapsed() > 2 * PAUSE_LAST {
+            stream.report(&address, end).await;
+            if began.elapsed() > 2 * BACKOFF_MAX {
                 pause.reset();
             }
         }
         tokio::select! {
             () = tokio::time::sleep(pause.next()) => {}
-            // It is there: no need to wait longer.
-            () = stirred.notified() => pause.reset(),
+            // The peer made contact, so retry now.
+            () = activity.notified() => pause.reset(),
         }
     }
 }
@@ -70,19 +70,19 @@ struct Outgoing {
     shared: Arc<Shared>,
     id: u64,
     queue: Arc<Queue>,
-    /// The driver was told that messages are lost, and there was no connection since.
+    /// True if message loss was reported to the driver since the last connection.
     lost: bool,
-    /// People were told, and no stream was accepted since.
-    said: bool,
+    /// True if a failure was logged since the last accepted stream.
+    is_logged: bool,
 }
 
 impl Outgoing {
-    /// One connection, from its opening to its end.
-    async fn run(&mut self, address: &str) -> End {
+    /// Runs one connection until it ends.
+    async fn run(&mut self, address: &str) -> Disconnect {
         let mut client = match self.shared.dial.connect(address).await {
             Ok(client) => client,
-            Err(ConnectError::OtherCluster) => return End::Stranger,
-            Err(error) => return End::Broken(error.to_string()),
+            Err(ConnectError::OtherCluster) => return Disconnect::OtherCluster,
+            Err(error) => return Disconnect::Broken(error.to_string()),
         };
         self.lost = false;
         let envelopes = Envelopes {
@@ -97,7 +97,7 @@ impl Outgoing {
             queue: self.queue.clone(),
             greeted: false,
         };
-        let stirred = self.shared.book.stirred(self.id);
+        let activity = self.shared.book.activity(self.id);
         let call = client.deliver(envelopes);
         tokio::pin!(call);
         let settled = tokio::time::sleep(SETTLED_AFTER);
@@ -107,69 +107,66 @@ impl Outgoing {
             tokio::select! {
                 answer = &mut call => return end(answer.map(|answer| answer.into_inner().refusal)),
                 () = &mut settled, if !is_settled => {
-                    tracing::info!(member = self.id, address, "connected to a master");
-                    (is_settled, self.said) = (true, false);
+                    tracing::info!(member = self.id, address, "connected to peer");
+                    (is_settled, self.is_logged) = (true, false);
                 }
                 () = self.queue.overflowed() => {
-                    tracing::warn!(member = self.id, address, "a master takes messages too slowly, and some are dropped");
-                    self.shared.tell(Event::Unreachable(self.id)).await;
+                    tracing::warn!(member = self.id, address, "peer is reading too slowly; dropping messages");
+                    self.shared.emit(Event::Unreachable(self.id)).await;
                 }
-                () = stirred.notified() => {
+                () = activity.notified() => {
                     if self.shared.book.address(self.id).as_deref() != Some(address) {
-                        return End::Moved;
+                        return Disconnect::Moved;
                     }
                 }
             }
         }
     }
 
-    /// Tells the driver of the end, once for each time that there was a connection, and people, once for each time that it lasted.
-    async fn tell(&mut self, address: &str, end: End) {
+    /// Reports a disconnect: to the driver once for each connection, and to the log once for each accepted stream.
+    async fn report(&mut self, address: &str, end: Disconnect) {
         let member = self.id;
         match &end {
-            End::Moved => tracing::info!(member, address, "a master is elsewhere now"),
-            End::Refused(reason) if self.shared.book.is_news(reason) => {
-                tracing::error!(
-                    member,
-                    address,
-                    reason,
-                    "another master refuses the messages of this one"
-                );
+            Disconnect::Moved => tracing::info!(member, address, "peer's address changed"),
+            Disconnect::Refused(reason) if self.shared.book.is_first_occurrence(reason) => {
+                tracing::error!(member, address, reason, "peer rejects this master's messages");
             }
-            End::Stranger
+            Disconnect::OtherCluster
                 if self
                     .shared
                     .book
-                    .is_news(&format!("{address}: {}", ConnectError::OtherCluster)) =>
+                    .is_first_occurrence(&format!("{address}: {}", ConnectError::OtherCluster)) =>
             {
                 let reason = ConnectError::OtherCluster.to_string();
-                tracing::error!(member, address, reason, "a master of another cluster answers there");
+                tracing::error!(member, address, reason, "peer belongs to another cluster");
             }
-            End::Stranger => tracing::debug!(member, address, "a master of another cluster still answers there"),
-            End::Broken(reason) if !self.said => {
-                tracing::warn!(member, address, reason, "a master cannot be reached");
-                self.said = true;
+            Disconnect::OtherCluster => tracing::debug!(member, address, "peer still belongs to another cluster"),
+            Disconnect::Broken(reason) if !self.is_logged => {
+                tracing::warn!(member, address, reason, "peer is unreachable");
+                self.is_logged = true;
             }
-            End::Refused(reason) | End::Broken(reason) => {
-                tracing::debug!(member, address, reason, "still not connected")
+            Disconnect::Refused(reason) | Disconnect::Broken(reason) => {
+                tracing::debug!(member, address, reason, "peer is still unreachable")
             }
         }
         if !std::mem::replace(&mut self.lost, true) {
-            self.shared.tell(Event::Unreachable(member)).await;
+            self.shared.emit(Event::Unreachable(member)).await;
         }
     }
 }
 
-fn end(answer: Result<Option<String>, Status>) -> End {
+fn end(answer: Result<Option<String>, Status>) -> Disconnect {
     match answer {
-        Ok(Some(refusal)) => End::Refused(refusal),
-        Ok(None) => End::Broken("it ended the stream".to_owned()),
-        Err(status) if status.code() == tonic::Code::InvalidArgument => End::Refused(status.message().to_owned()),
-        Err(status) => End::Broken(dial::reason_of(&status)),
+        Ok(Some(refusal)) => Disconnect::Refused(refusal),
+        Ok(None) => Disconnect::Broken("the peer closed the stream".to_owned()),
+        Err(status) if status.code() == tonic::Code::InvalidArgument => {
+            Disconnect::Refused(status.message().to_owned())
+        }
+        Err(status) => Disconnect::Broken(dial::reason_of(&status)),
     }
 }
 
-/// What waits, put into envelopes as the connection takes them.
+/// A stream that packs queued messages into envelopes on demand.
 struct Envelopes {
     head: Envelope,
     queue: Arc<Queue>,
@@ -181,7 +178,7 @@ impl Stream for Envelopes {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Envelope>> {
         if !std::mem::replace(&mut self.greeted, true) {
-            // The first is empty: the other hears at once who is there and where.
+            // The first envelope is empty, so that the peer learns the sender's id and address immediately.
             return Poll::Ready(Some(self.head.clone()));
         }
         self.queue.poll_take(context, ENVELOPE_BYTES).map(|messages| {

@@ -1,4 +1,4 @@
-//! What waits to be sent to one master: bounded in messages and bytes, filled by the driver, emptied as the connection takes it.
+//! The send queue of one peer, bounded in messages and bytes.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use proffer_replication::eraftpb::Message;
 use tokio::sync::Notify;
 
-/// How much may wait for one master.
+/// The limits of a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) messages: usize,
@@ -24,19 +24,19 @@ impl Default for Bounds {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct State {
     messages: VecDeque<(usize, Message)>,
     bytes: usize,
-    /// While there is neither a connection nor an attempt at one, nothing is kept: it would be stale.
+    /// False while not connected or connecting. Messages are then dropped, because they would be stale.
     open: bool,
     waker: Option<Waker>,
 }
 
-/// The queue of one master.
+/// The send queue of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     bounds: Bounds,
-    waiting: Mutex<Waiting>,
+    state: Mutex<State>,
     overflowed: Notify,
 }
 
@@ -48,36 +48,36 @@ impl Queue {
         }
     }
 
-    /// Queues a message, or drops it. Where it does not fit, everything is dropped: raft sends anew what is still needed.
+    /// Queues a message. On overflow the whole queue is dropped, and raft resends what is still needed.
     pub(super) fn push(&self, message: Message) {
         let size = size(&message);
-        let mut waiting = self.waiting.lock();
-        if !waiting.open {
+        let mut state = self.state.lock();
+        if !state.open {
             return;
         }
-        let full = waiting.messages.len() >= self.bounds.messages
-            || (!waiting.messages.is_empty() && waiting.bytes + size > self.bounds.bytes);
+        let full = state.messages.len() >= self.bounds.messages
+            || (!state.messages.is_empty() && state.bytes + size > self.bounds.bytes);
         if full {
-            waiting.messages = VecDeque::new();
-            waiting.bytes = 0;
+            state.messages = VecDeque::new();
+            state.bytes = 0;
             self.overflowed.notify_one();
             return;
         }
-        waiting.bytes += size;
-        waiting.messages.push_back((size, message));
-        if let Some(waker) = waiting.waker.take() {
+        state.bytes += size;
+        state.messages.push_back((size, message));
+        if let Some(waker) = state.waker.take() {
             waker.wake();
         }
     }
 
-    /// From now on messages are kept.
+    /// Starts accepting messages.
     pub(super) fn open(&self) {
-        self.waiting.lock().open = true;
+        self.state.lock().open = true;
     }
 
-    /// Drops what waits, and what comes.
+    /// Drops all queued messages and stops accepting new ones.
     pub(super) fn close(&self) {
-        *self.waiting.lock() = Waiting::default();
+        *self.state.lock() = State::default();
     }
 
     /// Resolves after messages were dropped because the queue was full.
@@ -85,32 +85,32 @@ impl Queue {
         self.overflowed.notified().await;
     }
 
-    /// Takes the first messages, not many more than `bytes` of them; at least one.
+    /// Takes at least one message, and up to about `bytes`.
     pub(super) fn poll_take(&self, context: &Context<'_>, bytes: usize) -> Poll<Vec<Message>> {
-        let mut waiting = self.waiting.lock();
+        let mut state = self.state.lock();
         let mut taken = Vec::new();
         let mut room = bytes;
-        while let Some(&(size, _)) = waiting.messages.front()
+        while let Some(&(size, _)) = state.messages.front()
             && (taken.is_empty() || size <= room)
-            && let Some((_, message)) = waiting.messages.pop_front()
+            && let Some((_, message)) = state.messages.pop_front()
         {
             room = room.saturating_sub(size);
-            waiting.bytes -= size;
+            state.bytes -= size;
             taken.push(message);
         }
         if taken.is_empty() {
-            waiting.waker = Some(context.waker().clone());
+            state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
-        if waiting.messages.is_empty() {
-            // A burst should not hold its memory for ever.
-            waiting.messages.shrink_to(64);
+        if state.messages.is_empty() {
+            // Release the memory of a burst.
+            state.messages.shrink_to(64);
         }
         Poll::Ready(taken)
     }
 }
 
-/// About how many bytes a message takes.
+/// Estimates the size of a message.
 fn size(message: &Message) -> usize {
     const FIELDS: usize = 64;
     let entries = message.get_entries().iter();

@@ -68,7 +68,7 @@ impl Raft for Service {
 struct Making {
     member: u64,
     cluster_id: &'static str,
-    patience: Duration,
+    snapshot_timeouts: Duration,
     events_length: usize,
     snapshot_bytes_max: u64,
     listen: SocketAddr,
@@ -78,7 +78,7 @@ fn member(member: u64) -> Making {
     Making {
         member,
         cluster_id: "blue",
-        patience: PATIENCE,
+        snapshot_timeouts: PATIENCE,
         events_length: 16,
         snapshot_bytes_max: 16 << 20,
         listen: SocketAddr::from(([127, 0, 0, 1], 0)),
@@ -90,7 +90,7 @@ impl Making {
         let listener = TcpListener::bind(self.listen).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (sender, events) = mpsc::channel(self.events_length);
-        let me = Me {
+        let me = LocalMember {
             cluster_id: self.cluster_id.to_owned(),
             cluster: "test".to_owned(),
             member: self.member,
@@ -101,12 +101,12 @@ impl Making {
         let peers = Peers::with(Shared {
             me,
             dial: Dial::default(),
-            book: Book::default(),
+            book: AddressBook::default(),
             events: sender,
             leader: watch::Sender::new(None),
-            patience: Patience {
-                piece: self.patience,
-                answer: self.patience,
+            snapshot_timeouts: SnapshotTimeouts {
+                piece: self.snapshot_timeouts,
+                answer: self.snapshot_timeouts,
             },
             snapshot_bytes_max: self.snapshot_bytes_max,
         });
@@ -176,8 +176,8 @@ async fn until_heard(from: &Place, to: &mut Place, ids: (u64, u64), numbers: &mu
     loop {
         *numbers += 1;
         from.peers.send(message(ids.0, ids.1, *numbers));
-        let patience = Duration::from_millis(20);
-        if let Ok(Some(Event::Message(heard))) = tokio::time::timeout(patience, to.events.recv()).await {
+        let snapshot_timeouts = Duration::from_millis(20);
+        if let Ok(Some(Event::Message(heard))) = tokio::time::timeout(snapshot_timeouts, to.events.recv()).await {
             return heard.index;
         }
     }
@@ -300,7 +300,7 @@ async fn what_is_not_of_the_group_is_refused_and_the_refusal_says_why() {
         ),
         (
             refusal(&two, |envelope| envelope.cluster_id = "red".to_owned()).await,
-            "this master is of cluster blue, not red",
+            "this master belongs to cluster blue, not red",
         ),
         (
             refusal(&two, |envelope| envelope.to = 3).await,
@@ -404,7 +404,7 @@ async fn snapshot_failed(place: &mut Place) {
 #[tokio::test]
 async fn every_snapshot_that_cannot_be_sent_is_told() {
     let mut one = Making {
-        patience: Duration::from_millis(200),
+        snapshot_timeouts: Duration::from_millis(200),
         ..member(1)
     }
     .start()

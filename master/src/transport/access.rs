@@ -92,7 +92,7 @@ impl Access for Service {
             return Err(Status::internal("the master has no answer to this call"));
         };
         match &mut answer.body {
-            Some(answer::Body::Me(me)) => {
+            Some(answer::Body::LocalMember(me)) => {
                 me.ends_ms = owner.ends_ms;
                 me.pin = self.authority.as_deref().map(|authority| authority.pin().to_string());
             }

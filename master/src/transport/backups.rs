@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use super::{masters, status};
 use crate::backup;
 use crate::driver::{self, Handle};
-use crate::peers::Me;
+use crate::peers::LocalMember;
 
 /// Of a backup in one message.
 const PIECE_BYTES: usize = 1 << 20;
@@ -18,11 +18,11 @@ const PIECE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    me: Me,
+    me: LocalMember,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, me: Me) -> Self {
+    pub(super) fn new(handle: Handle, me: LocalMember) -> Self {
         Self { handle, me }
     }
 }

@@ -31,7 +31,7 @@ impl Cluster {
 
     fn stranger(&self, theirs: &HeaderValue) -> String {
         format!(
-            "this master is of cluster `{}` (id {}), and you belong to the cluster of id {}: is its address in the wrong list \
+            "this master belongs to cluster `{}` (id {}), and you belong to the cluster of id {}: is its address in the wrong list \
              of masters? An agent comes to another cluster only with an empty work directory",
             self.name,
             self.id.to_str().unwrap_or_default(),

@@ -100,7 +100,7 @@ impl Service {
         let me = self.incoming.me();
         if !self.founders.contain(who.member) {
             return Err(Status::failed_precondition(format!(
-                "this master is of cluster {} ({}), which has no member {}, the master at {}: its work directory is new. \
+                "this master belongs to cluster {} ({}), which has no member {}, the master at {}: its work directory is new. \
                  To let it in, start it with --join={} instead of --peers; if it was a member before it lost its work directory, also \
                  take the member that it was out of the group with `proffer masters rm MASTER`",
                 me.cluster_id, me.cluster, who.member, who.address, me.address
@@ -130,12 +130,12 @@ impl Raft for Service {
         match &who.cluster_id {
             None => return self.greet(&who).map(Response::new),
             Some(theirs) if *theirs == me.cluster_id => {
-                let heard = self.incoming.heard(who.member, &who.address);
-                heard.map_err(Status::failed_precondition)?;
+                let record_address = self.incoming.record_address(who.member, &who.address);
+                record_address.map_err(Status::failed_precondition)?;
             }
             Some(theirs) => {
-                self.incoming.tell_stranger(&who.address, theirs);
-                let text = format!("this master is of cluster {}, not {theirs}", me.cluster_id);
+                self.incoming.log_foreign_master(&who.address, theirs);
+                let text = format!("this master belongs to cluster {}, not {theirs}", me.cluster_id);
                 return Err(Status::failed_precondition(text));
             }
         }
@@ -151,7 +151,7 @@ impl Raft for Service {
         let refusal = if founding.cluster_id == me.cluster_id {
             formation::check(&founding, me.member).err()
         } else {
-            Some(format!("this master is of cluster {}", me.cluster_id))
+            Some(format!("this master belongs to cluster {}", me.cluster_id))
         };
         Ok(Response::new(Founded { refusal }))
     }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proffer_master::peers::{Event, Incoming, Me, Peers};
+use proffer_master::peers::{Event, Incoming, LocalMember, Peers};
 use proffer_proto::api::raft_server::{Raft, RaftServer};
 use proffer_proto::raft::{
     Envelope, Founded, Founding, Introduction, JoinAnswer, JoinRequest, SnapshotPiece, StreamEnd,
@@ -165,7 +165,7 @@ impl Group {
 /// One machine.
 async fn run(id: u64, members: u64, seed: u64, view: SharedView) -> turmoil::Result {
     let (events, mut heard) = mpsc::channel(1024);
-    let me = Me {
+    let me = LocalMember {
         cluster_id: "simulated".to_owned(),
         cluster: "simulated".to_owned(),
         member: id,

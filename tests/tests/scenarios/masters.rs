@@ -283,7 +283,7 @@ async fn a_master_of_another_cluster_is_kept_out() -> anyhow::Result<()> {
     cluster.local().restart_master(follower).await?;
     cluster.caught_up().await?;
     cluster.expect_error("another cluster");
-    cluster.expect_error("this master is of cluster");
+    cluster.expect_error("this master belongs to cluster");
     cluster.stop().await
 }
 

@@ -36,14 +36,14 @@ use routes::Route;
 
 use super::{About, pages};
 use crate::driver::Handle;
-use crate::peers::Me;
+use crate::peers::LocalMember;
 use crate::view::Readers;
 
 /// What all handlers need.
 #[derive(Debug, Clone)]
 pub(super) struct Context {
     pub(super) handle: Handle,
-    pub(super) me: Me,
+    pub(super) me: LocalMember,
     pub(super) about: About,
     pub(super) readers: Readers,
     /// Who makes the request.
@@ -53,7 +53,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(handle: Handle, me: Me, about: About) -> Self {
+    pub(super) fn new(handle: Handle, me: LocalMember, about: About) -> Self {
         Self {
             readers: Readers::new(handle.clone()),
             handle,

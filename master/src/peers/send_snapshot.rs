@@ -1,4 +1,4 @@
-//! Snapshots to one master: one at a time, in pieces, on a connection of their own so that messages need not wait for them.
+//! Snapshot transfer to one peer: one at a time, in chunks, on a separate connection so that messages are not delayed.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use super::{Event, Shared, dial};
 
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Sends the snapshots that come, and tells how each ended.
+/// Sends each queued snapshot, and reports the result.
 pub(super) async fn send_all(shared: Arc<Shared>, id: u64, mut messages: mpsc::UnboundedReceiver<Message>) {
     while let Some(mut message) = messages.recv().await {
         let data = std::mem::take(&mut message.mut_snapshot().data);
         let index = message.get_snapshot().get_metadata().index;
         let bytes = data.len();
-        tracing::info!(member = id, index, bytes, "a snapshot is sent to a master");
+        tracing::info!(member = id, index, bytes, "sending a snapshot to peer");
         let result = send(&shared, id, &message, &data).await;
         match &result {
-            Ok(()) => tracing::info!(member = id, index, "a master has the snapshot"),
-            Err(reason) => tracing::warn!(member = id, index, reason, "a snapshot could not be sent"),
+            Ok(()) => tracing::info!(member = id, index, "peer received the snapshot"),
+            Err(reason) => tracing::warn!(member = id, index, reason, "failed to send a snapshot"),
         }
         let whole = result.is_ok();
-        shared.tell(Event::SnapshotSent { id, whole }).await;
+        shared.emit(Event::SnapshotSent { id, whole }).await;
     }
 }
 
@@ -45,7 +45,7 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
         data_crc: crc32c::crc32c(data),
     };
     let (pieces, body) = mpsc::channel(2);
-    let within = shared.patience.piece;
+    let within = shared.snapshot_timeouts.piece;
     let feed = async move {
         let head = std::iter::once(Body::Head(head));
         let data = data.chunks(PIECE_BYTES).map(|piece| Body::Data(piece.to_vec()));
@@ -53,7 +53,7 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
             let piece = SnapshotPiece { body: Some(body) };
             match tokio::time::timeout(within, pieces.send(piece)).await {
                 Ok(Ok(())) => {}
-                // The call has ended, and says why.
+                // The call has ended, and its result has the reason.
                 Ok(Err(_)) => std::future::pending().await,
                 Err(_) => return false,
             }
@@ -67,11 +67,11 @@ async fn send(shared: &Shared, id: u64, message: &Message, data: &[u8]) -> Resul
         taken = feed => taken,
     };
     if !taken {
-        return Err("it takes no more of it".to_owned());
+        return Err("the transfer stalled".to_owned());
     }
-    match tokio::time::timeout(shared.patience.answer, call).await {
+    match tokio::time::timeout(shared.snapshot_timeouts.answer, call).await {
         Ok(answer) => end(answer),
-        Err(_) => Err("it has the whole, and does not answer".to_owned()),
+        Err(_) => Err("timed out waiting for the acknowledgement".to_owned()),
     }
 }
 
