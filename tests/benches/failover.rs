@@ -1,12 +1,15 @@
-//! `kill -9` of the leading master: how long until a call is accepted again, until offers come, and until every agent is
-//! back; and whether a task or an update was lost.
+//! Benchmark of master failover: the time from a SIGKILL of the leader until a write is accepted, until offers resume,
+//! and until every agent has re-registered.
 //!
-//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS [--kills=N]]`: the last three do only
-//! the one thing. With `--tls` each agent has a connection of its own, first without TLS and then with it. That needs an open file for each.
-//! What a connection costs the leader is the memory that it takes more than for agents that share theirs.
+//! `cargo bench -p proffer-tests --bench failover [-- --quick | --kills=N | --registrations=AGENTS | --tls=AGENTS
+//! [--kills=N]]`
 //!
-//! Three masters are processes; the agents are simulated by one more process (this one), over the real protocol and with
-//! the back-off of real agents. Every span begins with the kill. The run fails if a task or an update was lost.
+//! Each of the last three options runs only its part. With `--tls`, each agent has its own connection, first without
+//! TLS and then with it, which needs one file descriptor each. The cost of a connection is the leader's extra memory
+//! compared with shared connections.
+//!
+//! Three masters run as processes. This process simulates the agents over the real protocol, with the backoff of real
+//! agents. The run fails if a task or an update is lost.
 
 use std::time::{Duration, Instant};
 
@@ -20,20 +23,20 @@ use proffer_tests::load::{Fleet, FleetOptions, Flood, FloodOptions};
 use proffer_tests::{Cluster, DEADLINE};
 use tonic::transport::Endpoint;
 
-/// What thousands of simulated agents spend on memory is not what is measured.
+/// A fast allocator keeps the cost of thousands of simulated agents low.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const BENCH: &str = "failover";
-/// Between attempts of a call, all masters having refused.
+/// The pause after all masters have rejected a call.
 const PAUSE: Duration = Duration::from_millis(5);
-/// What one attempt may take.
+/// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// How often it is told how many tasks run.
-const TELL_EVERY: Duration = Duration::from_secs(5);
-/// How many tasks each agent comes back with.
+/// The interval of progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of tasks that each agent re-registers with.
 const TASKS_EACH: usize = 10;
-/// Launching 100,000 tasks takes its time.
+/// Launching 100,000 tasks takes minutes.
 const LAUNCH_DEADLINE: Duration = Duration::from_secs(600);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +70,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kills leaders under a framework whose tasks come and go.
+/// Kills leaders under task churn.
 async fn kills(agents: usize, kills: usize, within: Duration) -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("bench-failover").masters(3).agents(0).start().await?;
     let fleet = Fleet::start(&FleetOptions::new(cluster.masters(), agents))?;
@@ -133,15 +136,15 @@ enum Connections {
     Tls,
 }
 
-/// What agents cost their leaders.
+/// The cost of agents to the leader.
 struct Cost {
-    /// Memory for an idle one.
+    /// Memory per idle agent.
     each_kib: f64,
-    /// The median time until all are back; none where no leader was killed.
+    /// The median time until all agents have re-registered. `None` if no leader was killed.
     back_ms: Option<f64>,
 }
 
-/// Every agent comes back with its tasks.
+/// Measures the re-registration of all agents with their tasks.
 async fn registrations(agents: usize, connections: Connections, kills: usize) -> anyhow::Result<Cost> {
     let (agents_per_connection, who) = match connections {
         Connections::Shared => (100, format!("{agents}_agents")),
@@ -158,7 +161,7 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
         authority: (connections == Connections::Tls)
             .then(|| cluster.authority())
             .transpose()?,
-        // Of exactly so many tasks.
+        // Exactly enough for these tasks.
         cpus: TASKS_EACH as f64 * 0.1,
         ..FleetOptions::new(cluster.masters(), agents)
     };
@@ -251,9 +254,9 @@ async fn registrations(agents: usize, connections: Connections, kills: usize) ->
     Ok(Cost { each_kib, back_ms })
 }
 
-/// Says again and again how many tasks run.
+/// Periodically prints the number of running tasks.
 async fn tell(flood: &Flood) {
-    let mut clock = tokio::time::interval(TELL_EVERY);
+    let mut clock = tokio::time::interval(PROGRESS_INTERVAL);
     clock.tick().await;
     loop {
         clock.tick().await;
@@ -267,7 +270,7 @@ struct Spans {
     back_ms: f64,
 }
 
-/// Kills the leader, measures, and makes the group whole again.
+/// Kills the leader, measures the failover, and restarts the killed master.
 async fn kill_leader(
     cluster: &mut Cluster,
     caller: &Caller,
@@ -304,7 +307,7 @@ async fn kill_leader(
     })
 }
 
-/// Asks every master in turn for a write until one accepts it.
+/// Tries a write on each master in turn until one accepts it.
 struct Caller {
     masters: Vec<StateClient<Authenticated>>,
 }
@@ -320,7 +323,7 @@ impl Caller {
         })
     }
 
-    /// When a write was accepted: committed by a majority.
+    /// Returns the time at which a write was committed.
     async fn accepted(&self) -> anyhow::Result<Instant> {
         let began = Instant::now();
         while began.elapsed() < DEADLINE {

@@ -1,4 +1,5 @@
-//! Idle resident memory of a master, an agent and a shim, the size of the binary, and `dev` to the first running task.
+//! Benchmark of the footprint: idle memory of a master, an agent and a shim, binary size, and the time from `dev` to
+//! the first running task.
 //!
 //! `cargo bench -p proffer-tests --bench footprint [-- --quick]`
 

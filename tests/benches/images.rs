@@ -1,14 +1,16 @@
-//! What an image costs a task, beside podman in the same run. Every span ends when the payload has run its first instruction.
+//! Benchmark of launches from container images, compared with podman. Each measurement ends at the payload's first
+//! instruction.
 //!
 //! `cargo bench -p proffer-tests --bench images [-- --quick] [--only=PART]`
 //!
 //! | part | measures |
 //! |---|---|
-//! | `pull` | a task of an image that only a registry of this machine has |
-//! | `cached` | a task of an image that the agent has, and one without an image, in turn |
-//! | `many` | 1,000 tasks of one image at once, and the disk space that each takes |
+//! | `pull` | a launch that pulls the image from a local registry |
+//! | `cached` | launches with a cached image and without an image, alternating |
+//! | `many` | 1,000 concurrent tasks of one image, and the disk space of each |
 //!
-//! The image has some 111 MB as it is downloaded. Most of its files are this host's `/usr/share`; random bytes fill it up.
+//! The image is about 111 MB compressed. Most of its files come from this host's `/usr/share`, and the rest is random
+//! bytes.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -23,11 +25,11 @@ use proffer_tests::{Cluster, TestFramework, host, place};
 
 const BENCH: &str = "images";
 const IMAGE_BYTES: u64 = 111_000_000;
-/// The layer of ordinary files is as a small Debian: so many bytes at most, in so many files at most.
+/// Limits of the layer of ordinary files, which resembles a small Debian.
 const SYSTEM_BYTES: u64 = 150_000_000;
 const SYSTEM_FILES: usize = 6_000;
 
-/// The image, and who hears its payload.
+/// The image, and the receiver of its payload's timestamps.
 struct Bench {
     workshop: ImageRegistry,
     image: String,
@@ -88,7 +90,7 @@ impl Bench {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
             let (cluster, mut framework, mut offer) = start().await?;
-            // Neither is to write what the other has left in the page cache.
+            // Neither side should pay for the other's dirty pages.
             rustix::fs::sync();
             ours.push(self.run(&mut framework, &mut offer, true).await?);
             cluster.stop().await?;
@@ -110,7 +112,7 @@ impl Bench {
         for round in 0..rounds {
             without.push(self.run(&mut framework, &mut offer, false).await?);
             with.push(self.run(&mut framework, &mut offer, true).await?);
-            // It takes so long that a few do.
+            // podman is slow, so it gets fewer samples.
             if round % 20 == 0 {
                 theirs.push(self.run_podman().await?);
             }
@@ -153,7 +155,8 @@ impl Bench {
         if with_image { task.image(&self.image) } else { task }
     }
 
-    /// Runs one task on the whole offer, so that the next offer comes when it has ended. Returns milliseconds.
+    /// Runs one task on the whole offer, so that the next offer follows its end. Returns the launch time in
+    /// milliseconds.
     async fn run(&mut self, framework: &mut TestFramework, offer: &mut Offer, with_image: bool) -> anyhow::Result<f64> {
         let task = self.task(with_image, 0);
         let placement = place(offer, &task)?;
@@ -178,7 +181,7 @@ impl Bench {
         self.ran_after(began).await
     }
 
-    /// How many milliseconds after a moment the next payload began.
+    /// The milliseconds from `nanos` to the start of the next payload.
     async fn ran_after(&mut self, nanos: u64) -> anyhow::Result<f64> {
         let (_, first, _) = self.stamp.receive().await?;
         Ok(first.saturating_sub(nanos) as f64 / 1e6)
@@ -190,7 +193,7 @@ impl Bench {
     }
 }
 
-/// An agent without images, and its first offer.
+/// Starts an agent with an empty image cache, and returns its first offer.
 async fn start() -> anyhow::Result<(Cluster, TestFramework, Offer)> {
     let builder = Cluster::builder("bench-images").cpus(1_000.0).mem(64_000).disk(0);
     let mut cluster = builder.start().await?;

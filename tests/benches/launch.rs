@@ -1,5 +1,5 @@
-//! ACCEPT sent -> the payload has run its first instruction; task ended -> its resources are offered again; and how many
-//! tasks a second one agent launches. One agent, default isolation, fsync on.
+//! Benchmark of task launches on one agent, with default isolation and fsync: the time from ACCEPT to the payload's
+//! first instruction, the time from a task's end to the next offer, and launch throughput.
 //!
 //! `cargo bench -p proffer-tests --bench launch [-- --quick] [--program=PATH]`
 
@@ -12,10 +12,10 @@ use proffer_tests::bench::{self, Figure, Stamp, monotonic_nanos};
 use proffer_tests::{Cluster, TestFramework, host, place};
 
 const BENCH: &str = "launch";
-/// How many tasks one ACCEPT launches at most.
+/// The maximum number of tasks per ACCEPT.
 const AT_ONCE_MAX: usize = 100;
 
-/// On one thread, as a framework would that has one core: what a second one costs to be woken is not the cluster's.
+/// Uses one thread, so that the framework's own thread wake-ups do not count as cluster latency.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     if !host::can_isolate() {
@@ -45,7 +45,7 @@ async fn main() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// Gives the last offer, of the whole agent: what is declined is not offered again for a while.
+/// Launches tasks one at a time. Returns the last offer instead of declining it, which would set a filter.
 async fn one_by_one(framework: &mut TestFramework, stamp: &mut Stamp, tasks: usize) -> anyhow::Result<Offer> {
     let (mut launch_ms, mut again_ms) = (Vec::new(), Vec::new());
     let mut offer = framework.next_offer().await?;
@@ -66,8 +66,7 @@ async fn one_by_one(framework: &mut TestFramework, stamp: &mut Stamp, tasks: usi
     Ok(offer)
 }
 
-/// Launches many tasks, as many at once as an offer holds but no more than a hundred, and waits until each has run. Gives an
-/// offer of the last that is left.
+/// Launches many tasks in batches, and waits until each has run. Returns a remaining offer.
 async fn flood(
     framework: &mut TestFramework,
     stamp: &mut Stamp,

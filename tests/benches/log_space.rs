@@ -1,10 +1,9 @@
-//! The space that the log and the snapshots take while live data is written again and again.
+//! Benchmark of log compaction: the disk space of the Raft log and snapshots while the same keys are overwritten.
 //!
 //! `cargo bench -p proffer-tests --bench log_space [-- --quick | --puts=N]`
 //!
-//! A group of one master; keys of 256 bytes in the frameworks' state, 10 million puts. Live data is what the newest
-//! snapshot holds: the registry itself. What is measured all the while are the blocks that the file system has given to
-//! the log and to the snapshots.
+//! One master receives 10 million puts of 256 bytes to the framework state store. The live data is the size of the
+//! newest snapshot. The benchmark samples the blocks allocated to the log and the snapshots.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -21,10 +20,10 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 const IN_FLIGHT: usize = 256;
 /// About 20 MiB of live data.
 const KEYS_PER_CALLER: usize = 256;
-/// Told on the way.
+/// The number of puts between progress reports.
 const STEP: u64 = 1_000_000;
 
-/// The space at one moment, in bytes.
+/// One sample of the disk space, in bytes.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     log: u64,
@@ -53,7 +52,7 @@ async fn main() -> anyhow::Result<()> {
         keys_per_caller: KEYS_PER_CALLER,
         value_bytes: 256,
         window: Duration::MAX,
-        // All keys are there, and in a snapshot.
+        // Write every key, and get all of them into a snapshot.
         count: (IN_FLIGHT * KEYS_PER_CALLER * 2) as u64,
     };
     puts.run(&connections).await?;
@@ -80,7 +79,7 @@ async fn main() -> anyhow::Result<()> {
     ensure!(!samples.is_empty(), "there was no snapshot to compare with");
     for (name, of) in [
         ("log_to_live_data", (|sample| sample.log) as fn(&Sample) -> u64),
-        // The newest snapshot is the live data; while another one is made there are two.
+        // The newest snapshot is the live data. While the next is written, there are two.
         ("log_and_snapshots_to_live_data", |sample| sample.log + sample.snapshots),
     ] {
         let mut ratios: Vec<f64> = samples
@@ -113,7 +112,7 @@ async fn main() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// None where a file went away while it was looked at, or there is no snapshot of live data yet.
+/// Returns `None` if a file was deleted during the scan, or if there is no snapshot of the live data yet.
 fn sample(work: &Path) -> Option<Sample> {
     let log = files(&work.join("log"))?;
     let snapshots = files(&work.join("snapshots"))?;

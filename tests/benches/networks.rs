@@ -1,5 +1,6 @@
-//! What a network of its own costs a task: ACCEPT sent -> TASK_RUNNING heard, in the host's network, in the default one and in one of CNI's bridge,
-//! portmap and firewall, one after the other; one TCP stream from another host; and 1,000 containers that come and go.
+//! Benchmark of container networks: the time from ACCEPT to TASK_RUNNING in the host's network, the default network and
+//! a CNI network (bridge, portmap, firewall); TCP throughput from another host; and setup and teardown of 1,000
+//! containers.
 //!
 //! `cargo bench -p proffer-tests --bench networks [-- --quick]`
 
@@ -19,7 +20,7 @@ use proffer_tests::{Cluster, host, place};
 
 const BENCH: &str = "networks";
 const PLUGINS: &str = "/usr/lib/cni";
-/// After so long, agent and kernel have cleared up after a task. A start is not to pay for the one before.
+/// The pause for cleanup after a task, so that a launch does not pay for the previous one.
 const SETTLED: Duration = Duration::from_millis(50);
 
 fn main() -> anyhow::Result<()> {
@@ -32,7 +33,7 @@ fn main() -> anyhow::Result<()> {
     let hosts = Hosts::new(&directory, &["cluster", "outside"])?;
     let own = directory.clone();
     let measured = std::thread::spawn(move || measure(&hosts, &own)).join();
-    // Where namespaces are kept is a mount of its own, if there were any.
+    // The namespace directory is a mount point if any namespace was created.
     let _ = rustix::mount::unmount(directory.join("runtime"), rustix::mount::UnmountFlags::DETACH);
     let removed = std::fs::remove_dir_all(directory);
     measured.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))?;
@@ -50,13 +51,14 @@ fn measure(hosts: &Hosts, directory: &Path) -> anyhow::Result<()> {
         ..Settings::default()
     });
     throughput(hosts, &networks)?;
-    // The server stays meanwhile: its link would go a moment after it, and be missed.
+    // Keep the server running, because its link would disappear a moment later and change the count.
     let counted = many(&networks, if bench::is_quick() { 200 } else { 1_000 });
     networks.disconnect("server");
     counted
 }
 
-/// One task after the other, in the host's network and the default one in turn. Plugins come last: they go on working after a task's end.
+/// Alternates launches in the host's network and the default network. CNI runs last, because its plugins keep working
+/// after a task's end.
 async fn starts(directory: &Path, rounds: usize) -> anyhow::Result<()> {
     let files = directory.join("net.d");
     std::fs::create_dir_all(&files)?;
@@ -79,7 +81,7 @@ async fn starts(directory: &Path, rounds: usize) -> anyhow::Result<()> {
     let mut took: Vec<Vec<f64>> = vec![Vec::new(); kinds.len()];
     for round in 0..rounds + rounds / 10 {
         for (kind, took) in kinds.iter().zip(&mut took) {
-            // Plugins take so long that a few do.
+            // CNI plugins are slow, so they get fewer samples.
             if (*kind == "cni") != (round >= rounds) {
                 continue;
             }
@@ -145,7 +147,7 @@ fn request(port: u16) -> Request {
     }
 }
 
-/// One stream from another host to a server on the host, and to one in a container, several times each in turn.
+/// Alternates TCP streams from another host to a server on the host and to one in a container.
 fn throughput(hosts: &Hosts, networks: &Networks) -> anyhow::Result<()> {
     let container = networks.connect("server", &request(31_000))?;
     let inside = std::fs::File::open(&container.namespace)?;
@@ -173,7 +175,7 @@ fn throughput(hosts: &Hosts, networks: &Networks) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gigabits a second.
+/// Returns the throughput in Gbit/s.
 fn stream(hosts: &Hosts, listener: &TcpListener, address: &str, span: Duration) -> anyhow::Result<f64> {
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| -> anyhow::Result<()> {
@@ -199,7 +201,7 @@ fn stream(hosts: &Hosts, listener: &TcpListener, address: &str, span: Duration) 
     })
 }
 
-/// How long containers take to get their network and to lose it, and whether anything is left.
+/// Measures network setup and teardown, and checks for leaks.
 fn many(networks: &Networks, count: usize) -> anyhow::Result<()> {
     let before = traces()?;
     let (mut connects, mut disconnects) = (Vec::new(), Vec::new());
@@ -236,7 +238,7 @@ fn many(networks: &Networks, count: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Links, routes and lines of rules.
+/// Counts the links, routes and firewall rules.
 fn traces() -> anyhow::Result<String> {
     let lines = |program: &str, args: &[&str]| -> anyhow::Result<usize> {
         let output = Command::new(program).args(args).output().context(program.to_owned())?;

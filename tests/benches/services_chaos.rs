@@ -1,10 +1,11 @@
-//! `kill -9` of schedulers, masters and agents at random moments of updates: whether there are exactly the wanted instances at
-//! the wanted version in the end, and never one twice.
+//! Chaos benchmark for services: kills schedulers, masters and agents during updates. In the end, each desired instance
+//! must run exactly once at the desired version.
 //!
 //! `cargo bench -p proffer-tests --bench services-chaos [-- --quick | --kills=N --seed=N --sidecars=N]`
 //!
-//! Two schedulers, three masters and three agents are processes. An update of one of four kinds is begun, and before it is done
-//! one to four processes are killed and started again; now and then all is awaited and every container looked at.
+//! Two schedulers, three masters and three agents run as processes. Each step starts one of four kinds of update, and
+//! kills and restarts one to four processes before it finishes. Periodically the run waits for convergence and checks
+//! every container.
 
 use proffer_tests::chaos::{self, Campaign};
 use proffer_tests::{Cluster, bench};

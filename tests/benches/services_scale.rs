@@ -1,10 +1,10 @@
-//! A service from no instance to a thousand real ones on one machine, and how soon a killed instance runs again elsewhere.
+//! Benchmark of services: scaling from 0 to 1,000 real instances on one machine, and replacing a killed instance.
 //!
 //! `cargo bench -p proffer-tests --bench services-scale [-- --quick | --only=scale | --only=replace | --instances=N | --sidecars=N | --kills=N]`
 //!
-//! Masters, agents and the services' scheduler are processes. The first span begins when the scheduler has accepted the new number, and ends
-//! when it tells that all of them run; the second begins just before `kill -9` of an instance's process, and ends when the scheduler tells that
-//! another one runs in its place, on the other one of two agents. Whoever asks is a client of the control API, and its way there counts.
+//! Masters, agents and the scheduler run as processes. Scaling is timed from the accepted request until the scheduler
+//! reports all instances as running. Replacement is timed from the SIGKILL until the scheduler reports a new instance
+//! on the other agent. Both include the latency of the control API.
 
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 const BENCH: &str = "services-scale";
-/// How often it is looked whether all instances run.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long any of it may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
@@ -36,7 +34,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// From no instance to so many, so often.
+/// Measures scaling up from zero.
 async fn scale(instances: usize, sidecars: usize, rounds: usize) -> anyhow::Result<()> {
     let mut bench = Bench::start(3, 1).await?;
     bench.put(0, sidecars).await?;
@@ -71,7 +69,7 @@ async fn scale(instances: usize, sidecars: usize, rounds: usize) -> anyhow::Resu
     bench.stop().await
 }
 
-/// Kills an instance, so often.
+/// Measures the replacement of killed instances.
 async fn replace(kills: usize) -> anyhow::Result<()> {
     let mut bench = Bench::start(3, 2).await?;
     bench.put(1, 0).await?;
@@ -101,7 +99,7 @@ struct Bench {
     agents: usize,
 }
 
-/// An instance that runs, and the number of what was told then.
+/// A running instance, and the watch index at which it was reported.
 struct Running {
     task: String,
     agent: String,
@@ -131,7 +129,7 @@ impl Bench {
         })
     }
 
-    /// A service of a tiny command that is started again at once.
+    /// Creates a service of a tiny command without restart backoff.
     async fn put(&self, instances: usize, sidecars: usize) -> anyhow::Result<()> {
         let sidecar = |number| json!({"name": format!("beside-{number}"), "argv": ["/bin/sleep", "1000000"], "cpus": 0.01, "mem": 32});
         let spec = json!({
@@ -143,7 +141,7 @@ impl Bench {
         self.ask("PUT", "/v1/services/web", &spec.to_string()).await.map(drop)
     }
 
-    /// Makes an agent the one with less free processors, so that whoever has a choice goes to the other one.
+    /// Loads an agent, so that the scheduler prefers the other one.
     async fn burden(&self, agent: &str) -> anyhow::Result<()> {
         let spec = json!({
             "id": "ballast", "argv": ["/bin/sleep", "1000000"], "cpus": 1, "mem": 32, "kill_grace_seconds": 1,
@@ -157,7 +155,7 @@ impl Bench {
             if instances.len() == 1 && instances[0]["agent_id"] == agent && instances[0]["ready"] == true {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < PATIENCE, "no ballast on {agent}");
+            ensure!(begun.elapsed() < TIMEOUT, "no ballast on {agent}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -177,7 +175,7 @@ impl Bench {
         ask(&self.cluster.addresses(), &self.control, method, path, body).await
     }
 
-    /// Waits until so many instances run, and no other is there.
+    /// Waits until exactly this many instances run.
     async fn settled(&self, instances: usize) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
@@ -186,12 +184,12 @@ impl Bench {
             if service["running"] == instances && known == instances {
                 return Ok(());
             }
-            ensure!(begun.elapsed() < PATIENCE, "{} of {instances} run", service["running"]);
+            ensure!(begun.elapsed() < TIMEOUT, "{} of {instances} run", service["running"]);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The instance as soon as it runs as another task than this one; the number is that of what was told before.
+    /// Watches from `index` until the instance runs as a task other than `other`.
     async fn instance(&self, mut index: u64, other: &str) -> anyhow::Result<Running> {
         let begun = Instant::now();
         loop {
@@ -205,11 +203,11 @@ impl Bench {
                 let agent = text("agent_id");
                 return Ok(Running { task, agent, index });
             }
-            ensure!(begun.elapsed() < PATIENCE, "no other instance than {other}");
+            ensure!(begun.elapsed() < TIMEOUT, "no other instance than {other}");
         }
     }
 
-    /// The process of a task.
+    /// The pid of a task.
     async fn pid(&mut self, task: &str) -> anyhow::Result<Pid> {
         for agent in 0..self.agents {
             let answer = self.cluster.agent_client(agent).await?.get_containers().await?;
@@ -225,7 +223,7 @@ impl Bench {
         anyhow::bail!("{task} has no process")
     }
 
-    /// The processor time that each process has used so far, in seconds.
+    /// The CPU time of each process so far, in seconds.
     fn processor_seconds(&mut self) -> anyhow::Result<Vec<(String, f64)>> {
         let mut pids = vec![("scheduler".to_owned(), self.services.pid())];
         for agent in 0..self.agents {
@@ -252,7 +250,7 @@ impl Bench {
             .as_object()
             .is_none_or(serde_json::Map::is_empty)
         {
-            ensure!(begun.elapsed() < PATIENCE, "the service does not end");
+            ensure!(begun.elapsed() < TIMEOUT, "the service does not end");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.services.signal(Signal::TERM);

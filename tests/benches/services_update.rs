@@ -1,11 +1,11 @@
-//! Rolling updates of a service under steady HTTP load through nginx: how many requests fail.
+//! Benchmark of rolling updates: counts failed requests under steady HTTP load through nginx.
 //!
 //! `cargo bench -p proffer-tests --bench services-update [-- --quick | --requests=N | --rate=N]`
 //!
-//! Three masters, two agents, the services' scheduler, `proffer service render` and nginx are processes; four instances of
-//! a web server are replaced by the next version, again and again, for as long as the load lasts. A request that got no
-//! whole answer counts as failed if an instance has it in its log, and as resent if none has: nginx closes idle
-//! connections when it is reloaded, and a request that was on its way on one of them is sent again by every client.
+//! Three masters, two agents, the scheduler, `proffer service render` and nginx run as processes. Four web server
+//! instances are updated repeatedly. A request without a complete response counts as failed if an instance logged it,
+//! and as resent otherwise: nginx closes idle connections on reload, and every client retries a request that was in
+//! flight on one.
 
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,12 @@
-//! Streaming jobs while workers, agents, schedulers and masters are killed, workers are stopped and cut off, the disk of the
-//! snapshots is full or slow, and jobs are rescaled: whether the output is that of a computation over the whole input.
+//! Chaos benchmark for streaming jobs: kills workers, agents, schedulers and masters, pauses and disconnects workers,
+//! fills and slows the snapshot disk, and rescales jobs. The output must equal a batch computation over the whole
+//! input.
 //!
 //! `cargo bench -p proffer-tests --bench streaming-chaos [-- --quick | --kills=N --seed=N] [--updating]`
 //!
-//! Three masters, three agents and two schedulers are processes. Jobs of one to four workers follow each other, each with up to
-//! twenty of these blows. They compute windows, or with `--updating` totals without windows that are joined with a changing table.
+//! Three masters, three agents and two schedulers run as processes. Jobs of one to four workers run one after another,
+//! each with up to 20 faults. They compute windows or, with `--updating`, unwindowed totals joined with a changing
+//! table.
 
 use proffer_tests::streams::chaos::{self, Campaign, Query};
 use proffer_tests::{Cluster, bench};

@@ -1,15 +1,14 @@
-//! What a running streaming job feels like under load: how late its rows are, and how long snapshots of much state take.
+//! Benchmark of a streaming job under load: row latency, snapshot time of large state, and the cost of encryption.
 //!
 //! `cargo bench -p proffer-tests --bench streaming-load [-- --quick | --only=latency|state|encryption]`
 //!
-//! Masters, an agent and a scheduler are processes, and so is each of a job's two workers, which are this program.
+//! Masters, an agent, a scheduler and the job's two workers run as processes. The workers run this program.
 //!
-//! - `latency`: 100,000 rows a second go to the owners of their keys, which remember something of each; there is a snapshot each
-//!   second. Only rows that went from one process to the other are looked at: from when the source gave a row out until it was
-//!   at the sink.
-//! - `state`: 10 million keys with 100 bytes each, of which some thousands change each second.
-//! - `encryption`: half of all rows go from one process to the other, as fast as they can. How much longer the job takes where both seem to
-//!   be on different hosts, and so encrypt what they say.
+//! - `latency`: 100,000 rows per second pass through a keyed stateful operator, with a snapshot every second. It
+//!   measures source-to-sink latency of the rows that cross between the processes.
+//! - `state`: 10 million keys of 100 bytes each, of which some thousands change per second.
+//! - `encryption`: half of all rows cross between the processes at full speed. It measures the slowdown when the
+//!   workers appear to be on different hosts, and so use TLS.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -30,27 +29,27 @@ const LATENCY: &str = "--latency=";
 const STATE: &str = "--state=";
 const EXCHANGE: &str = "--exchange=";
 
-/// How many rows a second come, and how many keys they have.
+/// Rows per second.
 const RATE: u64 = 100_000;
 const KEYS: i64 = 10_000;
-/// A worker looks at so many rows of the other one.
+/// The number of latency samples per worker.
 const SAMPLES: usize = 500_000;
-/// Rows before these are not looked at: connections and caches are cold.
+/// The number of initial rows that are ignored, because connections and caches are cold.
 const WARM_UP: usize = 100_000;
 
-/// How many keys are remembered, with so many bytes each, and how many rows a second change some of them later.
+/// The number of keys in the state.
 const REMEMBERED: u64 = 10_000_000;
 const BYTES: usize = 100;
 const CHANGES: u64 = 20_000;
-/// Memory of a worker that remembers them.
+/// The memory of a worker that holds this state.
 const WORKER_MIB: u64 = 6_000;
-/// So many snapshots are looked at once all keys are there.
+/// The number of snapshots measured after all keys are loaded.
 const SNAPSHOTS: usize = 20;
 
-/// So many rows are exchanged, so often.
+/// The number of rows per round of the encryption measurement.
 const EXCHANGED: u64 = 40_000_000;
 const ROUNDS: usize = 3;
-/// Where the agent says that it is. From 127.0.0.1, the other address looks like another host.
+/// The advertised addresses of the agent. From 127.0.0.1, the second looks like another host.
 const HOSTS: [&str; 2] = ["127.0.0.1", "127.0.0.9"];
 
 fn main() -> ExitCode {
@@ -103,10 +102,10 @@ fn numbers(rate: Option<u64>, rows: Option<u64>) -> Origin<Number> {
     }
 }
 
-/// Writes how late rows were, in nanoseconds, into a file of this process below `out` as soon as there are enough.
+/// A job that writes row latencies, in nanoseconds, to one file per process under `out`.
 fn latency(out: PathBuf) -> Job {
     Job::new("latency", move |flow| {
-        // Both workers may have the same process id, each in its own namespace.
+        // Both workers may have the same pid, each in its own namespace.
         let here = mix(now_ns().cast_unsigned()).cast_signed();
         let (mut seen, mut late) = (0, Vec::with_capacity(SAMPLES));
         let file = out.join(here.to_string());
@@ -149,7 +148,7 @@ fn write(file: &Path, samples: &[i64]) -> std::io::Result<()> {
     std::fs::rename(&new, file)
 }
 
-/// Remembers something of all keys, and then changes a few of them all the time.
+/// A job that stores state for all keys, and then keeps changing a few.
 fn state(keys: u64) -> Job {
     Job::new("state", move |flow| {
         let all = flow.source("all", numbers(None, Some(keys)));
@@ -169,7 +168,7 @@ fn state(keys: u64) -> Job {
     })
 }
 
-/// Sends each row to the owner of its key.
+/// A job that shuffles each row by its key.
 fn exchange(rows: u64) -> Job {
     Job::new("exchange", move |flow| {
         flow.source("numbers", numbers(None, Some(rows)))
@@ -267,7 +266,7 @@ async fn measure_state(streams: &Streams) -> anyhow::Result<()> {
     };
     let newest = |job: &JobStatus| job.report.as_ref().and_then(|report| report.snapshot);
     let job = streams.until("state", "all keys to be read", all).await?;
-    // The next ones still have much of that.
+    // Skip the snapshots that still contain the initial load.
     let (mut epoch, mut took, mut new, mut bytes) = (job.committed + 3, Vec::new(), Vec::new(), 0.0);
     while took.len() < SNAPSHOTS {
         let later = |job: &JobStatus| newest(job).is_some_and(|snapshot| snapshot.epoch > epoch);

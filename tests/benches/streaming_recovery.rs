@@ -1,10 +1,10 @@
-//! How soon streaming jobs run: after `stream run`, when a worker is killed or stopped, and when they are rescaled; and how much
-//! memory a worker takes that has nothing to do.
+//! Benchmark of streaming job start-up and recovery: after `stream run`, after a worker is killed or paused, and after
+//! rescaling. It also measures the memory of an idle worker.
 //!
 //! `cargo bench -p proffer-tests --bench streaming-recovery [-- --quick | --samples=N | --only=run|kill|stop|rescale|memory]`
 //!
-//! Three masters, two agents and a scheduler are processes. Jobs read 10,000 rows a second, with a snapshot each second. A job
-//! runs when its scheduler says so: then all its workers are connected, have their state, and read.
+//! Three masters, two agents and a scheduler run as processes. Jobs read 10,000 rows per second, with a snapshot every
+//! second. A job counts as running when its scheduler reports that all workers are connected, restored and reading.
 //!
 //! Workers run the program of the scheduler, or the one whose path is in `PROFFER_STREAMING_WORKER`.
 
@@ -34,7 +34,7 @@ async fn main() -> anyhow::Result<()> {
     let writable = format!("--writable={}", directory.path().display());
     let cluster = cluster.agent_arg(writable).start().await?;
     let streams = Streams::start(cluster, AGENTS, 1, &directory.path().join("store")).await?;
-    let mut measured = Measured {
+    let mut measured = RecoveryBench {
         streams,
         out: directory.path().join("out"),
     };
@@ -56,12 +56,12 @@ async fn main() -> anyhow::Result<()> {
     measured.streams.end().stop().await
 }
 
-struct Measured {
+struct RecoveryBench {
     streams: Streams,
     out: std::path::PathBuf,
 }
 
-impl Measured {
+impl RecoveryBench {
     /// Starts the job, and waits until it runs.
     async fn begin(&mut self, workers: usize, rate: u64) -> anyhow::Result<JobStatus> {
         let spec = json!({
@@ -73,7 +73,7 @@ impl Measured {
         self.streams.running_after(JOB, 0).await
     }
 
-    /// Ends it, and waits until its workers are gone.
+    /// Stops the job, and waits until its workers are gone.
     async fn end(&mut self) -> anyhow::Result<()> {
         self.streams.ask("DELETE", &format!("/v1/jobs/{JOB}"), "").await?;
         while !self.streams.workers(JOB).await?.is_empty() {
@@ -94,7 +94,7 @@ impl Measured {
         Ok(())
     }
 
-    /// Waits until a snapshot of the present attempt counts, and signals one of its workers.
+    /// Waits until the current attempt has committed a snapshot, and signals one of its workers.
     async fn strike(&mut self, worker: usize, signal: Signal) -> anyhow::Result<(JobStatus, Instant)> {
         let before = self.streams.job(JOB).await?.committed;
         let job = self
@@ -174,7 +174,7 @@ impl Measured {
         self.begin(2, 1).await?;
         self.streams.until(JOB, "snapshots", |job| job.committed > 2).await?;
         let workers = self.streams.workers(JOB).await?;
-        // Most of what is resident is the program itself, which all of its processes share.
+        // Most resident memory is the executable, which all its processes share.
         for (figure, mib) in [
             ("idle_worker_memory.max.mib", bench::anonymous_mib as fn(u32) -> _),
             ("idle_worker_resident.max.mib", bench::resident_mib),

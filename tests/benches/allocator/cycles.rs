@@ -1,4 +1,4 @@
-//! The allocator in the situations that are measured.
+//! Allocator fixtures for the benchmark: clusters with roles, filters and quotas.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use proffer_proto::resources::{Ranges, Resources, Scalar};
 
 const TOTAL: &str = "cpus:24;mem:4096;disk:4096;ports:[31000-32000]";
 const USED: &str = "cpus:12;mem:2048;disk:2048";
-/// So many fragments of ports are in use on each agent.
+/// The number of port ranges in use on each agent.
 const FRAGMENTS: u64 = 16;
 
 /// A cluster as the allocator sees it.
@@ -30,7 +30,7 @@ fn claim(index: u32) -> FrameworkRoleSlot {
     FrameworkRoleSlot::from_index(index)
 }
 
-/// What is in use of an agent.
+/// The used resources of an agent.
 fn used() -> Resources {
     let intervals = (0..FRAGMENTS).map(|fragment| (31_000 + fragment * 60, 31_029 + fragment * 60));
     let ports = Ranges::from_intervals(intervals).expect("ascending");
@@ -38,7 +38,7 @@ fn used() -> Resources {
 }
 
 impl Cluster {
-    /// Agents that are half used, of which all else is free; claims are active.
+    /// Creates half-used agents and active framework roles.
     pub(crate) fn new(agents: u32, claims: u32, role: impl Fn(u32) -> String) -> Self {
         let mut cluster = Cluster {
             allocator: HierarchicalAllocator::default(),
@@ -82,13 +82,13 @@ impl Cluster {
         }
     }
 
-    /// Decides about all agents anew; how long that takes, and how many decisions are made.
+    /// Runs a full allocation cycle. Returns its duration and the number of decisions.
     pub(crate) fn cycle(&mut self) -> (Duration, usize) {
         self.allocator.touch();
         self.decide()
     }
 
-    /// Decides about what changed.
+    /// Runs an incremental allocation.
     pub(crate) fn decide(&mut self) -> (Duration, usize) {
         self.decisions.clear();
         let began = Instant::now();
@@ -98,7 +98,7 @@ impl Cluster {
         (spent, self.decisions.len())
     }
 
-    /// All that was decided is given back.
+    /// Returns all allocated resources to the allocator.
     pub(crate) fn give_back(&mut self) {
         for decision in self.decisions.drain(..) {
             self.allocator.credit(decision.framework_role, &decision.resources);
@@ -106,7 +106,7 @@ impl Cluster {
         }
     }
 
-    /// So many of each thousand pairs of a claim and an agent are refused for good.
+    /// Sets permanent offer filters on this many per thousand (framework role, agent) pairs.
     pub(crate) fn refuse(&mut self, of_thousand: u32) {
         for on in 0..self.agents {
             let free = self.allocator.free(agent(on)).expect("it is known").clone();
@@ -133,7 +133,7 @@ impl Cluster {
         }
     }
 
-    /// A task ends on an agent: how long until it is decided to whom what is free now is offered. Then it is as before.
+    /// Measures the time from a task's end to the allocation of its resources, and restores the state.
     pub(crate) fn event(&mut self, number: u32) -> Duration {
         let on = agent(number.wrapping_mul(7919) % self.agents);
         let by = claim(on.index() as u32 * 7919 % self.claims);

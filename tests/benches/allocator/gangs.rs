@@ -1,7 +1,7 @@
-//! A gang among frameworks whose tasks come and go: a whole master's core, in virtual time.
+//! Gang scheduling benchmark under task churn, on the master's core in virtual time.
 //!
-//! Agents are full of tasks of one processor, each of which lives for up to two seconds, so that half of what runs ends every
-//! second; whatever is offered is in use again in the same millisecond. Then a gang is sent that needs a third of the cluster.
+//! Agents are full of one-CPU tasks that run for up to 2 s, so half of them finish every second, and offers are used at
+//! once. Then a framework submits a gang that needs a third of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -21,15 +21,15 @@ const LARGE: &str = "cpus:2;mem:2048";
 const LIFE_MS: u64 = 2000;
 const FRAMEWORKS: u64 = 4;
 
-/// What came of one gang.
-pub(crate) struct Decided {
+/// Measurements for one gang.
+pub(crate) struct GangResult {
     /// How long the gang waited, in virtual time.
     pub(crate) waited: Duration,
-    /// How long the core worked meanwhile, on everything.
+    /// The CPU time of the core during that wait, for all work.
     pub(crate) worked: Duration,
-    /// In how many steps.
+    /// The number of core steps.
     pub(crate) steps: usize,
-    /// On how many agents it was launched.
+    /// The number of agents that it was launched on.
     pub(crate) agents: usize,
 }
 
@@ -52,9 +52,9 @@ struct Cluster {
     agents: BTreeMap<ConnectionId, v1::AgentId>,
     tasks: BTreeMap<String, Task>,
     ends: BTreeSet<(u64, String)>,
-    /// What was told of a member that was not launched.
+    /// The status message of a member that was not launched.
     given_up: Option<String>,
-    /// The members of the gang that were launched, in the step with that number.
+    /// The launched members, by step number.
     launched: BTreeMap<usize, Vec<ConnectionId>>,
 }
 
@@ -79,7 +79,7 @@ impl Cluster {
         };
         let incarnation = "bench".to_owned();
         cluster.step(Input::BecameLeader { incarnation });
-        // The first has the gang, and wants no offers.
+        // The first framework submits the gang, and suppresses offers.
         for index in 0..=FRAMEWORKS {
             cluster.subscribe(index);
         }
@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// One step, and all that follows from it.
+    /// Applies one input and all its consequences.
     fn step(&mut self, input: Input) {
         self.inputs.push_back(input);
         while let Some(input) = self.inputs.pop_front() {
@@ -233,7 +233,7 @@ impl Cluster {
         }
     }
 
-    /// Fills what is offered with small tasks.
+    /// Fills an offer with small tasks.
     fn use_up(&mut self, stream: StreamId, offer: v1::Offer) {
         let offered = Resources::from_wire(&offer.resources).expect("resources");
         let count = offered.cpus().thousandths() / 1000;
@@ -261,7 +261,7 @@ impl Cluster {
         self.inputs.push_back(call);
     }
 
-    /// One more millisecond: what is to end in it ends.
+    /// Advances by one millisecond, and finishes the tasks that are due.
     fn pass(&mut self) {
         self.now += 1;
         while let Some((at, _)) = self.ends.first()
@@ -327,8 +327,8 @@ fn task(id: &str, agent_id: v1::AgentId, resources: &[v1::Resource]) -> v1::Task
     }
 }
 
-/// Sends a gang of so many members to a full cluster of so many agents, and waits until it is launched.
-pub(crate) fn decide(members: u64, agents: u64, seed: u64) -> Decided {
+/// Submits a gang to a full cluster, and runs until it is launched.
+pub(crate) fn decide(members: u64, agents: u64, seed: u64) -> GangResult {
     let mut cluster = Cluster::new(agents, seed);
     for _ in 0..2 * LIFE_MS {
         cluster.pass();
@@ -347,7 +347,7 @@ pub(crate) fn decide(members: u64, agents: u64, seed: u64) -> Decided {
     let launched = cluster.launched.pop_first().expect("it was launched").1;
     assert!(cluster.launched.is_empty(), "the gang was launched in several steps");
     assert_eq!(launched.len() as u64, members, "the gang was launched whole");
-    Decided {
+    GangResult {
         waited: Duration::from_millis(cluster.now - began),
         worked: cluster.worked,
         steps: cluster.steps,

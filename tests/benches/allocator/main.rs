@@ -1,10 +1,9 @@
-//! How long the allocator takes, single-threaded: whole cycles, cycles in which nothing can be offered, roles with quota,
-//! one event, and a gang among tasks that come and go.
+//! Benchmark of the single-threaded allocator: full cycles, cycles with filters or quotas, single events, and gangs.
 //!
 //! `cargo bench -p proffer-tests --bench allocator [-- --quick | --only=cycles|filters|quota|event|gangs]`
 //!
-//! Agents have `cpus:24;mem:4096;disk:4096;ports:[31000-32000]`, half of it in use, 16 fragments of the ports among it. A
-//! figure is the least-disturbed of several rounds.
+//! Agents have `cpus:24;mem:4096;disk:4096;ports:[31000-32000]`. Half of it is in use, including 16 port ranges. Each
+//! result is the minimum of several rounds.
 
 mod cycles;
 mod gangs;
@@ -16,7 +15,7 @@ use proffer_tests::bench;
 
 const BENCH: &str = "allocator";
 
-/// The role of the framework with a number.
+/// Maps a framework index to its role.
 type Role = fn(u32) -> String;
 
 fn main() {
@@ -61,7 +60,7 @@ fn print(figure: &str, value: Duration, unit: &str, samples: usize) {
     bench::print(BENCH, &format!("{figure}_{unit}"), value, unit, samples);
 }
 
-/// The least of several rounds of a full cycle in which so many decisions are made.
+/// The minimum time of several full cycles, each of which must make this many decisions.
 fn least(cluster: &mut Cluster, rounds: usize, decisions: usize) -> Duration {
     let round = |_| {
         let (spent, made) = cluster.cycle();
@@ -152,7 +151,7 @@ fn quota(count: u32) {
     );
 }
 
-/// A task ends where everything was offered, and where everybody declined what was free before.
+/// Measures a task's end when everything is offered, and when all free resources are declined.
 fn events(agents: u32, claims: u32, count: u32) {
     for (name, refused) in [("taken", 0), ("declined", 1000)] {
         eprintln!("{BENCH}: {agents} agents, {claims} frameworks, one task ends, the rest is {name}");
@@ -173,7 +172,7 @@ fn events(agents: u32, claims: u32, count: u32) {
     }
 }
 
-/// A gang that needs a third of a cluster of which half ends every second.
+/// A gang that needs a third of a cluster in which half of the tasks finish every second.
 fn gang(members: u64, agents: u64, rounds: u64) {
     eprintln!("{BENCH}: a gang of {members} over {agents} full agents, half of which ends every second");
     let (mut waited, mut worked) = (Vec::new(), Vec::new());

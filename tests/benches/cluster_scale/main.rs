@@ -1,74 +1,73 @@
-//! How many launches a second a master sustains, how long a freed share of an agent waits until it is offered, and how both grow
-//! with the number of agents.
+//! Benchmark of a master's launch throughput and offer latency, by number of agents.
 //!
-//! `cargo bench -p proffer-tests --bench cluster-scale [-- --quick | --agents=N] [--rate=N] [--tasks=N] [--frameworks=N] [--seconds=N]
-//! [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH] [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]]
-//! [--browsers=N [--rounds=N]]`,
-//! where the path is that of another build of `proffer-under-test`, to compare masters in turn. With `--tls` each agent has a
-//! certificate and a connection of its own, as real ones have.
+//! `cargo bench -p proffer-tests --bench cluster-scale [-- --quick | --agents=N] [--rate=N] [--tasks=N]
+//! [--frameworks=N] [--seconds=N] [--spread-percent=N] [--agents-per-connection=N | --tls] [--program=PATH]
+//! [--pollers=N [--poll-seconds=N] [--polled=protobuf|page] [--rounds=N]] [--browsers=N [--rounds=N]]`
 //!
-//! One master is a process, with a durable registry. The agents are simulated by this process over the real protocol; the
-//! frameworks are in this process too and speak the real scheduler API. Every agent is full of tasks that end after a while: at
-//! 1,000, 10,000 and 50,000 agents there are 100,000 tasks of 10 s, so that 10,000 have to be launched every second if the master
-//! and its load keep up. Each launch is a task that runs and finishes, and both updates are acknowledged.
+//! `--program` names another build of `proffer-under-test` to compare. With `--tls`, each agent has its own certificate
+//! and connection, like a real one.
 //!
-//! The offer latency is the span from when an agent says that a task's share is free to when a framework has the OFFERS event
-//! that holds the share. Master and load share the processors, so the processor time that the master takes for a launch is
-//! the figure to compare.
+//! One master runs as a process with a durable registry. This process simulates the agents and frameworks over the real
+//! protocols. At 1,000, 10,000 and 50,000 agents there are 100,000 tasks of 10 s each, so keeping up takes 10,000
+//! launches per second. Each task runs and finishes, and both updates are acknowledged.
 //!
-//! Pollers ask for the state of the whole cluster, each every 10 s if nothing else is said. They come and go in turn, so that it is
-//! seen what they cost: in launches, and in the time that a freed share waits. Before them twenty ask at once,
-//! which tells how much memory that takes, and then one alone. `--polled=page` asks for `/state`, and not by GET_STATE. Browsers have the overview of the web
-//! pages open, and are compared in the same way. A `--rate` that leaves some of the processors free tells what readers cost the master.
+//! Offer latency is the time from an agent's terminal update until a framework receives the freed resources in an
+//! offer. The master and the load share the CPUs, so compare the master's CPU time per launch.
+//!
+//! Pollers request the whole cluster state, by default every 10 s, with GET_STATE or, with `--polled=page`, from
+//! `/state`. Windows with and without pollers alternate, which shows their cost in throughput and offer latency. Before
+//! that, 20 concurrent requests measure memory, and single requests measure response time. Browsers keep the overview
+//! page open, and are compared in the same way. To measure the master's cost alone, choose a `--rate` that leaves some
+//! CPU idle.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use pollers::{Asked, Polled, Pollers, Polling};
+use pollers::{Endpoint, Polled, Pollers, Polling};
 use proffer_tests::load::{Churn, ChurnOptions, Counts, Fleet, FleetOptions};
 use proffer_tests::pages::Readers;
 use proffer_tests::{Cluster, bench};
 
 mod pollers;
 
-/// What a load of many small messages spends on memory is not what is measured.
+/// A fast allocator keeps the load generator's own cost low.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const BENCH: &str = "cluster-scale";
 const DEADLINE: Duration = Duration::from_secs(300);
-/// What one task asks for.
+/// The resources of one task.
 const CPUS: f64 = 0.1;
 const MEM_MIB: f64 = 32.0;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// So many readers ask at once when their memory is measured.
+/// The number of concurrent readers in the memory measurement.
 const READERS_AT_ONCE: usize = 20;
-/// So often one reader asks alone: too seldom for the master to keep an answer for the next.
+/// The number of single requests that are timed.
 const ANSWERS_ALONE: usize = 7;
-/// After so long the master has forgotten what was asked.
+/// The pause between them.
 const FORGOTTEN: Duration = Duration::from_secs(5);
-/// Where fewer launches a second are asked for, the cluster is still filled so fast.
+/// The minimum launch rate while the cluster fills.
 const FILL_RATE: usize = 5_000;
 
-/// What is run.
-struct Shape {
+/// Parameters of a run.
+struct Parameters {
     agents: usize,
     agents_per_connection: usize,
     tls: bool,
     frameworks: usize,
-    /// All that can run at a time.
+    /// The number of concurrent tasks.
     tasks: usize,
-    /// Launches a second, if master and load keep up.
+    /// The target launches per second.
     rate: usize,
     spread: f64,
     seconds: u64,
-    /// How many clients poll the whole state, every how many seconds, and as what.
+    /// The number of clients that poll the whole state.
     pollers: usize,
     poll_seconds: u64,
-    polled: Asked,
-    /// How many open pages there are.
+    polled: Endpoint,
+    /// The number of open pages.
     browsers: usize,
-    /// So often they come and go.
+    /// The number of alternations with and without readers.
     rounds: usize,
 }
 
@@ -89,7 +88,7 @@ async fn main() -> anyhow::Result<()> {
         (100_000, 10_000, 20)
     };
     for agents in agents {
-        let shape = Shape {
+        let shape = Parameters {
             agents,
             agents_per_connection: bench::number("--agents-per-connection=")?.unwrap_or(if tls { 1 } else { 100 }),
             tls,
@@ -101,9 +100,9 @@ async fn main() -> anyhow::Result<()> {
             pollers: bench::number("--pollers=")?.unwrap_or_default(),
             poll_seconds: bench::number("--poll-seconds=")?.unwrap_or(10),
             polled: match (bench::has_flag("--polled=protobuf"), bench::has_flag("--polled=page")) {
-                (true, _) => Asked::Call("application/x-protobuf"),
-                (_, true) => Asked::Page,
-                _ => Asked::Call("application/json"),
+                (true, _) => Endpoint::Call("application/x-protobuf"),
+                (_, true) => Endpoint::Page,
+                _ => Endpoint::Call("application/json"),
             },
             browsers: bench::number("--browsers=")?.unwrap_or_default(),
             rounds: bench::number("--rounds=")?.unwrap_or(3),
@@ -113,7 +112,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What was used up to some moment.
+/// Counters at one point in time.
 struct Mark {
     at: Instant,
     counts: Counts,
@@ -121,7 +120,7 @@ struct Mark {
     load_seconds: f64,
 }
 
-impl Shape {
+impl Parameters {
     async fn run(&self) -> anyhow::Result<()> {
         let mut cluster = Cluster::builder("bench-cluster-scale")
             .masters(1)
@@ -143,7 +142,7 @@ impl Shape {
             mem_mib: shares as f64 * MEM_MIB,
             disk_mib: 0.0,
             remembers: false,
-            // No faster than launches are to go on, or the rush is what is measured.
+            // Agents register at the launch rate, so that the initial burst does not distort the result.
             coming: Duration::from_secs_f64(self.tasks as f64 / fill_rate as f64),
             ..FleetOptions::new(cluster.masters(), self.agents)
         };
@@ -160,7 +159,7 @@ impl Shape {
             },
             &options.freed,
         );
-        // The agents are divided among all frameworks as they come.
+        // Agents are spread over all frameworks as they register.
         while churn.subscribed() < self.frameworks {
             churn.pass(POLL_INTERVAL).await?;
         }
@@ -173,7 +172,7 @@ impl Shape {
         fleet.all_attached(DEADLINE).await?;
         let filled = began.elapsed().as_secs_f64();
         self.print("registered_and_filled_s", filled, "s", capacity as usize);
-        // Until those tasks have ended that were launched in the rush.
+        // Wait until the tasks of the initial burst have finished.
         churn.pass(Duration::from_secs(self.seconds / 2)).await?;
         let before = mark(master, &churn)?;
         drop(churn.take_offered_ms());
@@ -203,7 +202,7 @@ impl Shape {
         cluster.stop().await
     }
 
-    /// Lets pollers come and go, and prints what they get and what they cost.
+    /// Alternates windows with and without pollers, and prints their response times and cost.
     async fn poll(&self, master: u32, address: String, churn: &mut Churn) -> anyhow::Result<()> {
         let polling = Polling {
             address,
@@ -238,7 +237,7 @@ impl Shape {
         Ok(())
     }
 
-    /// Lets people open the overview and close it again, and prints what that costs.
+    /// Alternates windows with and without open overview pages, and prints their cost.
     async fn browse(&self, master: u32, churn: &mut Churn, address: &str) -> anyhow::Result<()> {
         let (mut alone, mut watched) = (Window::default(), Window::default());
         for _ in 0..self.rounds {
@@ -251,7 +250,7 @@ impl Shape {
         Ok(())
     }
 
-    /// Prints what readers cost: in launches, in processor time, and in the time that a freed share waits.
+    /// Prints the cost of readers in throughput, CPU time and offer latency.
     fn compare(&self, name: &str, alone: &mut Window, read: &mut Window) {
         let rate = |window: &Window| window.launches / window.seconds;
         let lost = 1.0 - rate(read) / rate(alone);
@@ -307,7 +306,7 @@ impl Shape {
     }
 }
 
-/// What happened in all windows of one kind.
+/// Totals over all windows of one kind.
 #[derive(Default)]
 struct Window {
     seconds: f64,
@@ -317,10 +316,10 @@ struct Window {
 }
 
 impl Window {
-    async fn pass(&mut self, shape: &Shape, master: u32, churn: &mut Churn) -> anyhow::Result<()> {
+    async fn pass(&mut self, shape: &Parameters, master: u32, churn: &mut Churn) -> anyhow::Result<()> {
         drop(churn.take_offered_ms());
         let before = mark(master, churn)?;
-        // Long enough that each poller has had its turn.
+        // Long enough for every poller to send a request.
         let seconds = shape.seconds.max(shape.poll_seconds);
         churn.pass(Duration::from_secs(seconds)).await?;
         let after = mark(master, churn)?;

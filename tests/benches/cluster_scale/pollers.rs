@@ -1,6 +1,7 @@
-//! Clients that ask for the state of the whole cluster again and again, as dashboards do.
+//! Clients that poll the whole cluster state, as dashboards do.
 //!
-//! Real ones are on other machines. So these have a thread of their own that gives way, and let the kernel drop what they read.
+//! Real pollers run on other machines. To take little CPU, these use a low-priority thread and let the kernel discard
+//! the data.
 
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,10 +14,10 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-/// What is read at once of an answer, which nobody keeps.
+/// The size of one discarded read.
 const READ_BYTES: usize = 256 << 10;
 
-/// As that of the master's readers.
+/// The same as for the master's reader threads.
 const NICENESS: i32 = 10;
 
 static THREAD: LazyLock<Runtime> = LazyLock::new(|| {
@@ -31,27 +32,27 @@ static THREAD: LazyLock<Runtime> = LazyLock::new(|| {
     thread.enable_all().build().expect("a thread can be started")
 });
 
-/// How the state is asked for.
+/// The endpoint to poll.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Asked {
-    /// GET_STATE, with an answer of this type.
+pub(crate) enum Endpoint {
+    /// GET_STATE with this content type.
     Call(&'static str),
     /// `/state`.
     Page,
 }
 
-/// What they ask.
+/// Parameters of the pollers.
 #[derive(Debug, Clone)]
 pub(crate) struct Polling {
-    /// Where the leader is, `host:port`.
+    /// The leader's `host:port`.
     pub(crate) address: String,
     pub(crate) pollers: usize,
-    /// How often each of them asks.
+    /// The poll interval of each client.
     pub(crate) every: Duration,
-    pub(crate) asked: Asked,
+    pub(crate) asked: Endpoint,
 }
 
-/// An answer that was read to its end.
+/// Measurements of one complete response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Polled {
     pub(crate) ms: f64,
@@ -65,7 +66,7 @@ pub(crate) struct Pollers {
 }
 
 impl Pollers {
-    /// They do not all ask at the same moment.
+    /// Starts the clients at staggered times.
     pub(crate) fn start(polling: &Polling) -> Self {
         let polled: Arc<Mutex<Vec<Polled>>> = Arc::default();
         let mut running = JoinSet::new();
@@ -86,7 +87,7 @@ impl Pollers {
         Pollers { running, polled }
     }
 
-    /// Ends them.
+    /// Stops the clients, and returns their measurements.
     pub(crate) fn stop(mut self) -> anyhow::Result<Vec<Polled>> {
         while let Some(ended) = self.running.try_join_next() {
             ended.context("a poller panicked")??;
@@ -97,7 +98,7 @@ impl Pollers {
     }
 }
 
-/// So many ask at once, each for one answer.
+/// Sends this many concurrent requests.
 pub(crate) async fn at_once(polling: &Polling, count: usize) -> anyhow::Result<Vec<Polled>> {
     let mut asked = JoinSet::new();
     for _ in 0..count {
@@ -110,8 +111,8 @@ pub(crate) async fn at_once(polling: &Polling, count: usize) -> anyhow::Result<V
 async fn ask(polling: &Polling) -> anyhow::Result<Polled> {
     let began = Instant::now();
     let (line, media_type, call) = match polling.asked {
-        Asked::Call(media_type) => ("POST /api/v1", media_type, r#"{"type":"GET_STATE"}"#),
-        Asked::Page => ("GET /state", "application/json", ""),
+        Endpoint::Call(media_type) => ("POST /api/v1", media_type, r#"{"type":"GET_STATE"}"#),
+        Endpoint::Page => ("GET /state", "application/json", ""),
     };
     let request = format!(
         "{line} HTTP/1.1\r\nhost: {}\r\nauthorization: Bearer {}\r\nconnection: close\r\n\

@@ -1,4 +1,4 @@
-//! An agent as a process: this benchmark again, which may hold memory that the agent does not need.
+//! Runs an agent as a child process of this benchmark, optionally with ballast memory.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -13,20 +13,20 @@ const AS_AGENT: &str = "as-agent";
 
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Memory to hold, MiB.
+    /// Ballast memory, in MiB.
     #[arg(long)]
     ballast: usize,
     #[command(flatten)]
     agent: proffer_agent::Args,
 }
 
-/// The arguments of a process that is to be an agent.
+/// The agent arguments, if this process was started as an agent.
 pub(crate) fn own_arguments() -> Option<Vec<OsString>> {
     let mut arguments = std::env::args_os().skip(1);
     (arguments.next()? == AS_AGENT).then(|| std::iter::once(AS_AGENT.into()).chain(arguments).collect())
 }
 
-/// Is the agent until it is told to stop.
+/// Runs the agent until it is stopped.
 pub(crate) fn run(arguments: Vec<OsString>) -> anyhow::Result<()> {
     let arguments = Arguments::try_parse_from(arguments)?;
     let ballast = vec![1_u8; arguments.ballast << 20];
@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An agent that is registered at a scripted master of its own.
+/// An agent that is registered with its own mock master.
 pub(crate) struct Agent {
     pub(crate) link: Link,
     process: Child,
@@ -73,7 +73,7 @@ impl Agent {
         self.process.id()
     }
 
-    /// How many containers have a cgroup, in the hierarchy that has most.
+    /// The largest number of container cgroups in any hierarchy.
     pub(crate) fn cgroups(&self) -> anyhow::Result<usize> {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
         let mounted = proffer_agent::container::cgroups::parse_mounts(&mounts);
@@ -85,7 +85,7 @@ impl Agent {
 }
 
 impl Drop for Agent {
-    /// Its containers have ended by then.
+    /// Its containers have exited by then.
     fn drop(&mut self) {
         let pid = i32::try_from(self.pid()).ok().and_then(rustix::process::Pid::from_raw);
         if let Some(pid) = pid {

@@ -1,14 +1,14 @@
-//! Message received -> payload running, inside one agent process with all default isolators: one at a time, beside an agent of
-//! 1 GB and beside runc; a hundred at once; and a thousand containers, launched and destroyed.
+//! Benchmark of container launches in one agent with the default isolators: single launches, also in an agent with 1 GB
+//! of memory and with runc; 100 concurrent launches; and 1,000 containers launched and destroyed.
 //!
-//! The time begins before a scripted master sends the message, and ends at the payload's first instruction.
+//! Each measurement starts before a mock master sends the launch, and ends at the payload's first instruction.
 //!
 //! `cargo bench -p proffer-tests --bench containerizer [-- --quick]`
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod agent;
-mod crowd;
+mod many;
 mod master;
 mod runc;
 
@@ -41,12 +41,12 @@ async fn measure() -> anyhow::Result<()> {
     let rounds = if bench::is_quick() { 50 } else { 300 };
     one_by_one(&directory.0, &mut stamp, rounds).await?;
     let mut agent = Agent::start(&directory.0.join("crowd"), 0).await?;
-    crowd::at_once(&mut agent, &mut stamp, 100).await?;
-    crowd::many(&mut agent, &mut stamp, 1_000).await
+    many::at_once(&mut agent, &mut stamp, 100).await?;
+    many::many(&mut agent, &mut stamp, 1_000).await
 }
 
-/// Each round launches one container of each kind, so that whatever disturbs the machine disturbs all, and begins with another: each
-/// leaves the machine something to tidy up.
+/// Each round launches one container of each kind, so noise affects all alike. The order rotates, because each launch
+/// leaves cleanup work for the next.
 async fn one_by_one(directory: &std::path::Path, stamp: &mut Stamp, rounds: usize) -> anyhow::Result<()> {
     let mut small = Agent::start(&directory.join("small"), 0).await?;
     let mut large = Agent::start(&directory.join("large"), BALLAST_MIB).await?;
@@ -88,7 +88,7 @@ async fn one_by_one(directory: &std::path::Path, stamp: &mut Stamp, rounds: usiz
     Ok(())
 }
 
-/// From the message to the payload's first instruction; returns when the end of the task was heard.
+/// Measures one launch, and returns after the task's terminal update.
 async fn single(agent: &mut Agent, stamp: &mut Stamp, id: &str) -> anyhow::Result<f64> {
     let sent = bench::monotonic_nanos();
     agent.link.launch(stamp, id, 0).await?;
@@ -97,7 +97,7 @@ async fn single(agent: &mut Agent, stamp: &mut Stamp, id: &str) -> anyhow::Resul
     Ok(first.saturating_sub(sent) as f64 / 1e6)
 }
 
-/// Where all that the benchmark makes is; removed at its end.
+/// The benchmark's temporary directory.
 struct Directory(PathBuf);
 
 impl Directory {

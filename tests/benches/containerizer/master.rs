@@ -1,4 +1,4 @@
-//! A scripted master of one agent: admits it, sends it tasks, and acknowledges what it says.
+//! A mock master for one agent: it admits the agent, sends tasks, and acknowledges updates.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 const DEADLINE: Duration = Duration::from_secs(120);
 const FRAMEWORK: &str = "bench";
 const AGENT: &str = "agent";
-/// Each task's.
+/// The resources of each task.
 const CPUS: f64 = 0.1;
 const MEM_MIB: f64 = 16.0;
 const DISK_MIB: f64 = 64.0;
@@ -103,7 +103,7 @@ impl Link {
         .await
     }
 
-    /// Waits until so many more tasks have ended.
+    /// Waits until this many more tasks have terminated.
     pub(crate) async fn ended(&mut self, tasks: usize) -> anyhow::Result<()> {
         for _ in 0..tasks {
             let ended = tokio::time::timeout(DEADLINE, self.ended.recv()).await;
@@ -152,7 +152,7 @@ impl AgentLink for Service {
     }
 }
 
-/// Acknowledges, and tells of the first word of an end: a repeated update has an acknowledged one before it.
+/// Acknowledges an update, and reports the first terminal update of a task.
 async fn hear(update: link::StatusUpdate, acknowledgements: &Sender, ended: &mpsc::UnboundedSender<String>) {
     let status = update.status;
     if proffer_sdk::is_terminal(status.state()) {

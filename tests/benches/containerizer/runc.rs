@@ -1,4 +1,4 @@
-//! The peer: `runc run` of the same payload, with namespaces, limits and no capabilities as ours.
+//! The baseline: `runc run` of the same payload, with the same namespaces and limits, and no capabilities.
 
 use std::path::{Path, PathBuf};
 
@@ -7,14 +7,14 @@ use proffer_tests::bench::{Stamp, monotonic_nanos};
 use serde_json::json;
 use tokio::process::Command;
 
-/// A bundle that is launched again and again.
+/// An OCI bundle that is launched repeatedly.
 pub(crate) struct Runc {
     bundle: PathBuf,
     state: PathBuf,
 }
 
 impl Runc {
-    /// None where it is not installed.
+    /// Returns `None` if runc is not installed.
     pub(crate) fn find(directory: &Path, stamp: &Stamp) -> anyhow::Result<Option<Self>> {
         let version = std::process::Command::new("runc").arg("--version").output();
         let Ok(version) = version else { return Ok(None) };
@@ -30,7 +30,7 @@ impl Runc {
         }))
     }
 
-    /// From before its process is started to the payload's first instruction, in milliseconds; returns when it has ended.
+    /// Measures the milliseconds from spawning runc to the payload's first instruction. Returns after it exits.
     pub(crate) async fn launch(&self, stamp: &mut Stamp, id: &str) -> anyhow::Result<f64> {
         let text = serde_json::to_vec(&configuration(stamp, id))?;
         std::fs::write(self.bundle.join("config.json"), text)?;

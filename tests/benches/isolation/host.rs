@@ -1,4 +1,4 @@
-//! A containerizer without an agent around it.
+//! A standalone containerizer for benchmarks.
 
 use std::path::PathBuf;
 
@@ -45,7 +45,7 @@ impl Host {
         })
     }
 
-    /// Gives all its containers together as much weight as there is, among whatever else wants a processor.
+    /// Gives its containers the maximum CPU weight relative to other processes.
     pub(crate) fn outweigh_others(&self) -> anyhow::Result<()> {
         let mounted = cgroups::parse_mounts(&std::fs::read_to_string("/proc/self/mountinfo")?);
         let mounts = mounted.v1.into_iter().map(|(_, path)| path).chain(mounted.v2);
@@ -61,7 +61,7 @@ impl Host {
     }
 
     pub(crate) fn spec(&self, id: &str, argv: &[&str], cpus_thousandths: u64) -> ContainerSpec {
-        // One sandbox for all: what is measured is not how a directory is made.
+        // All containers share a sandbox, because its creation is not being measured.
         let sandbox = self.directory.join("sandbox");
         if !sandbox.exists() {
             std::fs::create_dir(&sandbox).expect("make the sandbox");
@@ -94,7 +94,7 @@ impl Host {
         }
     }
 
-    /// The same in an image that has nothing but `/bin/true`; none where this machine has no static busybox.
+    /// The same spec in an image with only `/bin/true`. `None` if the host has no static busybox.
     pub(crate) fn spec_of_image(&self, id: &str) -> Option<ContainerSpec> {
         let layers = self.directory.join("layers");
         let program = layers.join("a/bin/true");
@@ -106,7 +106,7 @@ impl Host {
             std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).ok()?;
         }
         let mut spec = self.spec(id, &["/bin/true"], 1000);
-        // What a former container changed.
+        // Remove the previous container's writable layer.
         let _ = std::fs::remove_dir_all(spec.sandbox.join(ImageRoot::OWN));
         let ids = serde_json::json!({"first": 500_000, "count": 65_536});
         let image = serde_json::json!({"directory": layers, "layers": ["a"], "working_directory": "/", "ids": ids});

@@ -1,5 +1,5 @@
-//! What isolation costs and how exact it is: what each isolator adds to a launch, the CPU of sampling 1,000 containers, the CPU
-//! that a quota lets through, and an exhausted memory limit -> its status update.
+//! Benchmark of isolation: the launch time of each isolator, the CPU cost of sampling 1,000 containers, the accuracy of
+//! CPU quotas, and the latency of out-of-memory updates.
 //!
 //! `cargo bench -p proffer-tests --bench isolation [-- --quick] [--only=launches|images|sampling|quota|memory]`
 
@@ -42,7 +42,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All isolators and all but one, in turn; the difference of the medians.
+/// Alternates launches with all isolators and with one removed, and prints the difference of the medians.
 async fn launches(rounds: usize) -> anyhow::Result<()> {
     let mut variants = vec![(None, Host::open("all", ISOLATORS)?, Vec::new())];
     for without in ISOLATORS {
@@ -73,7 +73,7 @@ async fn launches(rounds: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What an image adds to a launch when it is there: launches with and without one in turn; the difference of the medians.
+/// Alternates launches with a cached image and without one, and prints the difference of the medians.
 async fn images(rounds: usize) -> anyhow::Result<()> {
     let host = Host::open("image", ISOLATORS)?;
     let mut samples = [Vec::new(), Vec::new()];
@@ -143,7 +143,7 @@ async fn sampling(containers: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Of this process, all threads.
+/// The CPU time of all threads of this process.
 fn cpu_ms() -> f64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     now.tv_sec as f64 * 1e3 + now.tv_nsec as f64 / 1e6

@@ -1,4 +1,4 @@
-//! A task touches the last memory that it may have -> its framework hears of it.
+//! Measures the time from a task exceeding its memory limit until its framework receives the update.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(crate) async fn run(rounds: usize) -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// The newest of what has arrived.
+/// The latest timestamp received.
 fn last_stamp(socket: &UdpSocket) -> Option<u64> {
     let mut stamp = [0; 8];
     let mut last = None;

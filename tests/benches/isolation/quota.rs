@@ -1,8 +1,8 @@
-//! How much CPU a quota lets through, by the kernel's own counters.
+//! Measures the accuracy of CPU quotas with the kernel's counters.
 //!
-//! Time is counted in the quota's periods, not by a clock, and both ends of a round lie where the loops stand still, a period's quota
-//! being used up: what was used between them is the quota of the periods between them, whenever somebody looks. Other work on the machine
-//! lets the loops stand still too, so the containers are given all the weight that there is, and the median of the rounds counts.
+//! Time is counted in quota periods. Each round starts and ends while the busy loops are throttled, so the usage in
+//! between should equal the quota of those periods, regardless of the sampling time. Other load would also stall the
+//! loops, so the containers get the maximum CPU weight, and the median of the rounds is reported.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use proffer_tests::bench;
 use super::BENCH;
 use super::host::Host;
 
-/// Of each round.
+/// Periods per round.
 const PERIODS: u64 = 50;
 const PERIOD_USEC: f64 = 100_000.0;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(rounds: usize) -> anyhow::Result<()> {
     let host = Host::open("quota", ISOLATORS)?;
     host.outweigh_others()?;
     for thousandths in [100, 500, 1000] {
         let name = format!("c{thousandths}");
-        // Two loops, since one alone never meets a quota of a whole CPU.
+        // Two loops, because one alone never reaches a quota of a whole CPU.
         let script = "while :; do :; done & while :; do :; done";
         let spec = host.spec(&name, &["/bin/sh", "-c", script], thousandths);
         host.containerizer.launch(&spec).await?;
@@ -50,7 +50,7 @@ pub(crate) async fn run(rounds: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What was used when the loops stand still.
+/// Waits until the loops are throttled, and returns the usage.
 async fn used_up(host: &Host, id: &ContainerId) -> anyhow::Result<Usage> {
     const STILL: Duration = Duration::from_millis(3);
     let waited = async {
@@ -64,7 +64,7 @@ async fn used_up(host: &Host, id: &ContainerId) -> anyhow::Result<Usage> {
             before = usage;
         }
     };
-    tokio::time::timeout(PATIENCE, waited).await?
+    tokio::time::timeout(TIMEOUT, waited).await?
 }
 
 fn periods(usage: &Usage) -> u64 {

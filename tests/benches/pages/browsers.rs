@@ -1,4 +1,4 @@
-//! A made-up cluster in a browser.
+//! Browser-side cost of the web pages, on a synthetic cluster.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use proffer_tests::bench;
 use proffer_tests::pages::{Browser, SyntheticSite};
 use serde_json::Value;
 
-/// So many things change a second while a page is open.
+/// Changes per second while a page is open.
 const CHANGES: u64 = 1_000;
 
-/// Since the browser began to load the page: the first paint, and the frame after all was there.
+/// A script that returns the times of the first paint and of the first complete frame.
 const DRAWN: &str = "
     const done = arguments[arguments.length - 1];
     const frame = () => requestAnimationFrame(() => requestAnimationFrame(() => {
@@ -24,7 +24,7 @@ pub(super) async fn drawn() -> anyhow::Result<()> {
     let rounds = if bench::is_quick() { 3 } else { 15 };
     let (mut first, mut all) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        // Each time as somebody sees it who has not been there before.
+        // A new browser each time, so that its cache is cold.
         let browser = Browser::start().await?;
         browser.open(&format!("{}/ui/", served.address)).await?;
         let times = browser.run_later(DRAWN).await?;
@@ -45,7 +45,7 @@ pub(super) async fn open() -> anyhow::Result<()> {
     let seconds = super::seconds(3600)?;
     let before = Metrics::of(&browser).await?;
     let began = Instant::now();
-    // A master sends what has changed once a second.
+    // A master sends changes once a second.
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     let mut change = 0;
     while began.elapsed() < Duration::from_secs(seconds) {
@@ -63,10 +63,10 @@ pub(super) async fn open() -> anyhow::Result<()> {
     browser.stop().await
 }
 
-/// What the browser says of a page.
+/// The browser's performance metrics of a page.
 pub(super) struct Metrics {
     at: Instant,
-    /// How long its scripts, layout and styles took.
+    /// The time spent in scripts, layout and styles.
     busy_seconds: f64,
     heap_bytes: f64,
 }

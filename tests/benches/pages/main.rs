@@ -1,18 +1,18 @@
-//! What the web pages cost, and how soon people see them.
+//! Benchmark of the web pages: render time, update latency, and CPU and memory use.
 //!
 //! `cargo bench -p proffer-tests --bench pages [-- --quick] [--only=PART] [--seconds=N] [--readers=N]`
 //!
 //! | part | measures |
 //! |---|---|
-//! | `written` | the overview of 10,000 agents and tables of 100,000 tasks, as the server writes them: time and length |
-//! | `idle` | ten open pages of a cluster of 1,000 agents in which nothing happens: processor time of the master |
-//! | `drawn` | the overview of 10,000 agents in a browser: until the first paint, and until all is drawn |
-//! | `change` | a task that starts, until the open page says so |
-//! | `open` | a page that is open while 1,000 things change a second: processor time and memory of the browser |
-//! | `log` | a page that follows a task that writes 10 MB a second: the same |
+//! | `written` | server-side render time and size of the overview of 10,000 agents and of tables of 100,000 tasks |
+//! | `idle` | the master's CPU time for ten open pages of an idle cluster of 1,000 agents |
+//! | `drawn` | the times to the first and the complete paint of the overview of 10,000 agents |
+//! | `change` | the time from a task's launch until an open page shows it |
+//! | `open` | the browser's CPU time and memory at 1,000 changes per second |
+//! | `log` | the same while following a task that writes 10 MB per second |
 //!
-//! `drawn` and `open` are about a made-up cluster, the others about real ones. What ten browsers cost a master under load is in
-//! `cluster-scale -- --browsers=10`.
+//! `drawn` and `open` use a synthetic cluster, and the others use real ones. `cluster-scale -- --browsers=10` measures
+//! the cost of browsers to a master under load.
 
 mod browsers;
 mod masters;
@@ -55,7 +55,7 @@ fn print(figure: &str, value: f64, unit: &str, samples: usize) {
     bench::print(BENCH, figure, value, unit, samples);
 }
 
-/// For how long something is looked at.
+/// The duration of a measurement.
 fn seconds(usual: u64) -> anyhow::Result<u64> {
     let quick = if bench::is_quick() { 5 } else { usual };
     Ok(bench::number("--seconds=")?.unwrap_or(quick))

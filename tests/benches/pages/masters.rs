@@ -1,4 +1,4 @@
-//! Pages of real clusters.
+//! Web page benchmarks on real clusters.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use super::browsers::Metrics;
 
 const AGENTS: usize = 1_000;
 
-/// Ten people look at a cluster in which nothing happens.
+/// Measures ten open pages of an idle cluster.
 pub(super) async fn idle() -> anyhow::Result<()> {
     let mut cluster = Cluster::builder("bench-pages-idle")
         .masters(1)
@@ -30,7 +30,7 @@ pub(super) async fn idle() -> anyhow::Result<()> {
     let mut percent = Vec::new();
     for readers in [0, count] {
         let open = Readers::open(&address, "/ui/", readers).await?;
-        // The first second writes the whole page.
+        // The whole page is sent in the first second.
         tokio::time::sleep(Duration::from_secs(2)).await;
         let (before, began) = (bench::processor_seconds(master)?, Instant::now());
         tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -48,7 +48,7 @@ pub(super) async fn idle() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// From the launch of a task until an open page has it.
+/// Measures the time from a task's launch until an open page shows it.
 pub(super) async fn change() -> anyhow::Result<()> {
     if !host::can_isolate() {
         return Ok(());
@@ -76,7 +76,7 @@ pub(super) async fn change() -> anyhow::Result<()> {
     cluster.stop().await
 }
 
-/// A task writes faster than anybody reads.
+/// Measures a page that follows a flood of task output.
 pub(super) async fn log() -> anyhow::Result<()> {
     if !host::can_isolate() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Pages as the server writes them.
+//! Server-side render time of the web pages.
 
 use std::io::Write as _;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! What the disk gives: a loop that appends a batch of records to a file and syncs it.
+//! The disk baseline: a loop that appends a batch of records to a file and syncs it.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::masters::Batch;
 
-/// Records a second, of so many loops at the same time: of the slowest of them, in files of their own.
+/// Runs concurrent loops on separate files, and returns the records per second of the slowest.
 pub(crate) fn measure(directory: &Path, batch: Batch, window: Duration, loops: usize) -> anyhow::Result<f64> {
     let rates = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..loops)

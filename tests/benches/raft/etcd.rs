@@ -1,4 +1,4 @@
-//! The other side: three members of etcd, through the few messages of its API that are needed.
+//! The etcd baseline: a three-member cluster and a minimal client.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use proffer_tests::bench;
 use proffer_tests::credential::Authenticated;
-use proffer_tests::load::puts::{self, Measured, Puts, Store};
+use proffer_tests::load::puts::{self, PutResults, Puts, Store};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
@@ -53,7 +53,7 @@ struct Header {
     revision: i64,
 }
 
-/// A running group; its processes are killed when it is dropped.
+/// A running etcd cluster. Dropping it kills the processes.
 pub(crate) struct Etcd {
     members: Vec<Child>,
     connections: Vec<EtcdConnection>,
@@ -62,7 +62,7 @@ pub(crate) struct Etcd {
 impl Drop for Etcd {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // It is our own child: at worst it has ended by itself.
+            // Fails only if it has already exited.
             let _ = member.kill();
             let _ = member.wait();
         }
@@ -70,7 +70,7 @@ impl Drop for Etcd {
 }
 
 impl Etcd {
-    /// None where etcd is not installed.
+    /// Returns `None` if etcd is not installed.
     pub(crate) async fn start(directory: &Path) -> anyhow::Result<Option<Self>> {
         let ports = free_ports(2 * MEMBERS)?;
         let (for_callers, for_peers) = ports.split_at(MEMBERS);
@@ -112,7 +112,7 @@ impl Etcd {
         Ok(Some(etcd))
     }
 
-    pub(crate) async fn measure(&self, puts: Puts) -> anyhow::Result<Measured> {
+    pub(crate) async fn measure(&self, puts: Puts) -> anyhow::Result<PutResults> {
         puts.run(&self.connections).await
     }
 
@@ -121,7 +121,7 @@ impl Etcd {
         resident.filter_map(Result::ok).collect()
     }
 
-    /// Of all of them together.
+    /// The total CPU time of all members.
     pub(crate) fn processor_seconds(&self) -> anyhow::Result<f64> {
         self.members
             .iter()

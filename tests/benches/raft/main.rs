@@ -1,22 +1,20 @@
-//! Committed writes a second: three masters on the loopback, fsync on, against three members of etcd and a bare loop that
-//! appends and syncs, in turn in one run.
+//! Benchmark of Raft write throughput: three masters on loopback with fsync, compared with three etcd members and a
+//! bare append-and-sync loop.
 //!
 //! `cargo bench -p proffer-tests --bench raft [-- [--quick] [--in-flight=256]]`
 //!
-//! A write is a put of 256 bytes into the frameworks' state, made at the leader: a `WriteState` change of the registry. `masters` are
-//! puts by the SDK's `State`, whose callers share messages on one connection; `masters_alone` are calls of gRPC, one for each put, as a
-//! simple caller makes them. etcd gets the same keys and values by such calls, which are what it has, through the same gRPC
-//! library; they have eight connections.
+//! A write is a put of 256 bytes to the framework state store on the leader. `masters` uses the SDK's `State`, which
+//! batches calls on one connection. `masters_alone` makes one gRPC call per put. etcd gets the same keys and values by
+//! single calls through the same gRPC library. Single calls use eight connections.
 //!
-//! The bare loop appends to a file and syncs it, batch after batch. Its batches are those of the leader's log in the round before: as
-//! many records as the leader's log had for each of its syncs in the mean, each as long as there. Nothing is waited for but that
-//! one disk; a put waits for a sync of the leader and one of a follower, which share the disk here, so that three such loops at
-//! the same time are what the three logs could do together: the slowest of them is told too.
+//! The bare loop uses the mean batch size and record length of the leader's log in the previous round. A put waits for
+//! a sync on the leader and on one follower, and all three logs share one disk here. So the benchmark also reports the
+//! slowest of three concurrent loops.
 //!
-//! Ratios are of medians over the rounds; absolute figures are those of the best round. Processor time is that of all three
-//! members, without the callers'.
+//! Ratios compare medians over the rounds, and absolute values come from the best round. CPU time covers all three
+//! members, but not the clients.
 
-// Benchmarks tell their figures, and why something is skipped.
+// The benchmark prints its results and skip reasons.
 #![allow(clippy::print_stdout)]
 
 mod bare;
@@ -29,12 +27,12 @@ use proffer_tests::bench;
 use proffer_tests::load::puts::Puts;
 
 use self::etcd::Etcd;
-use self::masters::{Masters, Way};
+use self::masters::{ClientKind, Masters};
 
 const BENCH: &str = "raft";
 const IN_FLIGHT: [usize; 3] = [1, 16, 256];
 
-/// The writes a second of every round, by what was measured.
+/// Writes per second in each round, by variant.
 #[derive(Debug, Default)]
 struct Rates {
     ours: Vec<f64>,
@@ -42,13 +40,13 @@ struct Rates {
     etcd: Vec<f64>,
     bare: Vec<f64>,
     three_bare: Vec<f64>,
-    /// Records of a batch.
+    /// Records per batch.
     batches: Vec<f64>,
-    /// Of all members together, for one put.
+    /// CPU time per put, over all members.
     our_processor_us: Vec<f64>,
     alone_processor_us: Vec<f64>,
     etcd_processor_us: Vec<f64>,
-    /// Of all rounds.
+    /// Latencies of all rounds.
     our_latencies_ms: Vec<f64>,
     etcd_latencies_ms: Vec<f64>,
 }
@@ -81,7 +79,7 @@ async fn main() -> anyhow::Result<()> {
             };
             let used = masters.processor_seconds()?;
             let log = masters.log()?;
-            let ours = masters.measure(Way::Sdk, puts).await?;
+            let ours = masters.measure(ClientKind::Sdk, puts).await?;
             let batch = masters.log()?.batch_since(log);
             rates
                 .our_processor_us
@@ -102,7 +100,7 @@ async fn main() -> anyhow::Result<()> {
             rates.bare.push(bare::measure(directory.path(), batch, half, 1)?);
             rates.three_bare.push(bare::measure(directory.path(), batch, half, 3)?);
             let used = masters.processor_seconds()?;
-            let alone = masters.measure(Way::Alone, puts).await?;
+            let alone = masters.measure(ClientKind::Alone, puts).await?;
             rates
                 .alone_processor_us
                 .push((masters.processor_seconds()? - used) * 1e6 / alone.count as f64);
@@ -135,7 +133,7 @@ async fn main() -> anyhow::Result<()> {
     masters.stop().await
 }
 
-/// Those of `--in-flight=1,16`, or all.
+/// The concurrency levels from `--in-flight=1,16`, or all.
 fn in_flight() -> Vec<usize> {
     let mut given = std::env::args().filter_map(|arg| {
         let counts = arg.strip_prefix("--in-flight=")?.split(',');

@@ -1,4 +1,4 @@
-//! Our side: three masters.
+//! The three masters of the Raft benchmark.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,32 +7,32 @@ use anyhow::Context as _;
 use proffer_proto::api::state_client::StateClient;
 use proffer_sdk::State;
 use proffer_tests::credential::{self, Authenticated};
-use proffer_tests::load::puts::{self, Measured, Puts};
+use proffer_tests::load::puts::{self, PutResults, Puts};
 use proffer_tests::{Cluster, bench};
 use serde::Deserialize;
 
-/// What an entry takes in the log beside its data.
+/// The log's framing overhead per entry.
 const ENTRY_FRAMING_BYTES: f64 = 26.0;
 
-/// Masters that wait for writes.
+/// The running masters and their clients.
 pub(crate) struct Masters {
     cluster: Cluster,
     leader: String,
-    /// As a framework's scheduler has it: one connection, which all callers share.
+    /// One connection that all clients share, as in a scheduler.
     state: [State; 1],
     connections: Vec<StateClient<Authenticated>>,
 }
 
-/// How callers put.
+/// The client API to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// By the SDK.
+pub(crate) enum ClientKind {
+    /// The SDK, which batches calls.
     Sdk,
-    /// By calls that are made alone, over as many connections as etcd gets.
+    /// Single gRPC calls, over as many connections as etcd gets.
     Alone,
 }
 
-/// What a log has written since its master was started.
+/// Write counters of a log since its master started.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct Log {
     syncs: f64,
@@ -40,7 +40,7 @@ pub(crate) struct Log {
     bytes: f64,
 }
 
-/// What shares a sync.
+/// The records that share one sync.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Batch {
     pub(crate) records: usize,
@@ -61,14 +61,14 @@ impl Masters {
         })
     }
 
-    pub(crate) async fn measure(&self, way: Way, puts: Puts) -> anyhow::Result<Measured> {
+    pub(crate) async fn measure(&self, way: ClientKind, puts: Puts) -> anyhow::Result<PutResults> {
         match way {
-            Way::Sdk => puts.run(&self.state).await,
-            Way::Alone => puts.run(&self.connections).await,
+            ClientKind::Sdk => puts.run(&self.state).await,
+            ClientKind::Alone => puts.run(&self.connections).await,
         }
     }
 
-    /// What the leader's log has written.
+    /// The write counters of the leader's log.
     pub(crate) fn log(&self) -> anyhow::Result<Log> {
         let mut stream = TcpStream::connect(&self.leader)?;
         let token = credential::token(&self.leader).unwrap_or_default();
@@ -87,7 +87,7 @@ impl Masters {
         self.pids()?.into_iter().map(bench::resident_mib).collect()
     }
 
-    /// Of all of them together.
+    /// The total CPU time of all masters.
     pub(crate) fn processor_seconds(&mut self) -> anyhow::Result<f64> {
         self.pids()?.into_iter().map(bench::processor_seconds).sum()
     }
@@ -104,7 +104,7 @@ impl Masters {
 }
 
 impl Log {
-    /// What shared a sync since an earlier time, in the mean.
+    /// The mean batch since an earlier reading.
     pub(crate) fn batch_since(self, earlier: Log) -> Batch {
         let entries = (self.entries - earlier.entries).max(1.0);
         let records = entries / (self.syncs - earlier.syncs).max(1.0);

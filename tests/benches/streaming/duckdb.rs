@@ -1,6 +1,6 @@
-//! Jobs over Parquet files beside DuckDB, which reads the same files with as many threads as a job has workers.
+//! Compares jobs over Parquet files with DuckDB, which gets as many threads as a job has workers.
 //!
-//! `PROFFER_PYTHON` names a Python with the package `duckdb`. Without it our side runs alone.
+//! `PROFFER_PYTHON` names a Python with the `duckdb` package. Without it, only Proffer runs.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use proffer_tests::bench;
 
 use super::BENCH;
 use super::jobs::{self, WORKERS};
-use super::own::Trial;
+use super::trial::Trial;
 
 const PROGRAM: &str = include_str!("run_duckdb.py");
 
@@ -21,7 +21,7 @@ pub(crate) const JOBS: [(&str, u64); 3] = [
     ("parquet-distinct", 5_000_000),
 ];
 
-/// Runs a job here and in DuckDB, in turn. Our median is compared with DuckDB's best round.
+/// Alternates a job between Proffer and DuckDB, and compares Proffer's median with DuckDB's best round.
 pub(crate) fn compare(job: &str, rounds: usize, rows: u64, directory: &Path) -> anyhow::Result<()> {
     let files = directory.join("lines");
     jobs::write_parquet(job, &files, rows)?;
@@ -61,7 +61,7 @@ fn query(job: &str, files: &Path) -> String {
     }
 }
 
-/// The least processor time of some rounds in one process, in seconds.
+/// The minimum CPU time of several rounds in one process, in seconds.
 fn run(query: &str, rounds: usize) -> anyhow::Result<f64> {
     let python = std::env::var_os("PROFFER_PYTHON").context("PROFFER_PYTHON names no Python with duckdb")?;
     let arguments = ["-c", PROGRAM, &WORKERS.to_string(), &rounds.to_string(), query];

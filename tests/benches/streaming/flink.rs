@@ -1,5 +1,5 @@
-//! Flink, where it is installed: `FLINK_LIB` names the directory of its jars (the package `apache-flink-libraries` has them in
-//! `pyflink/lib`), and a JDK is on the path.
+//! The Flink baseline. It needs a JDK, and `FLINK_LIB` must name the directory of Flink's jars, such as `pyflink/lib`
+//! of the `apache-flink-libraries` package.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -16,24 +16,24 @@ pub(crate) struct Flink {
     directory: PathBuf,
 }
 
-/// What one run cost.
+/// The cost of one run.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct Cost {
-    /// How many rows went in.
+    /// The number of input rows.
     pub(crate) events: u64,
-    /// Processor time of the whole process, in seconds.
+    /// CPU time of the whole process, in seconds.
     pub(crate) processor_seconds: f64,
 }
 
 impl Cost {
-    /// Processor seconds for a million rows.
+    /// CPU seconds per million rows.
     pub(crate) fn per_million(&self) -> f64 {
         self.processor_seconds / (self.events as f64 / 1e6)
     }
 }
 
 impl Flink {
-    /// Compiles the jobs into `directory`; the reason why not, where Flink is not there.
+    /// Compiles the jobs into `directory`. Returns the reason if Flink is unavailable.
     pub(crate) fn find(directory: &Path) -> Result<Flink, String> {
         let jars =
             std::env::var("FLINK_LIB").map_err(|_| "FLINK_LIB names no directory with Flink's jars".to_owned())?;
@@ -59,7 +59,7 @@ impl Flink {
         Ok(())
     }
 
-    /// Runs a job so often in one process, and says what each run cost.
+    /// Runs a job several times in one JVM, and returns the cost of each run.
     pub(crate) fn run(&self, job: &str, events: u64, rounds: usize, lines: &Path) -> anyhow::Result<Vec<Cost>> {
         let mut java = Command::new("java");
         java.arg("-Xmx4g").arg("--add-opens=java.base/java.util=ALL-UNNAMED");

@@ -1,4 +1,4 @@
-//! The jobs whose cost is compared, as we run them. `flink/Jobs.java` has the same ones for Flink.
+//! The jobs of the streaming benchmark. `flink/Jobs.java` has their Flink versions.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -12,18 +12,17 @@ use proffer_stream_engine::plan::Kind;
 use proffer_stream_engine::sql;
 use proffer_stream_engine::typed::{Destination, Job, Origin, Record, Timestamp, Window};
 
-/// A job, and how much cheaper than Flink's it is to be.
+/// A job that is compared with Flink.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Compared {
     /// Its name, the same on both sides.
     pub(crate) name: &'static str,
-    /// How many times Flink's processor time for the same rows is to be ours.
+    /// The target ratio of Flink's CPU time to Proffer's.
     pub(crate) goal: f64,
-    /// How many million rows are enough for us, and for Flink.
+    /// Millions of input rows for Proffer and for Flink.
     pub(crate) millions: (u64, u64),
 }
 
-/// All of them.
 pub(crate) const ALL: [Compared; 9] = [
     compared("q0", 20.0, (200, 40)),
     compared("q1", 20.0, (200, 40)),
@@ -40,7 +39,7 @@ const fn compared(name: &'static str, goal: f64, millions: (u64, u64)) -> Compar
     Compared { name, goal, millions }
 }
 
-/// How many workers a job has, and Flink slots.
+/// The number of workers, and of Flink slots.
 pub(crate) const WORKERS: usize = 2;
 
 const TUMBLE: &str = "FROM TUMBLE(bid, ts, INTERVAL '10' SECOND)";
@@ -55,7 +54,7 @@ pub(crate) const DISTINCT: &str = "SELECT product, COUNT(DISTINCT customer) AS c
 const ORDERS: &str = "orders (customer BIGINT, product BIGINT, amount BIGINT)";
 const CUSTOMERS: &str = "customers (id BIGINT, country VARCHAR)";
 
-/// The graph of a job over so many rows; `lines` is where [`write_lines`] has written.
+/// Plans a job over this many rows. `lines` is the output directory of [`write_lines`].
 pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph> {
     if name == "typed-window" {
         return Ok(typed_window(rows).graph()?);
@@ -114,7 +113,7 @@ pub(crate) fn graph(name: &str, rows: u64, lines: &Path) -> anyhow::Result<Graph
         ),
         _ => bids(&generated(rows, keys)),
     };
-    // Over input that ends, only a sink with `operation` is told the changes of each epoch.
+    // Over bounded input, only a sink with `operation` receives the changelog of each epoch.
     let sink = match name.starts_with("updating") {
         true => "connector = 'files', path = '/nowhere', operation = 'op'",
         false => "connector = 'blackhole'",
@@ -173,7 +172,7 @@ pub(crate) fn write_parquet(job: &str, directory: &Path, rows: u64) -> anyhow::R
     Ok(())
 }
 
-/// One row of four is a person, the others are what one of the last thousand sells.
+/// One row in four is a person. The others are sales by one of the last thousand persons.
 fn persons(rows: u64) -> String {
     let source = |name: &str, rows: u64, per_ms: u64, seller: &str| {
         format!(

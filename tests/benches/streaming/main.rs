@@ -1,21 +1,21 @@
-//! What a streaming job costs, beside Flink and DuckDB in the same run.
+//! Benchmark of the CPU cost of streaming jobs, compared with Flink and DuckDB.
 //!
 //! `cargo bench -p proffer-tests --bench streaming [-- --quick | --only=JOB | --rounds=N | --rows=N]`
 //!
-//! Each job runs in a process of its own with two workers and a snapshot every second, then in Flink with two slots and the
-//! same, in turn, so often. The figure is the processor time for a million rows; Flink's rounds are in one JVM, so that all but
-//! the first are warm, and its best one is compared with our median. Flink is found by `FLINK_LIB`; without it our side runs alone.
+//! Each job runs in its own process with two workers and a snapshot every second, alternating with Flink with two slots
+//! and the same interval. The metric is CPU time per million rows. Flink's rounds share a JVM, so all but the first are
+//! warm, and its best round is compared with Proffer's median. Without `FLINK_LIB`, only Proffer runs.
 //!
 //! `parquet-window`, `parquet-join` and `parquet-distinct` read Parquet files of `--rows` rows, which DuckDB reads in the same run with
 //! two threads. DuckDB is found by `PROFFER_PYTHON`.
 //!
-//! `snapshots`, `growth`, `updating` and `keys` are about our side alone: what snapshots cost, how much more two workers do than one, what
-//! a GROUP BY without a window costs beside one with it, and how much memory ten million keys take.
+//! `snapshots`, `growth`, `updating` and `keys` have no baseline. They measure the cost of snapshots, the speed-up from
+//! one worker to two, GROUP BY with and without a window, and the memory of ten million keys.
 
 mod duckdb;
 mod flink;
 mod jobs;
-mod own;
+mod trial;
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ use proffer_tests::bench;
 
 use self::flink::{Cost, Flink};
 use self::jobs::{ALL, Compared};
-use self::own::Trial;
+use self::trial::Trial;
 
 const BENCH: &str = "streaming";
 
@@ -33,7 +33,7 @@ fn main() -> anyhow::Result<()> {
         .iter()
         .find_map(|argument| argument.strip_prefix(Trial::OPTION))
     {
-        return own::child(&serde_json::from_str(trial)?);
+        return trial::child(&serde_json::from_str(trial)?);
     }
     bench::print_machine(BENCH);
     let quick = bench::is_quick();
@@ -53,7 +53,7 @@ fn main() -> anyhow::Result<()> {
         let rows = bench::number("--rows=")?.unwrap_or(if quick { rows / 10 } else { rows });
         duckdb::compare(job, rounds, rows, directory.path())?;
     }
-    own::measure(rounds, quick, directory.path())
+    trial::measure(rounds, quick, directory.path())
 }
 
 fn compare(job: &Compared, rounds: usize, quick: bool, flink: Option<&Flink>, directory: &Path) -> anyhow::Result<()> {

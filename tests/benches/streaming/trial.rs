@@ -1,4 +1,4 @@
-//! Our side: runs each job in a process of its own, and measures what needs no comparison.
+//! Runs Proffer's benchmark jobs in child processes, and the measurements without a baseline.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,38 +12,38 @@ use serde::{Deserialize, Serialize};
 use super::BENCH;
 use super::jobs::{self, WORKERS};
 
-/// A job that is run once.
+/// One run of a job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Trial {
     job: String,
     rows: u64,
     workers: usize,
-    /// Whether there is a snapshot each second.
+    /// True if it takes a snapshot every second.
     snapshots: bool,
 }
 
-/// What it took.
+/// The cost of a run.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Ran {
+pub(crate) struct TrialResult {
     rows: u64,
     processor_seconds: f64,
     seconds: f64,
-    /// The most memory that the process had.
+    /// The peak resident memory.
     memory_mib: f64,
 }
 
-impl Ran {
-    /// Processor seconds for a million rows.
+impl TrialResult {
+    /// CPU seconds per million rows.
     pub(crate) fn per_million(&self) -> f64 {
         self.processor_seconds / (self.rows as f64 / 1e6)
     }
 }
 
 impl Trial {
-    /// The option that makes this program run one, as JSON.
+    /// The option that makes this program run one trial, given as JSON.
     pub(crate) const OPTION: &str = "--trial=";
 
-    /// As jobs are run beside Flink.
+    /// A trial with the settings of the Flink comparison.
     pub(crate) fn new(job: &str, rows: u64) -> Trial {
         Trial {
             job: job.to_owned(),
@@ -62,7 +62,7 @@ impl Trial {
     }
 
     /// Runs it in a process of its own.
-    pub(crate) fn run(&self, directory: &Path) -> anyhow::Result<Ran> {
+    pub(crate) fn run(&self, directory: &Path) -> anyhow::Result<TrialResult> {
         let mut child = Command::new(std::env::current_exe()?);
         child.arg(format!("{}{}", Trial::OPTION, serde_json::to_string(self)?));
         let output = child.current_dir(directory).output()?;
@@ -75,7 +75,7 @@ impl Trial {
     }
 }
 
-/// Runs a job here, in the directory where its lines are.
+/// Runs a trial in this process. The working directory has its input.
 pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
     let here = std::env::current_dir()?;
     let mut local = Local::new(&*trial.job, trial.workers);
@@ -83,7 +83,7 @@ pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
     if !trial.snapshots {
         local.settings.epoch = Duration::from_secs(3_600);
     }
-    // As between two processes.
+    // Serialize batches, as between two processes.
     local.through_bytes = trial.job.ends_with("-1m");
     let (name, rows, lines) = (trial.job.clone(), trial.rows, here.join("lines"));
     jobs::graph(&name, rows, &lines)?;
@@ -92,7 +92,7 @@ pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
     let outcome = local.run(graph, &Handle::default())?;
     ensure!(outcome == Outcome::Finished, "{trial:?} was stopped");
     let seconds = begun.elapsed().as_secs_f64();
-    let ran = Ran {
+    let ran = TrialResult {
         rows,
         processor_seconds: bench::processor_seconds(std::process::id())?,
         seconds,
@@ -102,7 +102,7 @@ pub(crate) fn child(trial: &Trial) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures what needs no comparison with Flink.
+/// Runs the measurements without a baseline.
 pub(crate) fn measure(rounds: usize, quick: bool, directory: &Path) -> anyhow::Result<()> {
     let rows = if quick { 20_000_000 } else { 200_000_000 };
     let usual = Trial::new("window", rows);
@@ -136,13 +136,13 @@ pub(crate) fn measure(rounds: usize, quick: bool, directory: &Path) -> anyhow::R
     Ok(())
 }
 
-/// Runs two trials in turn, and compares the medians of what is measured.
+/// Alternates two trials, and compares their medians.
 fn ratio(
     rounds: usize,
     directory: &Path,
     above: &Trial,
     below: &Trial,
-    measure: impl Fn(&Ran) -> f64,
+    measure: impl Fn(&TrialResult) -> f64,
 ) -> anyhow::Result<f64> {
     let mut sides = [Vec::new(), Vec::new()];
     for _ in 0..rounds {

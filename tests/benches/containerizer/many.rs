@@ -1,4 +1,4 @@
-//! Many containers on one agent.
+//! Benchmarks with many containers on one agent.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::agent::Agent;
 const STAY_SECONDS: u64 = 3_600;
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// So many launches that wait for nothing: from the first message to the last payload.
+/// Measures concurrent launches, from the first message to the start of the last payload.
 pub(crate) async fn at_once(agent: &mut Agent, stamp: &mut Stamp, tasks: usize) -> anyhow::Result<()> {
     let seconds = launch(agent, stamp, "once", tasks, 0).await?;
     agent.link.ended(tasks).await?;
@@ -19,7 +19,7 @@ pub(crate) async fn at_once(agent: &mut Agent, stamp: &mut Stamp, tasks: usize) 
     Ok(())
 }
 
-/// Containers that stay until they are killed, all at once.
+/// Launches long-running containers, and then kills them all at once.
 pub(crate) async fn many(agent: &mut Agent, stamp: &mut Stamp, tasks: usize) -> anyhow::Result<()> {
     let processor_before = bench::processor_seconds(agent.pid())?;
     let launched = launch(agent, stamp, "many", tasks, STAY_SECONDS).await?;
