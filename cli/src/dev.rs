@@ -1,4 +1,4 @@
-//! `proffer dev`: a cluster on this machine in one command, with the schedulers of the bundled frameworks.
+//! `proffer dev`: a local cluster with the schedulers of the bundled frameworks.
 
 mod access;
 mod schedulers;
@@ -19,9 +19,9 @@ use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
 use schedulers::Schedulers;
 
-/// Where tasks may write besides their sandboxes, as far as permissions let them: sinks of streaming jobs often lie there.
+/// Directory that tasks may write to besides their sandboxes, because sinks of streaming jobs are often there.
 const WRITABLE: &str = "/var/tmp";
-/// The user for whom the schedulers run tasks that name none, as agents refuse tasks of root.
+/// Default user of the schedulers' tasks, because agents reject root tasks.
 const TASK_USER: &str = "nobody";
 
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub(crate) struct DevArgs {
     pub(crate) no_schedulers: bool,
 }
 
-/// Starts the cluster and stays until it is interrupted.
+/// Starts the cluster and runs until it is interrupted.
 pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
     let missing = preflight::check();
     if !missing.is_empty() {
@@ -145,7 +145,7 @@ fn lock_against_cleanup(directory: &Path) -> Option<File> {
     File::open(directory).ok().filter(|file| file.try_lock_shared().is_ok())
 }
 
-/// Returns when the user interrupts; fails when an agent or most masters ended by themselves.
+/// Returns on an interrupt. Fails when an agent exits or the masters lose their quorum.
 async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) -> Result<(), Failure> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
@@ -164,11 +164,11 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
         for index in 0..masters {
             if !cluster.master_at(index).is_running() && lost.insert(index) {
                 eprintln!(
-                    "master {index} ended; its log is {}",
+                    "master {index} exited; its log is {}",
                     cluster.master_at(index).log_file().display()
                 );
             }
-            // The rest is no majority.
+            // The remaining masters have no quorum.
             if (masters - lost.len()) * 2 <= masters {
                 return Err(ended(&format!("master {index}"), &cluster.master_at(index).log_tail()));
             }
@@ -184,7 +184,7 @@ async fn watch(cluster: &mut LocalCluster, schedulers: &mut Option<Schedulers>) 
 fn ended(what: &str, log: &str) -> Failure {
     Failure::new(
         FailureKind::Failed,
-        format!("{what} ended by itself; the end of its log:\n{log}"),
+        format!("{what} exited unexpectedly; the end of its log:\n{log}"),
     )
 }
 

@@ -1,24 +1,24 @@
-//! What a failed command says and the exit code it ends with.
+//! Command failures and their exit codes.
 
 use std::fmt;
 use std::process::ExitCode;
 
 use proffer_errors::with_causes;
 
-/// Why a command failed; decides the exit code.
+/// The class of a failure, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// Something went wrong: 1.
+    /// Exit code 1: any other failure.
     Failed,
-    /// The arguments are not understood: 2, as clap's own.
+    /// Exit code 2, as in clap: invalid arguments.
     Usage,
-    /// No leading master or no agent could be reached: 3.
+    /// Exit code 3: no leading master or agent could be reached.
     Unreachable,
-    /// What was asked for is not there: 4.
+    /// Exit code 4: the requested object does not exist.
     NotFound,
-    /// The cluster refused: 5.
+    /// Exit code 5: the cluster rejected the request.
     Rejected,
-    /// This machine lacks what the command needs: 6.
+    /// Exit code 6: this machine lacks a required feature.
     Unsupported,
 }
 
@@ -36,17 +36,17 @@ impl FailureKind {
     }
 }
 
-/// A failed command: one sentence for a person, an exit code for a program.
+/// A failed command: a message and an exit code.
 #[derive(Debug)]
 pub struct Failure {
-    /// Decides the exit code.
+    /// Determines the exit code.
     pub kind: FailureKind,
     /// What went wrong and, where it helps, what to do.
     pub message: String,
 }
 
 impl Failure {
-    /// A failure of that kind.
+    /// Creates a failure.
     pub fn new(kind: FailureKind, message: impl fmt::Display) -> Self {
         Failure {
             kind,
@@ -54,7 +54,7 @@ impl Failure {
         }
     }
 
-    /// Prints the message and gives the exit code.
+    /// Prints the message and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         eprintln!("proffer: {}", self.message);
         ExitCode::from(self.kind.code())

@@ -1,9 +1,9 @@
-//! The `proffer` command: asks clusters, starts local ones, and shows the demo.
+//! The `proffer` command: the cluster's command-line client, local clusters, and the demo.
 //!
-//! It also holds every other program: `proffer master`, `proffer agent` and the schedulers are the same as the separate
-//! programs. So a machine needs only one file.
+//! It is also a multi-call binary that contains the master, the agent and the bundled schedulers, so a machine needs
+//! only one file. The cargo features `services`, `streaming` and `demo` add the parts beyond the resource manager.
 
-/// Replaces the standard macro in this crate, so that no message can pass users' control characters to a terminal.
+/// Shadows the standard macro, so that no message passes untrusted control characters to a terminal.
 macro_rules! eprintln {
     ($($argument:tt)+) => {
         $crate::output::message(format_args!($($argument)+))
@@ -17,7 +17,7 @@ mod credentials;
 mod demo;
 mod dev;
 #[cfg(test)]
-mod docs;
+mod doc_link_tests;
 mod exit;
 mod help;
 #[cfg(test)]
@@ -60,24 +60,24 @@ struct Cli {
 enum Command {
     /// Start a cluster on this machine and run it until Ctrl-C.
     Dev(dev::DevArgs),
-    /// Run a demonstration: a cluster with a web service and a streaming job, and failures on purpose.
+    /// Run a demo: a cluster with a web service, a streaming job and injected failures.
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
-    /// Say whether the cluster is well, and what needs a look. Exit with 0 if so, 7 if something is bad, 3 if no master answers.
+    /// Check cluster health and list problems. Exit codes: 0 healthy, 7 unhealthy, 3 no master reachable.
     Status {
         #[command(flatten)]
         cluster: ClusterArgs,
         #[command(flatten)]
         args: commands::status::StatusArgs,
     },
-    /// Open the web pages of the cluster in a browser.
+    /// Open the cluster's web UI in a browser.
     Open {
         #[command(flatten)]
         cluster: ClusterArgs,
         #[command(flatten)]
         args: commands::open::OpenArgs,
     },
-    /// Show agents, frameworks and tasks, and keep the picture up to date until Ctrl-C.
+    /// Show a live overview of agents, frameworks and tasks until Ctrl-C.
     Top {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -101,7 +101,7 @@ enum Command {
         #[command(subcommand)]
         command: Option<commands::agents::AgentsCommand>,
     },
-    /// Plan maintenance of machines, and start and stop it.
+    /// Schedule, start and stop maintenance of machines.
     #[command(subcommand)]
     Maintenance(commands::maintenance::MaintenanceCommand),
     /// List frameworks; remove one.
@@ -117,7 +117,7 @@ enum Command {
         #[command(subcommand)]
         command: Option<commands::frameworks::FrameworksCommand>,
     },
-    /// List events of the cluster, such as agents that joined and services that were deployed.
+    /// List cluster events, such as agent registrations and deployments.
     Events {
         #[command(flatten)]
         cluster: ClusterArgs,
@@ -155,7 +155,7 @@ enum Command {
     /// Show and set the weights of roles.
     #[command(subcommand)]
     Weights(commands::weights::WeightsCommand),
-    /// List revocable resources in use, and which of them are being reclaimed.
+    /// List revocable resources in use, and pending preemptions.
     #[command(alias = "lent")]
     Revocable {
         #[command(flatten)]
@@ -243,10 +243,10 @@ enum Command {
     /// List, switch, rename and remove contexts: the clusters that you have logged in to.
     #[command(subcommand)]
     Context(commands::context::ContextCommand),
-    /// Say who may do what in the cluster, and let machines join it.
+    /// Manage principals, permissions, join tokens and the cluster key.
     #[command(subcommand)]
     Access(commands::access::AccessCommand),
-    /// Store secrets, such as passwords, that tasks get by their names.
+    /// Manage secrets, such as passwords, that tasks reference by name.
     #[command(subcommand)]
     Secret(commands::secret::SecretCommand),
     /// Read and write the replicated state of frameworks.
@@ -260,17 +260,17 @@ enum Command {
     #[command(subcommand)]
     #[cfg(feature = "streaming")]
     Stream(commands::stream::StreamCommand),
-    /// Check files of settings, and show the settings of a program.
+    /// Validate settings files, and show a program's effective settings.
     #[command(subcommand)]
     Config(commands::config::ConfigCommand),
     /// Print shell completions.
     Completions(completions::CompletionsArgs),
     #[command(flatten)]
     Daemon(Daemon),
-    /// Run the scheduler of services.
+    /// Run the services scheduler.
     #[cfg(feature = "services")]
     Services(proffer_services::Args),
-    /// Run the scheduler of streaming jobs.
+    /// Run the streaming scheduler.
     #[cfg(feature = "streaming")]
     Streaming(proffer_streaming::scheduler::Args),
     /// Run one worker of a streaming job (started by the streaming framework).
@@ -287,7 +287,8 @@ enum Command {
     ExamplePrimes(proffer_examples::primes::Args),
 }
 
-/// The programs that run on every machine. They start without the tables of all other commands, whose memory they would keep.
+/// The daemons that run on every machine. They are parsed without building the other commands, whose memory they would
+/// keep.
 #[derive(Debug, Subcommand)]
 enum Daemon {
     /// Run a master.
@@ -296,15 +297,15 @@ enum Daemon {
     Agent(Box<proffer_agent::Args>),
 }
 
-/// The tree of commands and their flags.
+/// Returns the tree of commands and their flags.
 pub fn command() -> clap::Command {
     settings::command()
 }
 
-/// Runs the command that the arguments name.
+/// Parses the process's arguments and runs the command.
 pub fn main() -> ExitCode {
-    // The allocator switches transparent huge pages off for the whole process, and so for the tasks that an agent starts. A kernel
-    // that refuses this has none.
+    // mimalloc disables transparent huge pages for the process, which an agent's tasks would inherit. This call fails
+    // only on kernels without them.
     let _ = rustix::thread::disable_transparent_huge_pages(false);
     #[cfg(feature = "streaming")]
     if is_stream_worker(std::env::args_os()) {
@@ -330,14 +331,15 @@ pub fn main() -> ExitCode {
         #[cfg(feature = "demo")]
         Command::ExamplePrimes(args) => program(proffer_examples::primes::main_with(args)),
         Command::Config(command) => exit(commands::config::run(command)),
-        command => match ask(command) {
+        command => match run_async(command) {
             Ok(code) => code,
             Err(failure) => failure.report(),
         },
     }
 }
 
-/// A job may have many workers, and each would keep the memory that it takes to know all commands.
+/// Detects a worker before clap runs: a job may have many workers, and each would keep the memory of the whole command
+/// tree.
 #[cfg(feature = "streaming")]
 fn is_stream_worker(mut args: impl ExactSizeIterator<Item = std::ffi::OsString>) -> bool {
     args.len() == 2 && args.nth(1).is_some_and(|name| name == "stream-worker")
@@ -354,7 +356,7 @@ fn exit(result: Result<(), Failure>) -> ExitCode {
     }
 }
 
-fn ask(command: Command) -> Result<ExitCode, Failure> {
+fn run_async(command: Command) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -362,7 +364,7 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
     target::warn_of_expiry();
     let running = async {
         let asked = match command {
-            // They end as what they ran has ended.
+            // These commands choose their own exit code.
             Command::Run { cluster, args } => return commands::run::run(&cluster, &args).await,
             Command::Exec { cluster, args } => return commands::exec::run(&cluster, &args).await,
             #[cfg(feature = "services")]
@@ -414,7 +416,7 @@ fn ask(command: Command) -> Result<ExitCode, Failure> {
             #[cfg(feature = "streaming")]
             Command::Stream(command) => commands::stream::run(command).await,
             Command::Completions(args) => completions::run(settings::command(), &args).await,
-            _ => unreachable!("dispatched before"),
+            _ => unreachable!("`main` handles the other commands"),
         };
         asked.map(|()| ExitCode::SUCCESS)
     };
@@ -437,7 +439,8 @@ mod tests {
         settings::command().debug_assert();
     }
 
-    /// The commands without `--output`, by what they print. A new command has the option, or is added here.
+    /// The commands without `--output`, grouped by what they print. A new command must have the option or be listed
+    /// here.
     const WITHOUT_FORMATS: [&str; 4] = [
         // Nothing, or progress and confirmations.
         "agents drain, agents deactivate, agents reactivate, agents gone, maintenance schedule, maintenance unschedule, \

@@ -71,7 +71,7 @@ fn render_frame(model: &Model, lines: usize) -> String {
             agent.tasks
         );
     }
-    let _ = writeln!(text, "\n{:<24} {:>6}  {:>7}  HAS", "FRAMEWORK", "TASKS", "SHARE");
+    let _ = writeln!(text, "\n{:<24} {:>6}  {:>7}  ALLOCATED", "FRAMEWORK", "TASKS", "SHARE");
     let mut frameworks: Vec<&Framework> = model.frameworks.iter().collect();
     frameworks.sort_by_key(|framework| (Reverse(framework.allocated.largest_share(&capacity)), &framework.name));
     for framework in frameworks.iter().take(half.max(3)) {

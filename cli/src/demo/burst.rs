@@ -7,7 +7,7 @@ use proffer_proto::v1::{TaskId, TaskState, TaskStatus};
 use proffer_sdk::offers::Matcher;
 use proffer_sdk::{Context, Framework, Masters, Offers, Options, Scheduler, Task};
 
-use super::{failed, is_good_end, with_deadline};
+use super::{failed, is_success, with_deadline};
 use crate::exit::Failure;
 
 /// Maximum number of concurrent launches.
@@ -71,7 +71,7 @@ impl Scheduler for Burst {
         if !proffer_sdk::is_terminal(state) {
             return;
         }
-        if !is_good_end(state) {
+        if !is_success(state) {
             let _ = self
                 .launch_us
                 .send(Err(format!("{} {state:?}: {}", status.task_id, status.message())));

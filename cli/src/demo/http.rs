@@ -1,4 +1,4 @@
-//! The questions that the demo asks the web service.
+//! HTTP requests from the demo to its web service.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use crate::exit::Failure;
 const DEADLINE: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// GETs a path and reads the answer's body as JSON.
+/// Sends a GET request and parses the response as JSON.
 pub(crate) async fn get_json(address: &str, path: &str) -> Result<serde_json::Value, Failure> {
     let request = Request::get(address, path).within(DEADLINE).up_to(ANSWER_BYTES_MAX);
     let answer = request.send().await;
-    let answer = answer.map_err(|error| failed(&format!("ask {address}"), error))?;
+    let answer = answer.map_err(|error| failed(&format!("send a request to {address}"), error))?;
     answer
         .json()
-        .map_err(|error| failed(&format!("read the answer to {path}"), error))
+        .map_err(|error| failed(&format!("read the response to {path}"), error))
 }

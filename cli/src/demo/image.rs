@@ -1,4 +1,4 @@
-//! A service that runs from an image, which the demo builds of its own program.
+//! A demo service that runs from a container image, which the demo builds from its own executable.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -7,12 +7,12 @@ use proffer_services::spec::{PortSpec, Probe, ReadinessCheck, Run};
 use proffer_services::{Remote, ServiceSpec};
 use tokio::task::JoinHandle;
 
-use super::{failed, http, say, with_deadline};
+use super::{announce, failed, http, with_deadline};
 use crate::exit::Failure;
 use crate::local::pack;
 
 const NAME: &str = "from-image";
-/// The name of the image: that of its directory.
+/// The image's name, which is also that of its directory.
 const IMAGE: &str = "proffer-demo";
 
 /// An image that is being built.
@@ -20,31 +20,32 @@ pub(super) struct Image {
     size: JoinHandle<std::io::Result<u64>>,
 }
 
-/// What became of the service.
-pub(super) struct Served {
+/// Measurements of the deployed service.
+pub(super) struct ImageServiceReport {
     pub(super) image_bytes: u64,
-    /// From its deployment until it was ready, with the unpacking of the image.
+    /// Time from deployment to readiness, including unpacking the image.
     pub(super) ready_ms: f64,
-    /// Whether it answers, and runs from an image.
+    /// True if the service responds and reports an image digest.
     pub(super) holds: bool,
 }
 
-/// Where agents look for images, below the directory of the demo.
+/// Returns the agents' image directory.
 pub(super) fn directory(demo: &Path) -> PathBuf {
     demo.join("images")
 }
 
 impl Image {
-    /// Begins to build it, which takes a moment that the cluster needs to start.
+    /// Starts building the image in the background, while the cluster starts.
     pub(super) fn build(program: PathBuf, demo: &Path) -> Result<Self, Failure> {
         let directory = directory(demo);
-        std::fs::create_dir_all(&directory).map_err(|error| failed(&format!("make {}", directory.display()), error))?;
+        std::fs::create_dir_all(&directory)
+            .map_err(|error| failed(&format!("create {}", directory.display()), error))?;
         let size = tokio::task::spawn_blocking(move || pack(&program, &directory.join(IMAGE)));
         Ok(Image { size })
     }
 
-    /// Deploys the service, and asks it something when it is ready.
-    pub(super) async fn deploy(self, remote: &Remote) -> Result<Served, Failure> {
+    /// Deploys the service, and checks its health endpoint once it is ready.
+    pub(super) async fn deploy(self, remote: &Remote) -> Result<ImageServiceReport, Failure> {
         let built = self.size.await.map_err(|error| failed("build an image", error))?;
         let image_bytes = built.map_err(|error| failed("build an image", error))?;
         let mut spec = ServiceSpec::command(NAME, "");
@@ -70,11 +71,11 @@ impl Image {
         let answer = http::get_json(&address, "/health").await?;
         let mut instances = catalogue.services[NAME].instances.iter();
         let digest = instances.find_map(|instance| instance.image.as_deref());
-        say(format!(
+        announce(format!(
             "service `{NAME}`: {} MB of an image built here, ready at {address} after {ready_ms:.0} ms",
             image_bytes / 1_000_000
         ));
-        Ok(Served {
+        Ok(ImageServiceReport {
             image_bytes,
             ready_ms,
             holds: digest.is_some() && answer["healthy"] == true,

@@ -1,4 +1,4 @@
-//! The streaming job of the demo: requests by route and second, from the access logs of the service, each counted once.
+//! The demo's streaming job: counts requests by route and second from the service's access logs, exactly once.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -8,12 +8,12 @@ use proffer_sdk::Masters;
 use proffer_streaming::scheduler::{Change, Config, JobPhase, JobSpec, JobStatus, Outcome, Remote};
 use serde::Deserialize;
 
-use super::{SERVICE, failed, say, with_deadline};
+use super::{SERVICE, announce, failed, with_deadline};
 use crate::exit::Failure;
 
 const NAME: &str = "access";
 const WORKERS: usize = 2;
-/// Where workers write, below the demo's directory: snapshots, rows of windows, and requests that were late.
+/// Output directories of the job: snapshots, window results, and late requests.
 const STORE: &str = "streams";
 const WINDOWS: &str = "windows";
 const LATE: &str = "late";
@@ -24,25 +24,25 @@ pub(super) struct Job {
     directory: PathBuf,
 }
 
-/// What became of the job.
-pub(super) struct Ended {
+/// The final status of the job.
+pub(super) struct JobResult {
     pub(super) outcome: Option<Outcome>,
     pub(super) restarts: u64,
-    /// Lines that could not be read.
+    /// Number of malformed lines.
     pub(super) rejected: u64,
-    /// Tasks of all attempts.
+    /// Number of tasks over all attempts.
     pub(super) launched: u64,
 }
 
-/// What the job has written.
+/// Totals of the job's output.
 #[derive(Default)]
-pub(super) struct Counted {
+pub(super) struct JobTotals {
     pub(super) requests: u64,
     pub(super) late: u64,
     pub(super) windows: u64,
 }
 
-/// How the framework is run.
+/// Returns the configuration of the streaming framework.
 pub(super) fn config(masters: Masters, program: &Path, directory: &Path, user: &str) -> Config {
     Config {
         user: Some(user.to_owned()),
@@ -79,7 +79,7 @@ impl Job {
             let path = directory.join(name);
             let made = std::fs::create_dir_all(&path)
                 .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o1777)));
-            made.map_err(|error| failed(&format!("make {}", path.display()), error))?;
+            made.map_err(|error| failed(&format!("create {}", path.display()), error))?;
         }
         let spec = JobSpec {
             workers: WORKERS,
@@ -100,7 +100,7 @@ impl Job {
             .wait("the streaming job to run", |job| job.phase == JobPhase::Running)
             .await?;
         let workers = status.attempt.iter().flat_map(|attempt| &attempt.workers);
-        say(format!(
+        announce(format!(
             "streaming job: {WORKERS} workers run after {} ms, data plane at {}",
             began.elapsed().as_millis(),
             workers.map(|worker| worker.address()).collect::<Vec<_>>().join(" ")
@@ -113,7 +113,7 @@ impl Job {
         catalogue.jobs.get(NAME).map(|job| JobStatus::clone(job))
     }
 
-    /// Waits until the job is as wanted, or has ended.
+    /// Waits until the job meets the condition or has ended.
     async fn wait(&self, what: &str, wanted: impl Fn(&JobStatus) -> bool) -> Result<JobStatus, Failure> {
         let waiting = self.remote.wait_for(|catalogue| {
             let job = catalogue.jobs.get(NAME);
@@ -130,7 +130,7 @@ impl Job {
         }
     }
 
-    /// How many requests were read and how many rows of windows were written in the present attempt.
+    /// Returns the requests read and the window rows written in the current attempt.
     pub(super) fn progress(&self) -> (u64, u64) {
         let report = self.status().and_then(|status| status.report);
         let vertices = report.map(|report| report.vertices).unwrap_or_default();
@@ -141,23 +141,23 @@ impl Job {
         (rows("requests"), rows(WINDOWS))
     }
 
-    /// The present attempt, and the task of one of its workers.
+    /// Returns the current attempt, and the task id of one of its workers.
     pub(super) fn worker(&self) -> Result<(u64, String), Failure> {
         let attempt = self.status().and_then(|status| status.attempt);
         let found = attempt.and_then(|attempt| Some((attempt.number, attempt.workers.last()?.task_id.clone())));
         found.ok_or_else(|| failed("find a worker of the job", "there is none"))
     }
 
-    /// Waits until an attempt after that one runs; returns for how long the job did not, in milliseconds.
+    /// Waits until a later attempt runs, and returns the downtime in milliseconds.
     pub(super) async fn runs_after(&self, attempt: u64) -> Result<u64, Failure> {
         let is_later = |job: &JobStatus| job.attempt.as_ref().is_some_and(|one| one.number > attempt);
         let wanted = |job: &JobStatus| job.phase == JobPhase::Running && is_later(job);
-        let status = self.wait("the job to go on", wanted).await?;
+        let status = self.wait("the job to resume", wanted).await?;
         Ok(status.last_gap_ms.unwrap_or_default())
     }
 
-    /// Lets the job read its logs to their end, and waits until it has.
-    pub(super) async fn drain(&self) -> Result<Ended, Failure> {
+    /// Drains the job and waits for it to finish.
+    pub(super) async fn drain(&self) -> Result<JobResult, Failure> {
         let asked = self.remote.change(NAME, Change::Drain).await;
         asked
             .map_err(|error| failed("drain the streaming job", error))?
@@ -165,7 +165,7 @@ impl Job {
         let rejected = self.status().and_then(|status| status.report);
         let rejected = rejected.map_or(0, |report| report.vertices.iter().map(|vertex| vertex.rejected).sum());
         let status = self.wait("the streaming job to end", |_| false).await?;
-        Ok(Ended {
+        Ok(JobResult {
             outcome: status.outcome,
             restarts: status.restarts,
             rejected,
@@ -173,14 +173,14 @@ impl Job {
         })
     }
 
-    /// Adds up what the job has written.
-    pub(super) fn counted(&self) -> Result<Counted, Failure> {
+    /// Sums the job's output.
+    pub(super) fn counted(&self) -> Result<JobTotals, Failure> {
         #[derive(Deserialize)]
         struct Row {
             second: u64,
             requests: u64,
         }
-        let mut counted = Counted::default();
+        let mut counted = JobTotals::default();
         let mut seconds = BTreeSet::new();
         for line in lines(&self.directory.join(WINDOWS))? {
             let row: Row = serde_json::from_str(&line).map_err(|error| failed("read a row of a window", error))?;
@@ -194,7 +194,7 @@ impl Job {
     }
 }
 
-/// The lines of all files of a sink; those that it has not shown begin with a dot.
+/// Returns the lines of a sink's committed files. Uncommitted files begin with a dot.
 fn lines(directory: &Path) -> Result<Vec<String>, Failure> {
     let error = |error: std::io::Error| failed(&format!("read {}", directory.display()), error);
     let mut lines = Vec::new();

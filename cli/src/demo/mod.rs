@@ -1,17 +1,17 @@
-//! `proffer demo`: shows a whole cluster at work on real input, with failures, and compares every request.
+//! `proffer demo`: runs a cluster under load, injects failures, and verifies that no request is lost.
 //!
-//! A cluster of three masters starts. The services framework deploys a web service, and one from an image that the demo
-//! builds itself. A streaming job in SQL follows the access logs of the first. Requests flow. The demo kills the leading
-//! master, an instance and a worker of the job, and tries a forbidden port. Then it counts and compares everything.
+//! The demo starts three masters. It deploys a web service, and a second service from an image that it builds. A SQL
+//! streaming job follows the web service's access logs. Under load, the demo kills the leading master, an instance and
+//! a worker, and tries to bind forbidden ports. Then it compares the counts.
 
 mod burst;
+mod demo;
 mod failover;
 mod http;
 mod image;
 mod job;
-mod stage;
 mod summary;
-mod witness;
+mod update_tracker;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -27,13 +27,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::commands::FormatOrJsonArgs;
 use crate::exit::{Failure, FailureKind};
 use crate::preflight;
+use demo::DemoCluster;
 use job::Job;
-use stage::Stage;
 use summary::Summary;
 
-/// The web service that the load and the job are about.
+/// Name of the web service under load.
 const SERVICE: &str = "web";
-/// How long any one thing may take before the demo gives up.
+/// Timeout of each step.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// How often progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ pub(crate) struct DemoArgs {
     /// Directory for the files of the cluster; they are kept. By default a temporary one.
     #[arg(long, value_name = "PATH")]
     pub(crate) dir: Option<PathBuf>,
-    /// Leave the cluster with its service running at the end, until Ctrl-C.
+    /// Keep the cluster and its service running at the end, until Ctrl-C.
     #[arg(long)]
     pub(crate) keep: bool,
 }
@@ -56,30 +56,30 @@ pub(crate) struct DemoArgs {
 /// Runs the demo.
 ///
 /// # Errors
-/// This machine lacks something (which is named), a step failed, or what was counted does not agree.
+/// The machine lacks a requirement, a step failed, or the counts do not match.
 pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
     let missing = preflight::check();
     if !missing.is_empty() {
         let text = format!("the demo cannot run on this machine:{}", preflight::describe(&missing));
         return Err(Failure::new(FailureKind::Unsupported, text));
     }
-    // From here on Ctrl-C ends everything in order.
+    // From here on, Ctrl-C causes an orderly shutdown.
     let mut interrupts = signal(SignalKind::interrupt())?;
-    let mut stage = Stage::set(args.dir.clone()).await?;
-    let pages = stage.pages().await?;
-    say(format!("look at it while it runs: {pages}"));
+    let mut demo = DemoCluster::start(args.dir.clone()).await?;
+    let pages = demo.pages().await?;
+    announce(format!("watch it in a browser: {pages}"));
     let result = tokio::select! {
-        result = play(&mut stage, args) => result,
+        result = run_scenario(&mut demo, args) => result,
         _ = interrupts.recv() => Err(Failure::new(FailureKind::Failed, "interrupted".to_owned())),
     };
     if args.keep && result.is_ok() {
-        say(format!(
-            "the cluster goes on, with its service: {pages}; Ctrl-C ends it"
+        announce(format!(
+            "the cluster and its service keep running: {pages}; Ctrl-C stops them"
         ));
         interrupts.recv().await;
     }
-    say("stopping everything");
-    let left_behind = stage.strike(args.dir.is_none()).await?;
+    announce("stopping everything");
+    let left_behind = demo.tear_down(args.dir.is_none()).await?;
     let mut summary = result?;
     summary.left_behind = left_behind;
     summary.print(args.format.get())?;
@@ -87,46 +87,46 @@ pub(crate) async fn run(args: &DemoArgs) -> Result<(), Failure> {
         failed if failed.is_empty() => Ok(()),
         failed => Err(Failure::new(
             FailureKind::Failed,
-            format!("the demo did not hold: {}", failed.join("; ")),
+            format!("the demo's checks failed: {}", failed.join("; ")),
         )),
     }
 }
 
-async fn play(stage: &mut Stage, args: &DemoArgs) -> Result<Summary, Failure> {
-    let mut launch_us = burst::run(stage.masters(), BURST_TASKS).await?;
-    say(format!(
+async fn run_scenario(demo: &mut DemoCluster, args: &DemoArgs) -> Result<Summary, Failure> {
+    let mut launch_us = burst::run(demo.masters(), BURST_TASKS).await?;
+    announce(format!(
         "{BURST_TASKS} short tasks: each ran, launched within {} µs (p50)",
         summary::percentile(&mut launch_us, 0.5)
     ));
-    let web = stage.deploy_web().await?;
-    let served = stage.deploy_image().await?;
-    let job = stage.start_job().await?;
+    let web = demo.deploy_web().await?;
+    let served = demo.deploy_image().await?;
+    let job = demo.start_job().await?;
     let began = Instant::now();
     let prefix = format!("demo-{}", std::process::id());
     let mut config = load::Config::requests(args.requests, &prefix);
-    // At least some ten seconds of traffic, so that there are windows to see and a failure in the middle.
+    // At least ten seconds of traffic, so that there are several windows and the failures happen under load.
     config.rate = Some((args.requests as f64 / 10.0).min(5_000.0));
     let load = Load::start(config, web.addresses.clone());
 
     progress_until(&load, &job, args.requests / 4).await?;
-    let gap = failover::kill_the_leader(stage, &load).await?;
+    let gap = failover::kill_the_leader(demo, &load).await?;
     progress_until(&load, &job, args.requests / 2).await?;
-    let victim = kill_an_instance(stage).await?;
+    let victim = kill_an_instance(demo).await?;
     progress_until(&load, &job, args.requests * 5 / 8).await?;
-    let worker_gap_ms = kill_a_worker(stage, &job).await?;
+    let worker_gap_ms = kill_a_worker(demo, &job).await?;
     progress_until(&load, &job, args.requests * 3 / 4).await?;
-    let replacement_ms = replaced(stage, &victim).await?;
-    let denied = try_forbidden_ports(stage).await?;
+    let replacement_ms = replaced(demo, &victim).await?;
+    let denied = try_forbidden_ports(demo).await?;
     progress_until(&load, &job, args.requests).await?;
     let report = load.finish().await;
     let elapsed = began.elapsed();
 
-    say("the load is over; the job reads its logs to their end");
+    announce("the load has finished; draining the streaming job");
     let ended = job.drain().await?;
     let counted = job.counted()?;
-    let ids = stage.logged_ids()?;
+    let ids = demo.logged_ids()?;
     let comparison = report.compare(ids.iter().map(String::as_str));
-    let catalogue = stage.catalogue();
+    let catalogue = demo.catalogue();
     launch_us.extend(&catalogue.counts.launch_us);
     Ok(Summary {
         requests_answered: report.answered,
@@ -145,14 +145,14 @@ async fn play(stage: &mut Stage, args: &DemoArgs) -> Result<Summary, Failure> {
         job_drained: ended.outcome == Some(Outcome::Finished),
         job_restarts: ended.restarts,
         worker_gap_ms,
-        masters: stage::MASTERS as u64,
+        masters: demo::MASTERS as u64,
         leader_gap_ms: gap.calls_ms,
         gap_requests_answered: gap.requests_answered,
         gap_requests_failed: gap.requests_failed,
         gap_tasks_lost: gap.tasks_lost,
         gap_updates_lost: gap.updates_lost,
         master_back_ms: gap.back_ms,
-        tasks_launched: (BURST_TASKS + failover::WITNESSES) as u64 + catalogue.counts.launched + ended.launched,
+        tasks_launched: (BURST_TASKS + failover::TRACKED_TASKS) as u64 + catalogue.counts.launched + ended.launched,
         launch_p50_ms: summary::percentile(&mut launch_us, 0.50) as f64 / 1e3,
         launch_p99_ms: summary::percentile(&mut launch_us, 0.99) as f64 / 1e3,
         restarts: catalogue.counts.restarts,
@@ -166,10 +166,10 @@ async fn play(stage: &mut Stage, args: &DemoArgs) -> Result<Summary, Failure> {
     })
 }
 
-/// How many short tasks show how fast launches are.
+/// Number of short tasks that measure launch latency.
 const BURST_TASKS: usize = 50;
 
-/// Shows progress until so many requests are answered.
+/// Prints progress until `answered` requests have completed.
 async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Failure> {
     let mut shown = Instant::now();
     let (mut last, mut last_change) = (0, Instant::now());
@@ -188,7 +188,7 @@ async fn progress_until(load: &Load, job: &Job, answered: u64) -> Result<(), Fai
         }
         if shown.elapsed() >= PROGRESS_INTERVAL {
             let (read, given) = job.progress();
-            say(format!(
+            announce(format!(
                 "{} requests answered, {read} read by the stream, {given} rows of windows",
                 progress.answered
             ));
@@ -206,14 +206,14 @@ struct Victim {
 }
 
 /// Kills the process of an instance, as a crash would.
-async fn kill_an_instance(stage: &mut Stage) -> Result<Victim, Failure> {
-    let endpoint = stage
+async fn kill_an_instance(demo: &mut DemoCluster) -> Result<Victim, Failure> {
+    let endpoint = demo
         .web_endpoints()
         .into_iter()
         .next()
         .ok_or_else(|| Failure::new(FailureKind::Failed, "no instance of the service is running"))?;
     let (task_id, index) = (endpoint.task_id, endpoint.index);
-    kill_task(stage, &format!("instance {index}"), &task_id).await?;
+    kill_task(demo, &format!("instance {index}"), &task_id).await?;
     Ok(Victim {
         task_id,
         index,
@@ -221,23 +221,23 @@ async fn kill_an_instance(stage: &mut Stage) -> Result<Victim, Failure> {
     })
 }
 
-/// Kills the process of a worker of the streaming job; returns for how long the job did not run.
-async fn kill_a_worker(stage: &mut Stage, job: &Job) -> Result<u64, Failure> {
+/// Kills a worker process of the streaming job, and returns the downtime in milliseconds.
+async fn kill_a_worker(demo: &mut DemoCluster, job: &Job) -> Result<u64, Failure> {
     let (attempt, task_id) = job.worker()?;
-    kill_task(stage, "a worker of the job", &task_id).await?;
+    kill_task(demo, "a worker of the job", &task_id).await?;
     let gap_ms = job.runs_after(attempt).await?;
-    say(format!("the job went on from its last snapshot after {gap_ms} ms"));
+    announce(format!("the job resumed from its last snapshot after {gap_ms} ms"));
     Ok(gap_ms)
 }
 
 /// Kills the process of a task.
-async fn kill_task(stage: &mut Stage, what: &str, task_id: &str) -> Result<(), Failure> {
-    let mut operator = OperatorClient::new(stage.masters());
-    for address in stage.agent_addresses() {
+async fn kill_task(demo: &mut DemoCluster, what: &str, task_id: &str) -> Result<(), Failure> {
+    let mut operator = OperatorClient::new(demo.masters());
+    for address in demo.agent_addresses() {
         let mut agent = operator
             .agent(&address)
             .await
-            .map_err(|error| failed("ask an agent", error))?;
+            .map_err(|error| failed("connect to an agent", error))?;
         let containers = agent
             .get_containers()
             .await
@@ -251,7 +251,7 @@ async fn kill_task(stage: &mut Stage, what: &str, task_id: &str) -> Result<(), F
             .and_then(|status| status.executor_pid);
         if let Some(pid) = pid.and_then(|pid| rustix::process::Pid::from_raw(pid.cast_signed())) {
             let number = pid.as_raw_nonzero();
-            say(format!("kill -9 of {what} (task {task_id}, process {number})"));
+            announce(format!("kill -9 of {what} (task {task_id}, process {number})"));
             return rustix::process::kill_process(pid, rustix::process::Signal::KILL)
                 .map_err(|error| failed("kill the process", error));
         }
@@ -262,9 +262,9 @@ async fn kill_task(stage: &mut Stage, what: &str, task_id: &str) -> Result<(), F
     ))
 }
 
-/// Waits until another task runs in the place of the victim; returns how long that took, back-off included.
-async fn replaced(stage: &Stage, victim: &Victim) -> Result<f64, Failure> {
-    let wanted = stage.remote().wait_for(|catalogue| {
+/// Waits until the killed instance is replaced, and returns the milliseconds that it took, including backoff.
+async fn replaced(demo: &DemoCluster, victim: &Victim) -> Result<f64, Failure> {
+    let wanted = demo.remote().wait_for(|catalogue| {
         let web = catalogue.services.get(SERVICE);
         let instances = web.into_iter().flat_map(|service| &service.instances);
         instances
@@ -287,14 +287,14 @@ async fn replaced(stage: &Stage, victim: &Victim) -> Result<f64, Failure> {
         None => victim.at.elapsed().as_secs_f64() * 1e3,
     };
     let task = instance.and_then(|instance| instance.task_id).unwrap_or_default();
-    say(format!(
+    announce(format!(
         "instance {} was replaced by task {task} after {elapsed:.0} ms",
         victim.index
     ));
     Ok(elapsed)
 }
 
-/// An instant of this process as milliseconds since the Unix epoch.
+/// Converts an instant to Unix time in milliseconds.
 fn unix_ms(instant: Instant) -> f64 {
     (unix_time::now().as_secs_f64() - instant.elapsed().as_secs_f64()) * 1e3
 }
@@ -305,9 +305,9 @@ struct Binds {
     denied: u64,
 }
 
-/// Has every instance try to bind ports that were not allocated to it.
-async fn try_forbidden_ports(stage: &Stage) -> Result<Binds, Failure> {
-    let endpoints = stage.web_endpoints();
+/// Makes every instance try to bind ports that were not allocated to it.
+async fn try_forbidden_ports(demo: &DemoCluster) -> Result<Binds, Failure> {
+    let endpoints = demo.web_endpoints();
     let mut binds = Binds { tried: 0, denied: 0 };
     for endpoint in &endpoints {
         for port in [80, 5050, endpoint.port ^ 1] {
@@ -317,14 +317,14 @@ async fn try_forbidden_ports(stage: &Stage) -> Result<Binds, Failure> {
             let errno = answer["errno"].as_str().unwrap_or("none");
             binds.denied += u64::from(errno == "EPERM");
             if binds.tried == 1 {
-                say(format!(
-                    "instance {} may bind {} only; its bind of {port} ends with {errno}",
+                announce(format!(
+                    "instance {} may bind only port {}; binding {port} fails with {errno}",
                     endpoint.index, endpoint.port
                 ));
             }
         }
     }
-    say(format!(
+    announce(format!(
         "{} of {} binds outside the allocated ports were denied by the kernel",
         binds.denied, binds.tried
     ));
@@ -332,21 +332,23 @@ async fn try_forbidden_ports(stage: &Stage) -> Result<Binds, Failure> {
 }
 
 async fn with_deadline<T>(what: &str, future: impl Future<Output = T>) -> Result<T, Failure> {
-    tokio::time::timeout(DEADLINE, future)
-        .await
-        .map_err(|_| Failure::new(FailureKind::Failed, format!("waited {DEADLINE:?} for {what}")))
+    tokio::time::timeout(DEADLINE, future).await.map_err(|_| {
+        Failure::new(
+            FailureKind::Failed,
+            format!("timed out after {DEADLINE:?} waiting for {what}"),
+        )
+    })
 }
 
 fn failed(what: &str, error: impl std::fmt::Display) -> Failure {
     Failure::new(FailureKind::Failed, format!("cannot {what}: {error}"))
 }
 
-/// Tells the audience; the summary goes to standard output, everything else here.
-fn say(text: impl std::fmt::Display) {
+/// Prints progress on standard error; only the summary goes to standard output.
+fn announce(text: impl std::fmt::Display) {
     eprintln!("demo: {text}");
 }
 
-/// `TASK_FINISHED` is the only good end of a short task.
-fn is_good_end(state: TaskState) -> bool {
+fn is_success(state: TaskState) -> bool {
     state == TaskState::TaskFinished
 }

@@ -1,61 +1,61 @@
-//! What the demo measured, and whether it holds.
+//! The demo's measurements and pass/fail checks.
 
 use serde::Serialize;
 
 use crate::exit::Failure;
 use crate::output::{self, Format, Row};
 
-/// The figures of one run.
+/// The measurements of one run.
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
-    /// Requests with a whole response.
+    /// Requests with a complete response.
     pub(crate) requests_answered: u64,
-    /// Requests that reached an instance: those answered, and those whose answer was lost with the killed instance.
+    /// Requests that reached an instance, including those whose response was lost with the killed instance.
     pub(crate) requests_sent: u64,
-    /// Requests whose answer was lost; some reached the killed instance, some did not.
+    /// Requests whose response was lost; only some of them reached the killed instance.
     pub(crate) requests_ambiguous: u64,
     /// Lines in all access logs.
     pub(crate) requests_logged: u64,
     /// Requests that the streaming job counted.
     pub(crate) requests_counted: u64,
-    /// Those of them that came too late for their window.
+    /// Counted requests that were too late for their window.
     pub(crate) late: u64,
-    /// Every answered request is in the logs once, and nothing else is.
+    /// True if the logs hold every answered request exactly once, and nothing else.
     pub(crate) logs_agree: bool,
     /// Lines that the streaming job could not read.
     pub(crate) malformed: u64,
     /// Windows with requests.
     pub(crate) windows: u64,
-    /// The size of the image that the demo built, and how long after its deployment the service from it was ready.
+    /// Size of the image that the demo built; `image_ready_ms` is the time until its service was ready.
     pub(crate) image_bytes: u64,
     pub(crate) image_ready_ms: f64,
     pub(crate) image_service_answers: bool,
     pub(crate) job_outcome: String,
     pub(crate) job_drained: bool,
-    /// How often the job was started again.
+    /// Number of job restarts.
     pub(crate) job_restarts: u64,
-    /// For how long the job did not run when a worker was killed.
+    /// Downtime of the job after a worker was killed.
     pub(crate) worker_gap_ms: u64,
     pub(crate) masters: u64,
     /// From the kill of the leading master until another one answered a call.
     pub(crate) leader_gap_ms: f64,
-    /// Requests that the service answered meanwhile, and those whose answer was lost.
+    /// Requests answered during the failover; `gap_requests_failed` counts lost responses.
     pub(crate) gap_requests_answered: u64,
     pub(crate) gap_requests_failed: u64,
-    /// Tasks that did not survive the leader, and ends of tasks that were never told.
+    /// Tasks lost in the failover; `gap_updates_lost` counts missing terminal updates.
     pub(crate) gap_tasks_lost: u64,
     pub(crate) gap_updates_lost: u64,
     /// From the start of the killed master until it served again.
     pub(crate) master_back_ms: f64,
     pub(crate) tasks_launched: u64,
-    /// From ACCEPT to the news that the task runs.
+    /// Latency from ACCEPT to TASK_RUNNING.
     pub(crate) launch_p50_ms: f64,
     pub(crate) launch_p99_ms: f64,
     /// Instances that were replaced.
     pub(crate) restarts: u64,
-    /// From the kill of an instance to its replacement running, back-off included.
+    /// Time from the kill of an instance until its replacement ran, including backoff.
     pub(crate) replacement_ms: f64,
-    /// Binds of ports that were not allocated, and how many the kernel denied.
+    /// Attempts to bind unallocated ports; `denied_binds` counts those that the kernel denied.
     pub(crate) tried_binds: u64,
     pub(crate) denied_binds: u64,
     pub(crate) request_p50_ms: f64,
@@ -65,9 +65,9 @@ pub(crate) struct Summary {
     pub(crate) left_behind: Vec<String>,
 }
 
-/// What happened in the demo; the table has a row for each.
+/// A step of the demo, and a row of its summary table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Act {
+enum DemoStep {
     Launches,
     Service,
     Image,
@@ -81,14 +81,14 @@ enum Act {
 
 /// A row of the table.
 #[derive(Debug, Serialize)]
-struct ActRow {
+struct StepRow {
     what: &'static str,
     result: String,
     holds: bool,
 }
 
-impl Row for ActRow {
-    const TITLES: &'static [&'static str] = &["", "WHAT", "RESULT"];
+impl Row for StepRow {
+    const TITLES: &'static [&'static str] = &["", "STEP", "RESULT"];
 
     fn cells(&self) -> Vec<String> {
         let mark = if self.holds { "ok" } else { "FAILED" };
@@ -97,73 +97,81 @@ impl Row for ActRow {
 }
 
 impl Summary {
-    /// What should hold and does not.
+    /// Returns the messages of the checks that failed.
     pub(crate) fn failed_checks(&self) -> Vec<String> {
         let failed = self.checks().into_iter().filter(|(_, holds, _)| !holds);
         failed.map(|(_, _, what)| what.to_owned()).collect()
     }
 
-    /// What should hold, whether it does, and what to say if not.
-    fn checks(&self) -> [(Act, bool, &'static str); 14] {
+    /// Returns each check's step, result and failure message.
+    fn checks(&self) -> [(DemoStep, bool, &'static str); 14] {
         [
             (
-                Act::Job,
+                DemoStep::Job,
                 self.requests_counted == self.requests_sent,
                 "the stream did not count exactly the requests sent",
             ),
             (
-                Act::Service,
+                DemoStep::Service,
                 self.requests_logged == self.requests_sent,
                 "the access logs do not hold exactly the requests sent",
             ),
             (
-                Act::Service,
+                DemoStep::Service,
                 self.logs_agree,
                 "an answered request is missing or repeated in the logs",
             ),
             (
-                Act::Image,
+                DemoStep::Image,
                 self.image_service_answers,
                 "the service did not answer from its image",
             ),
-            (Act::Job, self.malformed == 0, "the stream could not read some lines"),
-            (Act::Job, self.windows > 0, "the stream gave out no window"),
             (
-                Act::Job,
+                DemoStep::Job,
+                self.malformed == 0,
+                "the stream could not read some lines",
+            ),
+            (DemoStep::Job, self.windows > 0, "the stream emitted no window"),
+            (
+                DemoStep::Job,
                 self.job_drained,
                 "the streaming job did not read its sources to their end",
             ),
             (
-                Act::Worker,
+                DemoStep::Worker,
                 self.job_restarts >= 1,
                 "the killed worker was not replaced",
             ),
             (
-                Act::Leader,
+                DemoStep::Leader,
                 self.gap_requests_failed == 0,
                 "a request failed while no master led",
             ),
             (
-                Act::Leader,
+                DemoStep::Leader,
                 self.gap_tasks_lost == 0,
                 "a task was lost with the leading master",
             ),
             (
-                Act::Leader,
+                DemoStep::Leader,
                 self.gap_updates_lost == 0,
                 "the end of a task was never reported",
             ),
             (
-                Act::Instance,
+                DemoStep::Instance,
                 self.restarts >= 1,
                 "the killed instance was not replaced",
             ),
             (
-                Act::Ports,
+                DemoStep::Ports,
                 self.tried_binds > 0 && self.denied_binds == self.tried_binds,
                 "a bind outside the allocated ports was not denied",
             ),
-            (Act::End, self.left_behind.is_empty(), "something was left behind"),
+            (
+                DemoStep::End,
+                self.left_behind.is_empty(),
+                "processes or cgroups were left behind",
+            ),
         ]
     }
 
@@ -176,8 +184,8 @@ impl Summary {
         Ok(())
     }
 
-    fn rows(&self) -> Vec<ActRow> {
-        let row = |act, what, result| ActRow {
+    fn rows(&self) -> Vec<StepRow> {
+        let row = |act, what, result| StepRow {
             what,
             result,
             holds: self.checks().iter().all(|(of, holds, _)| *of != act || *holds),
@@ -188,7 +196,7 @@ impl Summary {
         };
         vec![
             row(
-                Act::Launches,
+                DemoStep::Launches,
                 "tasks launched",
                 format!(
                     "{}, each running after {:.1} ms (median)",
@@ -196,7 +204,7 @@ impl Summary {
                 ),
             ),
             row(
-                Act::Service,
+                DemoStep::Service,
                 "web service",
                 format!(
                     "{} requests answered, {:.0} per second, {:.1} ms (99th percentile)",
@@ -204,7 +212,7 @@ impl Summary {
                 ),
             ),
             row(
-                Act::Image,
+                DemoStep::Image,
                 "service from an image",
                 format!(
                     "{} MB, built here, ready after {:.0} ms",
@@ -213,7 +221,7 @@ impl Summary {
                 ),
             ),
             row(
-                Act::Job,
+                DemoStep::Job,
                 "streaming job",
                 format!(
                     "{} of {} requests counted, in {} windows",
@@ -221,7 +229,7 @@ impl Summary {
                 ),
             ),
             row(
-                Act::Leader,
+                DemoStep::Leader,
                 "leading master killed",
                 format!(
                     "another one led after {:.0} ms; {} requests failed, {} tasks lost",
@@ -229,26 +237,26 @@ impl Summary {
                 ),
             ),
             row(
-                Act::Instance,
+                DemoStep::Instance,
                 "instance killed",
                 format!("replaced after {:.0} ms", self.replacement_ms),
             ),
             row(
-                Act::Worker,
+                DemoStep::Worker,
                 "worker of the job killed",
                 format!("the job continued after {} ms", self.worker_gap_ms),
             ),
             row(
-                Act::Ports,
+                DemoStep::Ports,
                 "forbidden ports tried",
                 format!("{} of {} binds denied", self.denied_binds, self.tried_binds),
             ),
-            row(Act::End, "everything stopped", left),
+            row(DemoStep::End, "everything stopped", left),
         ]
     }
 }
 
-/// A percentile by the nearest rank, 0 where there is nothing.
+/// Returns a nearest-rank percentile, or 0 for no values.
 pub(crate) fn percentile(values: &mut [u64], share: f64) -> u64 {
     values.sort_unstable();
     let rank = (values.len() as f64 * share).ceil() as usize;

@@ -1,4 +1,4 @@
-//! What the schedulers of a local cluster show its masters.
+//! Credentials for the schedulers of a local cluster.
 
 use proffer_proto::access::{Grant, Grants, Right};
 use proffer_sdk::Masters;
@@ -6,17 +6,18 @@ use proffer_sdk::operator::AccessClient;
 
 use crate::exit::{Failure, FailureKind};
 
-/// Stands for every role, every user but root, and every namespace.
+/// The wildcard for every role, every user but root, and every namespace.
 const ALL: &str = "all";
 const ROOT: &str = "root";
 
-/// Tokens for programs of these names, whose tasks run as `user` unless they name another; with `None` they may run as root, too.
-/// There are none where the cluster needs no credentials, as one of an older version.
+/// Creates a principal for each name and returns the tokens. Their tasks run as `user` by default; with `None` they may
+/// also run as root. The tokens are empty if the cluster does not require authentication, such as one created by an
+/// older version.
 pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>) -> Result<Vec<String>, Failure> {
     let failed = |error| {
         Failure::new(
             FailureKind::Failed,
-            format!("cannot make tokens for the schedulers: {error}"),
+            format!("cannot issue tokens for the schedulers: {error}"),
         )
     };
     let mut access = AccessClient::new(masters.clone());
@@ -26,7 +27,7 @@ pub(super) async fn tokens(masters: &Masters, names: &[&str], user: Option<&str>
     let known = access.show().await.map_err(failed)?.principals;
     let mut tokens = Vec::new();
     for name in names {
-        // The cluster may have been here before, with other settings. Its earlier schedulers have ended.
+        // Replace the principal of an earlier run, which may have had other settings.
         if known.iter().any(|principal| principal.name == *name) {
             access.remove(name).await.map_err(failed)?;
         }

@@ -1,4 +1,4 @@
-//! The schedulers of the bundled frameworks, beside a local cluster.
+//! Runs the schedulers of the bundled frameworks for a local cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use crate::local::{LocalProcess, ProcessSpec};
 
 /// How long a scheduler may take to subscribe.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
-/// How often the masters are asked whether it has.
+/// Polling interval while waiting for the subscription.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// How long a scheduler may take to end.
+/// How long a scheduler may take to exit.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
-/// The commands that start them, which are the names of their frameworks, too.
+/// The subcommands that start the schedulers, which are also their framework names.
 const NAMES: &[&str] = &[
     #[cfg(feature = "services")]
     "services",
@@ -37,8 +37,8 @@ struct Scheduler {
 }
 
 impl Schedulers {
-    /// Starts them and waits until the masters know them, so that other commands find them. Tasks run as `user`, and have to be able
-    /// to start the program.
+    /// Starts the schedulers and waits until they have subscribed. Tasks run as `user`, who must be able to execute
+    /// `program`.
     pub(super) async fn start(
         masters: &Masters,
         program: &Path,
@@ -89,7 +89,7 @@ impl Schedulers {
             };
             if Instant::now() > deadline || !missing.process.is_running() {
                 let text = format!(
-                    "the scheduler of `{}` did not subscribe; the end of its log:\n{}",
+                    "the `{}` scheduler did not subscribe; the end of its log:\n{}",
                     missing.name,
                     missing.process.log_tail()
                 );
@@ -99,18 +99,18 @@ impl Schedulers {
         }
     }
 
-    /// Their names and the addresses of their control ports.
+    /// Returns each scheduler's name and control address.
     pub(super) fn addresses(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|scheduler| (scheduler.name, &*scheduler.address))
     }
 
-    /// Says which have ended by themselves; the cluster goes on without them.
+    /// Reports schedulers that have exited. The cluster keeps running without them.
     pub(super) fn check(&mut self) {
         for scheduler in &mut self.0 {
             if !scheduler.has_ended && !scheduler.process.is_running() {
                 scheduler.has_ended = true;
                 eprintln!(
-                    "the scheduler of `{}` ended; its log is {}",
+                    "the `{}` scheduler exited; its log is {}",
                     scheduler.name,
                     scheduler.process.log_file().display()
                 );
@@ -118,7 +118,7 @@ impl Schedulers {
         }
     }
 
-    /// Ends them; their tasks go on.
+    /// Stops the schedulers. Their tasks keep running.
     pub(super) async fn stop(mut self) {
         for scheduler in &mut self.0 {
             scheduler.process.signal(Signal::TERM);

@@ -145,7 +145,7 @@ async fn a_service_is_planned_run_changed_and_goes_back_when_a_version_fails() -
             0,
             &[
                 "command: \"echo this is one",
-                "replaces 2 instances, of which 2",
+                "replaces 2 instances; at least 2",
                 "starts web.2 on",
             ],
         ),

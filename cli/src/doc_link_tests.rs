@@ -1,12 +1,12 @@
-//! The documentation names files, pages and headings that are there.
+//! Tests that the documentation's links, anchors and file paths exist.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// What stands for a name that somebody has yet to choose.
+/// Marks a path as an example rather than a real file.
 const PLACEHOLDER: &str = "NAME";
 
-/// The folders whose pages are checked; only `docs` with all below it.
+/// The folders whose pages are checked; only `docs` is searched recursively.
 const FOLDERS: [&str; 4] = ["", "master", "agent", "docs"];
 
 fn repository() -> PathBuf {
@@ -14,13 +14,13 @@ fn repository() -> PathBuf {
 }
 
 fn read(page: &Path) -> String {
-    std::fs::read_to_string(page).expect("a page is text")
+    std::fs::read_to_string(page).expect("a page is readable UTF-8")
 }
 
 /// Adds the pages of a folder.
 fn list(folder: &Path, with_all_below: bool, pages: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("the pages are there") {
-        let path = entry.expect("the pages are there").path();
+    for entry in std::fs::read_dir(folder).expect("the docs folder is readable") {
+        let path = entry.expect("the docs folder is readable").path();
         if path.is_dir() && with_all_below {
             list(&path, true, pages);
         } else if path.extension().is_some_and(|extension| extension == "md") {
@@ -29,7 +29,7 @@ fn list(folder: &Path, with_all_below: bool, pages: &mut Vec<PathBuf>) {
     }
 }
 
-/// The lines of a page that are no code.
+/// Returns the lines outside code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
     page.lines().filter(move |line| {
@@ -39,14 +39,14 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Where the links of a page lead within this repository.
+/// Returns the targets of a page's relative links.
 fn links(page: &str) -> impl Iterator<Item = &str> {
     let targets = prose(page).flat_map(|line| line.split("](").skip(1));
     let targets = targets.filter_map(|rest| rest.split_once(')').map(|(target, _)| target));
     targets.filter(|target| !target.contains("://"))
 }
 
-/// The names by which links reach the headings of a page, as GitHub makes them.
+/// Returns the anchors of a page's headings, as GitHub generates them.
 fn anchors(page: &str) -> BTreeSet<String> {
     let headings = prose(page).filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| -> String {
@@ -57,8 +57,8 @@ fn anchors(page: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// The files and folders of this repository that a page names. What builds and tests write is not among them.
-fn places(page: &str) -> impl Iterator<Item = &str> {
+/// Returns the repository paths that a page mentions, except build output.
+fn mentioned_paths(page: &str) -> impl Iterator<Item = &str> {
     let quoted = page.split('`').skip(1).step_by(2);
     quoted.filter(|text| {
         text.contains('/') && !text.contains([' ', '*']) && !text.contains(PLACEHOLDER) && !text.starts_with("target/")
@@ -71,7 +71,7 @@ fn links_lead_to_pages_and_headings_that_are_there() {
     for folder in FOLDERS {
         list(&repository().join(folder), folder == "docs", &mut pages);
     }
-    assert!(pages.len() > 50, "only {} pages are there", pages.len());
+    assert!(pages.len() > 50, "found only {} pages", pages.len());
     let mut broken = Vec::new();
     for page in &pages {
         let text = read(page);
@@ -87,10 +87,10 @@ fn links_lead_to_pages_and_headings_that_are_there() {
             }
         }
     }
-    assert!(broken.is_empty(), "these links lead nowhere: {broken:#?}");
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
 
-/// A folder whose index is its `README.md` has all of its pages there.
+/// A folder's `README.md` links to all of its pages.
 #[test]
 fn every_page_is_in_the_index_of_its_folder() {
     let mut pages = Vec::new();
@@ -101,7 +101,10 @@ fn every_page_is_in_the_index_of_its_folder() {
         if *page == index || !index.exists() {
             continue;
         }
-        let name = page.file_name().and_then(|name| name.to_str()).expect("names are text");
+        let name = page
+            .file_name()
+            .and_then(|name| name.to_str())
+            .expect("file names are UTF-8");
         let text = read(&index);
         if links(&text).all(|link| link.split('#').next() != Some(name)) {
             missing.push(format!("{} does not name {name}", index.display()));
@@ -110,11 +113,14 @@ fn every_page_is_in_the_index_of_its_folder() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// Adds the files that may name a page: code, settings, and what is shipped with them.
+/// Collects the source and configuration files that may refer to a page.
 fn sources(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("the folder is there") {
-        let path = entry.expect("the folder is there").path();
-        let name = path.file_name().and_then(|name| name.to_str()).expect("names are text");
+    for entry in std::fs::read_dir(folder).expect("the folder is readable") {
+        let path = entry.expect("the folder is readable").path();
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .expect("file names are UTF-8");
         if path.is_dir() && !name.starts_with('.') && name != "target" {
             sources(&path, files);
         } else if [".rs", ".toml", ".yml", ".yaml", ".json", ".md"]
@@ -145,7 +151,7 @@ fn pages_that_sources_name_are_there() {
             }
         }
     }
-    assert!(count > 20, "only {count} places name a page");
+    assert!(count > 20, "found only {count} references to pages");
 }
 
 #[test]
@@ -154,10 +160,10 @@ fn contributors_are_sent_to_places_that_are_there() {
     list(&repository().join("docs/contributing"), false, &mut pages);
     let mut count = 0;
     for page in pages {
-        for place in places(&read(&page)) {
+        for place in mentioned_paths(&read(&page)) {
             assert!(repository().join(place).exists(), "{}: `{place}`", page.display());
             count += 1;
         }
     }
-    assert!(count > 50, "only {count} places are named");
+    assert!(count > 50, "found only {count} paths");
 }

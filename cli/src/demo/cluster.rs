@@ -1,4 +1,4 @@
-//! What the demo plays on: a local cluster, the service framework and the streaming job.
+//! The demo's local cluster, with the services and streaming frameworks.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use proffer_services::{Catalogue, Endpoint, Remote, ServiceSpec};
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::image::{self, Image, Served};
+use super::image::{self, Image, ImageServiceReport};
 use super::job::{self, Job};
-use super::{SERVICE, failed, say, with_deadline};
+use super::{SERVICE, announce, failed, with_deadline};
 use crate::exit::{Failure, FailureKind};
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, cgroups_left, copy_for_all};
 
@@ -21,11 +21,11 @@ pub(crate) const MASTERS: usize = 3;
 const AGENTS: u16 = 2;
 const INSTANCES: u32 = 3;
 const PORTS_PER_AGENT: u16 = 20;
-/// As whom everything runs that is not Proffer.
+/// Unix user of all tasks.
 const USER: &str = "nobody";
 
 /// A cluster with its frameworks.
-pub(crate) struct Stage {
+pub(crate) struct DemoCluster {
     directory: PathBuf,
     program: PathBuf,
     image: Option<Image>,
@@ -34,14 +34,14 @@ pub(crate) struct Stage {
     streaming: Option<proffer_streaming::scheduler::Handle>,
 }
 
-/// The web service: where its instances are.
+/// The live addresses of the web service's instances.
 pub(crate) struct Web {
     pub(crate) addresses: watch::Receiver<Vec<String>>,
 }
 
-impl Stage {
+impl DemoCluster {
     /// Starts the cluster.
-    pub(crate) async fn set(directory: Option<PathBuf>) -> Result<Self, Failure> {
+    pub(crate) async fn start(directory: Option<PathBuf>) -> Result<Self, Failure> {
         let directory =
             directory.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/proffer-demo-{}", std::process::id())));
         // Tasks run as another user and must be able to execute the program, wherever it was built.
@@ -66,12 +66,12 @@ impl Stage {
             is_apart: true,
         })
         .await?;
-        say(format!(
+        announce(format!(
             "{MASTERS} masters and {AGENTS} agents are up after {} ms; their files are in {}",
             began.elapsed().as_millis(),
             directory.display()
         ));
-        Ok(Stage {
+        Ok(DemoCluster {
             directory,
             program,
             image: Some(image),
@@ -81,7 +81,7 @@ impl Stage {
         })
     }
 
-    /// The address of the web pages. It is of a master that does not lead, as the demo kills the one that does.
+    /// Returns the web UI's URL at a follower, because the demo kills the leader.
     pub(crate) async fn pages(&mut self) -> Result<String, Failure> {
         let leader = self.cluster.leader(Duration::from_secs(10)).await?;
         Ok(self.cluster.pages((leader + 1) % MASTERS))
@@ -122,7 +122,7 @@ impl Stage {
         let catalogue = with_deadline("the service", settled)
             .await?
             .map_err(|error| failed("wait", error))?;
-        say(format!(
+        announce(format!(
             "service `{SERVICE}`: {INSTANCES} instances at {}",
             catalogue.addresses(SERVICE, "http").join(" ")
         ));
@@ -132,8 +132,8 @@ impl Stage {
     }
 
     /// Deploys the service that runs from an image.
-    pub(crate) async fn deploy_image(&mut self) -> Result<Served, Failure> {
-        let image = self.image.take().expect("its service is deployed once");
+    pub(crate) async fn deploy_image(&mut self) -> Result<ImageServiceReport, Failure> {
+        let image = self.image.take().expect("the image service is deployed only once");
         image.deploy(self.remote()).await
     }
 
@@ -150,7 +150,7 @@ impl Stage {
     pub(crate) fn remote(&self) -> &Remote {
         self.services
             .as_ref()
-            .expect("the service is deployed before it is asked about")
+            .expect("the web service is deployed first")
             .remote()
     }
 
@@ -158,14 +158,14 @@ impl Stage {
         self.remote().catalogue()
     }
 
-    /// Where the instances of the web service are.
+    /// Returns the endpoints of the web service.
     pub(crate) fn web_endpoints(&self) -> Vec<Endpoint> {
         let mut endpoints = self.catalogue().endpoints();
         endpoints.retain(|endpoint| endpoint.service == SERVICE);
         endpoints
     }
 
-    /// The request ids in all access logs, with repetitions.
+    /// Returns the request ids in all access logs, including duplicates.
     pub(crate) fn logged_ids(&self) -> Result<Vec<String>, Failure> {
         #[derive(Deserialize)]
         struct Line {
@@ -186,15 +186,15 @@ impl Stage {
         Ok(ids)
     }
 
-    /// Ends everything; returns what is left that should not be.
-    pub(crate) async fn strike(mut self, remove: bool) -> Result<Vec<String>, Failure> {
+    /// Stops everything, and returns any leaked processes and cgroups.
+    pub(crate) async fn tear_down(mut self, remove: bool) -> Result<Vec<String>, Failure> {
         if let Some(streaming) = self.streaming.take() {
-            let torn_down = with_deadline("the streaming framework to end", streaming.teardown()).await?;
-            torn_down.map_err(|error| failed("end the streaming framework", error))?;
+            let torn_down = with_deadline("the streaming framework to stop", streaming.teardown()).await?;
+            torn_down.map_err(|error| failed("stop the streaming framework", error))?;
         }
         if let Some(services) = self.services.take() {
-            let torn_down = with_deadline("the service framework to end", services.teardown()).await?;
-            torn_down.map_err(|error| failed("end the service framework", error))?;
+            let torn_down = with_deadline("the service framework to stop", services.teardown()).await?;
+            torn_down.map_err(|error| failed("stop the service framework", error))?;
         }
         let (directory, program) = (self.directory.clone(), self.program.clone());
         let cgroups = self.cluster.cgroup_prefix();
@@ -208,7 +208,7 @@ impl Stage {
     }
 }
 
-/// Processes of the demo's program that still run, and cgroups that are still there.
+/// Lists the demo's leaked processes and cgroups.
 fn left_behind(program: &Path, cgroups: &str) -> Vec<String> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut left: Vec<String> = processes
@@ -233,7 +233,7 @@ fn agent(first_port: u16, directory: &Path) -> AgentOptions {
     }
 }
 
-/// Consecutive ports that nobody uses now, below the ephemeral range.
+/// Finds `count` consecutive free ports below the ephemeral range, and returns the first.
 fn free_ports(count: u16) -> Result<u16, Failure> {
     let start = 20_000 + (std::process::id() % 200) as u16 * 50;
     let candidates = (0..200).map(|step| 20_000 + (start - 20_000 + step * 50) % 10_000);
@@ -248,7 +248,7 @@ fn free_ports(count: u16) -> Result<u16, Failure> {
         })
 }
 
-/// The addresses of the service, as they change.
+/// Returns a channel with the service's current addresses.
 fn follow_addresses(mut catalogue: watch::Receiver<Catalogue>) -> watch::Receiver<Vec<String>> {
     let (sender, receiver) = watch::channel(catalogue.borrow().addresses(SERVICE, "http"));
     tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! A framework whose tasks end while no master leads: what becomes of the news shows whether any is lost.
+//! A demo framework whose tasks finish during a master election, to detect lost status updates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,49 +9,49 @@ use proffer_sdk::{Context, Framework, Masters, Offers, Options, RunError, Schedu
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How long its tasks run: about as long as an election takes.
+/// The tasks run about as long as an election takes.
 const TASK: &str = "exec sleep 0.8";
 
-/// What it has heard.
+/// Counts of received status updates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Heard {
-    /// Tasks that run or ran.
+pub(crate) struct UpdateCounts {
+    /// Tasks that have started.
     pub(crate) began: usize,
-    /// Tasks of which the end was told.
+    /// Tasks with a terminal update.
     pub(crate) ended: usize,
-    /// Those of them that did not end as they should.
-    pub(crate) badly: usize,
+    /// Tasks that ended in a state other than `TASK_FINISHED`.
+    pub(crate) failed_count: usize,
 }
 
-/// The framework at work. It ends with the last of its tasks.
+/// A handle to the running framework, which stops after its last task.
 #[derive(Debug)]
-pub(crate) struct Witness {
-    pub(crate) heard: watch::Receiver<Heard>,
+pub(crate) struct UpdateTracker {
+    pub(crate) counts: watch::Receiver<UpdateCounts>,
     pub(crate) running: JoinHandle<Result<Observer, RunError>>,
 }
 
-impl Witness {
-    /// Starts the framework; it launches as many tasks as soon as it can.
+impl UpdateTracker {
+    /// Starts the framework, which launches `tasks` tasks.
     pub(crate) fn start(masters: Masters, tasks: usize) -> Self {
-        let (told, heard) = watch::channel(Heard::default());
+        let (counts_sender, counts) = watch::channel(UpdateCounts::default());
         let observer = Observer {
             missing: tasks,
             tasks,
             began: BTreeSet::new(),
             ended: BTreeSet::new(),
-            told,
+            counts_sender,
         };
         let framework = Framework::new("demo-witness")
             .user("nobody")
             .failover_timeout(Duration::from_secs(60));
         let running = tokio::spawn(proffer_sdk::run(observer, Options::new(masters, framework)));
-        Witness { heard, running }
+        UpdateTracker { counts, running }
     }
 
-    /// Waits until what it has heard is enough.
-    pub(crate) async fn wait_for(&mut self, enough: impl FnMut(&Heard) -> bool) {
-        // Where it ended before, what it heard is told by its end.
-        let _ = self.heard.wait_for(enough).await;
+    /// Waits until the counts meet a condition.
+    pub(crate) async fn wait_for(&mut self, enough: impl FnMut(&UpdateCounts) -> bool) {
+        // If the framework stopped early, its join handle reports why.
+        let _ = self.counts.wait_for(enough).await;
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Observer {
     tasks: usize,
     began: BTreeSet<TaskId>,
     ended: BTreeSet<TaskId>,
-    told: watch::Sender<Heard>,
+    counts_sender: watch::Sender<UpdateCounts>,
 }
 
 impl Scheduler for Observer {
@@ -82,17 +82,17 @@ impl Scheduler for Observer {
 
     async fn update(&mut self, context: &mut Context<()>, status: TaskStatus) {
         let state = status.state();
-        let bad = proffer_sdk::is_terminal(state) && !super::is_good_end(state);
+        let bad = proffer_sdk::is_terminal(state) && !super::is_success(state);
         if state == TaskState::TaskRunning || proffer_sdk::is_terminal(state) {
             self.began.insert(status.task_id.clone());
         }
         if proffer_sdk::is_terminal(state) {
             self.ended.insert(status.task_id);
         }
-        self.told.send_modify(|heard| {
-            heard.began = self.began.len();
-            heard.ended = self.ended.len();
-            heard.badly += usize::from(bad);
+        self.counts_sender.send_modify(|counts| {
+            counts.began = self.began.len();
+            counts.ended = self.ended.len();
+            counts.failed_count += usize::from(bad);
         });
         if self.ended.len() == self.tasks {
             context.teardown();
