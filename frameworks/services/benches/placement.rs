@@ -10,8 +10,10 @@ use proffer_sdk::offers::TaskShape;
 use proffer_sdk::proto::v1::{Attribute, Offer, value};
 use proffer_sdk::testing;
 use proffer_services::ServiceSpec;
-use proffer_services::placement::{AgentMetadata, Round};
-use proffer_services::plan::{Effect, Gates, Input, InstanceId, Launch, News, Observed, Plan, Put, Verdicts};
+use proffer_services::placement::{AgentMetadata, PlacementRound};
+use proffer_services::plan::{
+    CheckResults, DesiredService, Effect, Input, InstanceId, Launch, ObservedState, Plan, ReadinessGates, TaskUpdate,
+};
 use proffer_services::spec::{Constraint, Operator, PortSpec, Spread};
 
 const INSTANCES: u32 = 10_000;
@@ -56,7 +58,7 @@ fn round(agents: u32, ruled: bool) -> Times {
     let offers: Vec<Offer> = (0..agents).map(|number| offer(number, agents)).collect();
     let mut plan = Plan::new(1);
     let mut effects = Vec::new();
-    let put = Put {
+    let put = DesiredService {
         spec: spec.clone(),
         version: 1,
         instance_version: 1,
@@ -64,13 +66,13 @@ fn round(agents: u32, ruled: bool) -> Times {
         base: 0,
         is_stable: false,
     };
-    plan.step(0, Input::Put(Box::new(put)), &mut effects);
+    plan.step(0, Input::DesiredService(Box::new(put)), &mut effects);
 
     let begun = Instant::now();
     let missing: Vec<u32> = plan.services()["web"].missing(0).collect();
     let shape = TaskShape::default().cpus(spec.cpus).mem(spec.mem).any_ports(1);
     let no_one = std::iter::empty::<&AgentMetadata>();
-    let decisions = Round::new(&offers).decide(&spec, &shape, missing, no_one, |_, _| false);
+    let decisions = PlacementRound::new(&offers).decide(&spec, &shape, missing, no_one, |_, _| false);
     let launches: Vec<Launch> = decisions
         .into_iter()
         .map(|decision| {
@@ -83,7 +85,7 @@ fn round(agents: u32, ruled: bool) -> Times {
                 instance,
                 version: 1,
                 machine: decision.machine,
-                gates: Gates::of(&spec),
+                gates: ReadinessGates::of(&spec),
                 ports: Vec::new(),
                 sidecars: Vec::new(),
             }
@@ -96,11 +98,11 @@ fn round(agents: u32, ruled: bool) -> Times {
 
     let begun = Instant::now();
     for task_id in task_ids {
-        let news = News {
+        let news = TaskUpdate {
             task_id,
             agent_id: None,
-            state: Observed::Running,
-            verdicts: Verdicts::default(),
+            state: ObservedState::Running,
+            checks: CheckResults::default(),
             message: String::new(),
             image: None,
             addresses: Vec::new(),

@@ -5,10 +5,12 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::homes::Home;
 use crate::plan::min_ready::MinReady;
 use crate::plan::silence::Outage;
-use crate::plan::{InstanceId, Launch, Millis, Observed, Phase, Plan, PortAssignment, RolloutState, Service, Slot};
+use crate::plan::volume_sets::VolumeSet;
+use crate::plan::{
+    InstanceId, Launch, Millis, ObservedState, Phase, Plan, PortAssignment, RolloutState, Service, Slot,
+};
 use crate::proxy_labels::Claimed;
 use crate::spec::ServiceSpec;
 use crate::versions::Versions;
@@ -262,13 +264,13 @@ impl Catalogue {
                         service: id.clone(),
                         index: *index,
                     };
-                    instance(&id, service, slot, plan.homes().of(&id))
+                    instance(&id, service, slot, plan.volume_sets().of(&id))
                 })
                 .collect();
             let kept = plan
-                .homes()
+                .volume_sets()
                 .of_service(id)
-                .filter(|home| !service.slots.contains_key(&home.instance.index));
+                .filter(|volume_set| !service.slots.contains_key(&volume_set.instance.index));
             let running = instances
                 .iter()
                 .filter(|instance| instance.state == State::Running)
@@ -395,16 +397,16 @@ fn update(service: &Service) -> Update {
     }
 }
 
-fn kept_volumes(home: &Home) -> VolumeLocation {
+fn kept_volumes(volume_set: &VolumeSet) -> VolumeLocation {
     VolumeLocation {
-        index: home.instance.index,
-        agent_id: home.machine.agent_id.clone(),
-        host: home.machine.hostname.clone(),
-        volumes: home.volumes.iter().map(|volume| volume.id.clone()).collect(),
+        index: volume_set.instance.index,
+        agent_id: volume_set.machine.agent_id.clone(),
+        host: volume_set.machine.hostname.clone(),
+        volumes: volume_set.volumes.iter().map(|volume| volume.id.clone()).collect(),
     }
 }
 
-fn instance(id: &InstanceId, service: &Service, slot: &Slot, home: Option<&Home>) -> Instance {
+fn instance(id: &InstanceId, service: &Service, slot: &Slot, volume_set: Option<&VolumeSet>) -> Instance {
     let (state, running_since_ms, due_ms) = match slot.phase {
         Phase::Missing { due } => (State::Missing, None, Some(due)),
         Phase::Starting => (State::Starting, None, None),
@@ -435,18 +437,18 @@ fn instance(id: &InstanceId, service: &Service, slot: &Slot, home: Option<&Home>
         image: task.and_then(|task| Some(slot.image_of(task.version)?.to_owned())),
         waits_for: None,
         sidecars: task.map(|task| sidecars(slot, task)).unwrap_or_default(),
-        volumes: home.map(kept_volumes),
+        volumes: volume_set.map(kept_volumes),
     }
 }
 
 fn sidecars(slot: &Slot, task: &Launch) -> Vec<SidecarStatus> {
     let all = task.sidecars.iter().map(|beside| {
         let task_id = beside.task_id(&task.task_id);
-        let state = match slot.members.told(&task_id) {
+        let state = match slot.members.reported(&task_id) {
             Some(state) if state.is_over() => State::Missing,
             _ if slot.is_ending() => State::Ending,
-            Some(Observed::Running) => State::Running,
-            Some(Observed::Unreachable) => State::Unreachable,
+            Some(ObservedState::Running) => State::Running,
+            Some(ObservedState::Unreachable) => State::Unreachable,
             _ => State::Starting,
         };
         SidecarStatus {

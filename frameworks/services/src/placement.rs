@@ -1,21 +1,21 @@
 //! Instance placement: constraints, spread and affinity. No I/O.
 //!
-//! [`AgentMetadata`] describes an agent. A [`Chooser`] holds one service's rules and current placement, and picks the best
-//! agent for one instance at a time. A [`Round`] matches all missing instances against the current offers.
+//! [`AgentMetadata`] describes an agent. A [`AgentSelector`] holds one service's rules and current placement, and picks the best
+//! agent for one instance at a time. A [`PlacementRound`] matches all missing instances against the current offers.
 
-mod chooser;
-mod field;
+mod agent_selector;
+mod attribute_counts;
+mod failed_ports;
 mod networks;
-mod ports;
-pub mod residence;
 mod round;
+pub mod volume_affinity;
 mod wishes;
 
 pub use crate::agent_metadata::AgentMetadata;
-pub use chooser::Chooser;
+pub use agent_selector::AgentSelector;
+pub use failed_ports::FailedPorts;
 pub(crate) use networks::missing_network;
-pub use ports::FailedPorts;
-pub use round::{Decision, Round};
+pub use round::{InstancePlacement, PlacementRound};
 pub(crate) use wishes::demand_by_role;
 pub use wishes::{constraints, demand};
 

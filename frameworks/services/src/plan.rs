@@ -1,21 +1,20 @@
-//! The deciding half: which instances are missing, which tasks have to end, and when to look again.
+//! The reconciliation state machine: decides which instances to launch, which tasks to kill, and when to wake up next.
 //!
-//! A pure state machine: time is an argument, chance comes from a seed, and nothing is read or written here. A service
-//! has one [`Slot`] for each index from 0 to one less than its wanted number, and while an update rolls some more; a slot
-//! has at most one task that is not known to have ended, so that there are never more instances than allowed. Life of a
-//! slot:
+//! It is pure: time is an argument, randomness is seeded, and there is no I/O. A service has one [`Slot`] for each
+//! desired instance, and some extra slots during a rolling update. A slot has at most one non-terminal task, so the
+//! instance limit is never exceeded. The life cycle of a slot:
 //!
 //! ```text
-//!            launched              running             ended, vanished
-//!  missing ----------> starting ----------> running ------------------> missing (due later: back-off)
+//!            launched              running             exited or lost
+//!  missing ----------> starting ----------> running ------------------> missing (with backoff)
 //!     ^                                        |
-//!     |  too long unreachable: given up        v
+//!     |  unreachable timeout: abandoned        v
 //!     +----------------------------------- unreachable <-> running
 //! ```
 //!
-//! What is concluded from agents of which nothing is heard is in [`silence`]. A task that was given up is killed when it
-//! comes back, unless its slot is still missing: then it is taken back, with what its checks said last. How a
-//! service goes from one version to the next is in [`rollout`], how long a failed instance waits in [`failures`].
+//! [`silence`] handles unresponsive agents. An abandoned task that returns is killed, unless its slot is still empty:
+//! then it is adopted, with its last check results. [`rollout`] handles rolling updates, and [`restart_backoff`] the restart
+//! backoff.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,181 +22,181 @@ use std::net::IpAddr;
 use crate::agent_metadata::AgentsById;
 use crate::spec::{ScaleDown, ServiceSpec};
 
-pub mod failures;
-pub mod homes;
-mod indices;
+mod blue_green;
 mod instance;
-mod members;
 pub mod min_ready;
+pub mod restart_backoff;
 pub mod rollout;
 mod service;
 pub mod silence;
 mod slot;
 mod tally;
+mod task_group;
+pub mod volume_sets;
 
-pub use indices::SIDE;
-pub use instance::{Beside, Gates, InstanceId, Launch, Millis, Verdicts};
-pub use members::Members;
+pub use blue_green::SIDE;
+pub use instance::{CheckResults, InstanceId, Launch, LaunchedSidecar, Millis, ReadinessGates};
 pub use rollout::{Rollout, RolloutState};
 pub use service::Service;
 pub use slot::{Phase, Slot};
+pub use task_group::TaskGroup;
 
 pub use crate::agent_metadata::PortAssignment;
 
-use homes::{Home, Homes};
 use proffer_sdk::restart_backoff::Jitter;
 use silence::{Heard, Listener, Outage};
-use slot::GivenUp;
+use slot::AbandonedTask;
+use volume_sets::{VolumeSet, VolumeSets};
 
-/// Everything that can happen.
+/// An input of the state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A service is wanted.
+    /// A service was created or updated.
     Put(Box<Put>),
-    /// A service is wanted no more.
+    /// A service was removed.
     Remove(String),
-    /// A task that an earlier process launched and that had not ended.
+    /// A non-terminal task from a previous scheduler.
     Recovered(Launch),
-    /// An agent is going to be taken away.
-    Leave(String),
-    /// It is not any more.
-    Stay(String),
-    /// Where the persistent volumes of an instance lie, or are going to lie.
-    Home(Box<Home>),
-    /// The volumes of a home that was doomed are no more.
+    /// An agent is being drained.
+    Drain(String),
+    /// An agent is no longer being drained.
+    Undrain(String),
+    /// The existing or planned persistent volumes of an instance.
+    VolumeSet(Box<VolumeSet>),
+    /// An obsolete volume set was destroyed.
     Destroyed(String),
-    /// How often instances of a service were replaced under earlier schedulers.
+    /// A service's restart count from previous schedulers.
     Restarted {
         /// The id of the service.
         service: String,
-        /// The number.
+        /// The restart count.
         restarts: u64,
     },
-    /// That another side of a service serves was kept.
+    /// A blue-green switch was stored.
     Switched {
         /// The id of the service.
         service: String,
-        /// The first index of that side.
+        /// The first index of the side that now serves.
         base: u32,
     },
     /// Missing instances are being launched.
     Launched(Vec<Launch>),
-    /// The state of a task was told.
-    Task(News),
-    /// What is heard of the agents that have instances.
+    /// A task status update.
+    Task(TaskUpdate),
+    /// The liveness of the agents that have instances.
     Heard(Heard),
-    /// The scheduler had no master, or was stalled, for so long until now. That time does not count for any timeout.
+    /// The scheduler was disconnected or stalled for this long. The time does not count towards any timeout.
     Stalled(Millis),
     /// Time has passed.
     Tick,
 }
 
-/// What is wanted of a service.
+/// The desired state of a service.
 #[derive(Clone, Debug)]
 pub struct Put {
     /// The specification.
     pub spec: ServiceSpec,
     /// Its version, which grows with every change.
     pub version: u64,
-    /// The version in which what an instance is changed last.
+    /// The last version that changed the instances themselves.
     pub instance_version: u64,
-    /// Why it goes back to an older version, where it does by itself.
+    /// The reason for an automatic rollback.
     pub reverts: Option<String>,
-    /// The first index of the side that serves.
+    /// The first index of the serving side.
     pub base: u32,
-    /// Whether its instances are those of the last version that worked, so that they need no observation.
+    /// True if the instances equal those of the last stable version, and so need no observation period.
     pub is_stable: bool,
 }
 
-/// What was told of a task.
+/// A task status update, reduced to what the plan needs.
 #[derive(Clone, Debug)]
-pub struct News {
-    /// Its id.
+pub struct TaskUpdate {
+    /// The task id.
     pub task_id: String,
-    /// Its agent, where it was told.
+    /// The agent, if reported.
     pub agent_id: Option<String>,
-    /// Its state.
-    pub state: Observed,
-    /// What its checks said, where they were told.
-    pub verdicts: Verdicts,
-    /// What the cluster says about it.
+    /// The task state.
+    pub state: ObservedState,
+    /// The check results, if reported.
+    pub checks: CheckResults,
+    /// The status message.
     pub message: String,
-    /// The digest of its image, where it was told.
+    /// The image digest, if reported.
     pub image: Option<String>,
-    /// Its addresses in networks to which no host port leads.
+    /// The container's addresses in networks without host port mappings.
     pub addresses: Vec<IpAddr>,
 }
 
-impl News {
-    /// Whether nothing more will be heard of the task.
+impl TaskUpdate {
+    /// Returns true if the task has terminated.
     pub fn is_over(&self) -> bool {
         self.state.is_over()
     }
 }
 
-/// The state of a task, as far as it matters here.
+/// A simplified task state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Observed {
-    /// It is on its way.
+pub enum ObservedState {
+    /// Staging or starting.
     Starting,
-    /// It runs.
+    /// Running.
     Running,
-    /// Its agent is away; it may be running.
+    /// Its agent is unreachable; the task may still be running.
     Unreachable,
-    /// It ended by itself, or somebody ended it.
+    /// It exited, failed or was killed.
     Ended,
-    /// It is gone, or never was, without fault of its own.
+    /// It was lost or never started, through no fault of its own.
     Vanished,
 }
 
-impl Observed {
-    /// Whether nothing more will be heard of a task of which this was told.
+impl ObservedState {
+    /// Returns true for a terminal state.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Ended | Self::Vanished)
     }
 }
 
-/// Everything that may have to be done.
+/// An action for the scheduler to carry out.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Ask for the end of a task.
+    /// Kill a task.
     Kill {
-        /// Its id.
+        /// The task id.
         task_id: String,
-        /// How long it may take to end after SIGTERM, in milliseconds.
+        /// The grace period after SIGTERM.
         grace_ms: u64,
-        /// How long to wait before, so that those who find it have left it, in milliseconds.
+        /// The delay before the kill, so that clients can stop using the instance.
         drain_ms: u64,
     },
-    /// More is missing than before: ask for offers.
+    /// More instances are missing: revive offers.
     Revive,
-    /// Nothing is missing: ask for no offers.
+    /// No instance is missing: suppress offers.
     Suppress,
-    /// Nothing more will be heard of a task.
+    /// Delete the stored launch of a terminated task.
     Forget(String),
-    /// The side of the new version of a service is to serve: that is to be kept first.
+    /// Store a blue-green switch before it takes effect.
     Switch {
         /// The id of the service.
         service: String,
-        /// The first index of that side.
+        /// The first index of the side with the new version.
         base: u32,
     },
-    /// What is known of the persistent volumes of an instance has changed.
-    KeepHome(Box<Home>),
-    /// The agents of these launches have other names or attributes.
-    KeepLaunches(Vec<Launch>),
-    /// Persistent volumes are no more.
-    DropHome(String),
-    /// An instance was, or is to be, replaced by another one. Comes before its task is forgotten.
+    /// Store a changed volume set.
+    SaveVolumeSet(Box<VolumeSet>),
+    /// Store launches whose agents have a new host name or attributes.
+    SaveLaunches(Vec<Launch>),
+    /// Delete a stored volume set.
+    DeleteVolumeSet(String),
+    /// An instance is being replaced. Emitted before its task is forgotten.
     Restarted {
         /// The id of the service.
         service: String,
-        /// How often that has happened to instances of this service.
+        /// The service's new restart count.
         restarts: u64,
     },
-    /// The last task of a removed service ended.
+    /// The last task of a removed service terminated.
     Removed(String),
-    /// All instances of a service have the version.
+    /// An update is complete.
     Settled {
         /// The id of the service.
         service: String,
@@ -208,23 +207,23 @@ pub enum Effect {
     Stuck {
         /// The id of the service.
         service: String,
-        /// What did not happen.
+        /// Why it failed.
         reason: String,
-        /// Whether it was a way back already.
+        /// True if the failed update was itself a rollback.
         reverts: bool,
     },
 }
 
-/// All services.
+/// The state of all services.
 #[derive(Clone, Debug)]
 pub struct Plan {
     services: BTreeMap<String, Service>,
-    /// Tasks on unreachable agents that were given up.
-    given_up: BTreeMap<String, (Launch, Verdicts)>,
+    /// Abandoned tasks on unreachable agents.
+    abandoned: BTreeMap<String, (Launch, CheckResults)>,
     /// Tasks without a slot that are being killed.
     strays: BTreeSet<String>,
-    homes: Homes,
-    /// Agents that are going to be taken away.
+    volume_sets: VolumeSets,
+    /// Agents that are being drained.
     leaving: BTreeSet<String>,
     listener: Listener,
     suppressed: bool,
@@ -232,13 +231,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A plan without services. Equal seeds give equal waits.
+    /// Creates an empty plan. Equal seeds give equal backoff delays.
     pub fn new(seed: u64) -> Self {
         Self {
             services: BTreeMap::new(),
-            given_up: BTreeMap::new(),
+            abandoned: BTreeMap::new(),
             strays: BTreeSet::new(),
-            homes: Homes::default(),
+            volume_sets: VolumeSets::default(),
             leaving: BTreeSet::new(),
             listener: Listener::default(),
             suppressed: false,
@@ -251,38 +250,38 @@ impl Plan {
         &self.services
     }
 
-    /// The agents that are going to be taken away.
+    /// The agents that are being drained.
     pub fn leaving(&self) -> &BTreeSet<String> {
         &self.leaving
     }
 
-    /// That most agents with instances are silent, where it is so.
+    /// The current outage, if most agents with instances are unresponsive.
     pub fn outage(&self) -> Option<&Outage> {
         self.listener.outage()
     }
 
-    /// Whether an agent is silent, or was so a moment ago: new instances go elsewhere while there is a choice.
-    pub fn distrusts(&self, now: Millis, agent_id: &str) -> bool {
-        self.listener.distrusts(now, agent_id)
+    /// Returns true if an agent is or recently was unresponsive. New instances prefer other agents.
+    pub fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
+        self.listener.is_suspect(now, agent_id)
     }
 
-    /// Whether an instance has a task on an agent that was not told to end.
+    /// Returns true if the agent has an instance that is not being killed.
     pub fn uses(&self, agent_id: &str) -> bool {
         let slots = self.services.values().flat_map(|service| service.slots.values());
         let mut staying = slots.filter(|slot| !slot.is_ending());
         staying.any(|slot| slot.task.as_ref().and_then(|task| task.agent_id()) == Some(agent_id))
     }
 
-    /// The tasks that are not known to have ended.
+    /// The launches of all non-terminal tasks.
     pub fn launches(&self) -> impl Iterator<Item = &Launch> {
         let slots = self.services.values().flat_map(|service| service.slots.values());
-        let given_up = self.given_up.values().map(|(launch, _)| launch);
-        slots.filter_map(|slot| slot.task.as_ref()).chain(given_up)
+        let abandoned = self.abandoned.values().map(|(launch, _)| launch);
+        slots.filter_map(|slot| slot.task.as_ref()).chain(abandoned)
     }
 
-    /// Where persistent volumes lie.
-    pub fn homes(&self) -> &Homes {
-        &self.homes
+    /// The persistent volumes of all instances.
+    pub fn volume_sets(&self) -> &VolumeSets {
+        &self.volume_sets
     }
 
     /// The instances that may be launched now.
@@ -295,17 +294,17 @@ impl Plan {
         })
     }
 
-    /// When time alone changes something next.
+    /// The time of the next timer.
     pub fn wake_at(&self, now: Millis) -> Option<Millis> {
         let services = self.services.values().filter_map(|service| service.wake_at(now));
         let settles = self.listener.wake_at().filter(|time| *time > now);
         services
-            .chain(self.homes.wake_at(now, &self.services))
+            .chain(self.volume_sets.wake_at(now, &self.services))
             .chain(settles)
             .min()
     }
 
-    /// Applies one input. What must be done about it is appended to `effects`, in the order in which it must be done.
+    /// Applies one input, and appends the resulting effects in execution order.
     pub fn step(&mut self, now: Millis, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Put(put) => self.put(now, *put, effects),
@@ -316,13 +315,13 @@ impl Plan {
                 }
             }
             Input::Recovered(launch) => self.launched(now, launch, false, effects),
-            Input::Home(home) => self.homes.insert(now, *home, effects),
-            Input::Leave(agent_id) => {
+            Input::VolumeSet(volume_set) => self.volume_sets.insert(now, *volume_set, effects),
+            Input::Drain(agent_id) => {
                 if self.leaving.insert(agent_id) {
                     self.leave(now, effects);
                 }
             }
-            Input::Stay(agent_id) => {
+            Input::Undrain(agent_id) => {
                 if self.leaving.remove(&agent_id) {
                     self.leave(now, effects);
                 }
@@ -333,7 +332,7 @@ impl Plan {
                     self.converge_all(now, &id, effects);
                 }
             }
-            Input::Destroyed(id) => self.homes.destroyed(&id, effects),
+            Input::Destroyed(id) => self.volume_sets.destroyed(&id, effects),
             Input::Restarted { service, restarts } => {
                 if let Some(service) = self.services.get_mut(&service) {
                     service.restarts = restarts;
@@ -344,18 +343,18 @@ impl Plan {
                     self.launched(now, launch, true, effects);
                 }
             }
-            Input::Task(news) => {
-                let agent_id = news.agent_id.as_deref().unwrap_or_default();
-                let changes = match news.state {
+            Input::Task(update) => {
+                let agent_id = update.agent_id.as_deref().unwrap_or_default();
+                let changes = match update.state {
                     _ if agent_id.is_empty() => false,
-                    Observed::Unreachable => self.listener.lose(now, agent_id),
-                    Observed::Starting | Observed::Running => self.listener.returns(now, agent_id),
-                    Observed::Ended | Observed::Vanished => false,
+                    ObservedState::Unreachable => self.listener.lose(now, agent_id),
+                    ObservedState::Starting | ObservedState::Running => self.listener.returns(now, agent_id),
+                    ObservedState::Ended | ObservedState::Vanished => false,
                 };
                 if changes {
                     self.listen(now, effects);
                 }
-                self.task(now, news, effects);
+                self.task(now, update, effects);
             }
             Input::Heard(heard) => {
                 self.listener.hear(now, heard);
@@ -377,23 +376,24 @@ impl Plan {
                 }
             }
         }
-        self.homes.sweep(now, &self.services, effects);
+        self.volume_sets.sweep(now, &self.services, effects);
         self.ask(now, effects);
     }
 
-    /// Takes the present names and attributes of agents, which may change when an agent restarts. There are effects only if some did.
+    /// Updates the host names and attributes of agents, which may change when an agent restarts. Emits effects only for
+    /// changes.
     pub fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
         let mut moved = Vec::new();
         for service in self.services.values_mut() {
             service.refresh(agents, &mut moved);
         }
         if !moved.is_empty() {
-            effects.push(Effect::KeepLaunches(moved));
+            effects.push(Effect::SaveLaunches(moved));
         }
-        self.homes.refresh(agents, effects);
+        self.volume_sets.refresh(agents, effects);
     }
 
-    /// Draws the conclusions from which agents are silent.
+    /// Applies changes in agent liveness to all services.
     fn listen(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let slots = self.services.values().flat_map(|service| service.slots.values());
         let with_instances = slots.filter_map(Slot::agent_id).collect();
@@ -408,7 +408,7 @@ impl Plan {
         }
     }
 
-    /// Brings all services in line with which agents are going to be taken away.
+    /// Applies the set of draining agents to all services.
     fn leave(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         for service in self.services.values_mut() {
             service.leave(&self.leaving);
@@ -447,10 +447,10 @@ impl Plan {
         }
     }
 
-    fn task(&mut self, now: Millis, news: News, effects: &mut Vec<Effect>) {
-        let task_id = news.task_id.clone();
-        let Some((instance, main)) = InstanceId::of_member(&task_id) else {
-            return match news.is_over() {
+    fn task(&mut self, now: Millis, update: TaskUpdate, effects: &mut Vec<Effect>) {
+        let task_id = update.task_id.clone();
+        let Some((instance, main)) = InstanceId::from_group_task_id(&task_id) else {
+            return match update.is_over() {
                 true => self.forget(&task_id, effects),
                 false => self.stray(&task_id, effects),
             };
@@ -461,17 +461,17 @@ impl Plan {
             .and_then(|slot| slot.task.as_ref())
             .filter(|task| task.task_id == main);
         if task.is_some_and(|task| task_id == main || task.sidecar(&task_id).is_some()) {
-            return self.heard(now, &instance, news, effects);
+            return self.heard(now, &instance, update, effects);
         }
-        match news.state {
-            Observed::Ended | Observed::Vanished => self.ended(main, &task_id, effects),
-            Observed::Unreachable => {}
-            Observed::Starting | Observed::Running => self.returned(now, &instance, main, news, effects),
+        match update.state {
+            ObservedState::Ended | ObservedState::Vanished => self.ended(main, &task_id, effects),
+            ObservedState::Unreachable => {}
+            ObservedState::Starting | ObservedState::Running => self.returned(now, &instance, main, update, effects),
         }
     }
 
-    /// Something was told of a task that has a slot.
-    fn heard(&mut self, now: Millis, instance: &InstanceId, news: News, effects: &mut Vec<Effect>) {
+    /// Handles an update of a task that has a slot.
+    fn heard(&mut self, now: Millis, instance: &InstanceId, update: TaskUpdate, effects: &mut Vec<Effect>) {
         let Some(service) = self.services.get_mut(&instance.service) else {
             return;
         };
@@ -479,10 +479,10 @@ impl Plan {
         let task = slot.and_then(|slot| slot.task.as_ref());
         let agent_id = task.and_then(|task| task.agent_id()).map(str::to_owned);
         let main = task.map(|task| task.task_id.clone()).unwrap_or_default();
-        let observation = service.observed(now, instance.index, news, &mut self.jitter);
+        let observation = service.observed(now, instance.index, update, &mut self.jitter);
         let grace_ms = millis(service.spec.kill_grace_seconds);
         if let Some(agent_id) = agent_id.filter(|_| observation.runs) {
-            self.homes.runs(instance, &agent_id, effects);
+            self.volume_sets.runs(instance, &agent_id, effects);
         }
         effects.extend(observation.ends.into_iter().map(|task_id| Effect::Kill {
             task_id,
@@ -498,47 +498,55 @@ impl Plan {
         self.converge(now, instance, effects);
     }
 
-    /// A task without a slot is alive: it is taken into its slot where that is missing, or else it has to end.
-    fn returned(&mut self, now: Millis, instance: &InstanceId, main: &str, news: News, effects: &mut Vec<Effect>) {
+    /// Handles a live task without a slot: adopts it if its slot is empty, and kills it otherwise.
+    fn returned(
+        &mut self,
+        now: Millis,
+        instance: &InstanceId,
+        main: &str,
+        update: TaskUpdate,
+        effects: &mut Vec<Effect>,
+    ) {
         let service = self.services.get_mut(&instance.service);
         let free = service.filter(|service| {
             let slot = service.slots.get(&instance.index);
             let vacant = slot.is_some_and(|slot| slot.task.is_none());
-            let stray = self.strays.contains(&news.task_id) || self.strays.contains(main);
+            let stray = self.strays.contains(&update.task_id) || self.strays.contains(main);
             vacant && service.is_wanted(instance.index) && !stray
         });
-        let known = self.given_up.remove(main);
-        // What a sidecar is beside is not known by its id alone.
-        let Some(service) = free.filter(|_| known.is_some() || main == news.task_id) else {
+        let known = self.abandoned.remove(main);
+        // A sidecar's id alone is not enough to rebuild its instance's launch.
+        let Some(service) = free.filter(|_| known.is_some() || main == update.task_id) else {
             return match known {
                 Some((launch, _)) => self.stray_all(&launch, effects),
-                None => self.stray(&news.task_id, effects),
+                None => self.stray(&update.task_id, effects),
             };
         };
         let version = service.instance_version;
-        let (launch, verdicts) = known.unwrap_or_else(|| {
+        let (launch, checks) = known.unwrap_or_else(|| {
             let launch = Launch {
-                sidecars: Beside::all_of(&service.spec),
-                ..Launch::unknown(main, instance.clone(), version, news.agent_id.clone())
+                sidecars: LaunchedSidecar::all_of(&service.spec),
+                ..Launch::unknown(main, instance.clone(), version, update.agent_id.clone())
             };
-            (launch, Verdicts::default())
+            (launch, CheckResults::default())
         });
         match service.launched(now, launch, true) {
             None => {
-                service.resumed(instance.index, verdicts);
-                self.heard(now, instance, news, effects);
+                service.resumed(instance.index, checks);
+                self.heard(now, instance, update, effects);
             }
             Some(launch) => self.stray_all(&launch, effects),
         }
     }
 
-    /// A task without a slot has ended: if it was given up, those beside it have to end, too.
+    /// Handles the termination of a task without a slot. If its instance was abandoned, the other tasks of the instance
+    /// are killed.
     fn ended(&mut self, main: &str, task_id: &str, effects: &mut Vec<Effect>) {
-        if let Some((mut launch, verdicts)) = self.given_up.remove(main) {
+        if let Some((mut launch, checks)) = self.abandoned.remove(main) {
             let sidecar = launch.sidecar(task_id).cloned();
             launch.sidecars.retain(|beside| Some(beside) != sidecar.as_ref());
             if sidecar.is_some_and(|beside| beside.optional) {
-                self.given_up.insert(main.to_owned(), (launch, verdicts));
+                self.abandoned.insert(main.to_owned(), (launch, checks));
             } else {
                 let others: Vec<String> = launch.task_ids().filter(|other| other != task_id).collect();
                 others.iter().for_each(|other| self.stray(other, effects));
@@ -568,29 +576,29 @@ impl Plan {
         effects.push(Effect::Forget(task_id.to_owned()));
     }
 
-    /// Brings one slot in line with what is wanted, and goes on with an update.
+    /// Reconciles one slot and advances the update.
     fn converge(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(&instance.service) {
-            let given_up = service.converge(now, instance.index, effects);
-            self.give_up(given_up, effects);
+            let abandoned = service.converge(now, instance.index, effects);
+            self.abandon(abandoned, effects);
             self.roll(now, &instance.service, effects);
         }
     }
 
-    /// Brings in line with what is wanted what time has changed.
+    /// Reconciles the slots whose timers have expired.
     fn converge_due(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(id) {
-            let given_up = service.converge_due(now, effects);
-            self.give_up(given_up, effects);
+            let abandoned = service.converge_due(now, effects);
+            self.abandon(abandoned, effects);
             self.roll(now, id, effects);
         }
     }
 
-    /// Brings all slots of a service in line with what is wanted.
+    /// Reconciles all slots of a service.
     fn converge_all(&mut self, now: Millis, id: &str, effects: &mut Vec<Effect>) {
         if let Some(service) = self.services.get_mut(id) {
-            let given_up = service.converge_all(now, effects);
-            self.give_up(given_up, effects);
+            let abandoned = service.converge_all(now, effects);
+            self.abandon(abandoned, effects);
             self.roll(now, id, effects);
         }
     }
@@ -600,8 +608,8 @@ impl Plan {
             return;
         };
         if service.roll(now, effects) {
-            let given_up = service.converge_all(now, effects);
-            self.give_up(given_up, effects);
+            let abandoned = service.converge_all(now, effects);
+            self.abandon(abandoned, effects);
         }
         if let Some(service) = self.services.get(id)
             && service.removed
@@ -610,24 +618,24 @@ impl Plan {
             let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
             self.services.remove(id);
             if deletes {
-                self.homes.doom_service(now, id, effects);
+                self.volume_sets.mark_service_obsolete(now, id, effects);
             }
             effects.push(Effect::Removed(id.to_owned()));
         }
     }
 
-    fn give_up(&mut self, all: impl IntoIterator<Item = GivenUp>, effects: &mut Vec<Effect>) {
-        for GivenUp {
+    fn abandon(&mut self, all: impl IntoIterator<Item = AbandonedTask>, effects: &mut Vec<Effect>) {
+        for AbandonedTask {
             launch,
             members,
-            verdicts,
+            checks,
         } in all
         {
-            if !members.are_broken() {
-                self.given_up.insert(launch.task_id.clone(), (launch, verdicts));
+            if !members.is_broken() {
+                self.abandoned.insert(launch.task_id.clone(), (launch, checks));
                 continue;
             }
-            // The end of what is left was asked for.
+            // The remaining tasks are already being killed.
             let left = launch.task_ids().filter(|task_id| !members.is_over(task_id));
             self.strays.extend(left);
             if members.is_over(&launch.task_id) {
@@ -636,7 +644,7 @@ impl Plan {
         }
     }
 
-    /// Asks for offers when an instance became missing, and for none when nothing is.
+    /// Revives offers when an instance becomes missing, and suppresses them when none is.
     fn ask(&mut self, now: Millis, effects: &mut Vec<Effect>) {
         let mut asks = false;
         let mut missing = false;
@@ -644,7 +652,7 @@ impl Plan {
             asks |= service.ask(now);
             missing |= service.missing(now).next().is_some();
         }
-        missing |= self.homes.ask(now);
+        missing |= self.volume_sets.ask(now);
         if asks && missing {
             self.suppressed = false;
             effects.push(Effect::Revive);
@@ -655,7 +663,7 @@ impl Plan {
     }
 }
 
-/// Whole milliseconds of a valid number of seconds.
+/// Converts validated seconds to milliseconds.
 pub(crate) fn millis(seconds: f64) -> Millis {
     (seconds * 1_000.0).round() as Millis
 }

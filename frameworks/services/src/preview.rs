@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::catalogue::{Catalogue, State};
-use crate::placement::{AgentMetadata, Round};
+use crate::placement::{AgentMetadata, PlacementRound};
 use crate::plan::SIDE;
-use crate::plan::rollout::Bounds;
+use crate::plan::rollout::UpdateBounds;
 use crate::scheduler::shape;
 use crate::spec::{ServiceSpec, Strategy};
 use crate::versions::{Change, Versions};
@@ -130,7 +130,7 @@ pub fn preview<'a>(
         let after = versions.after(Change::Spec(Box::new(spec.clone())), u64::MAX, 0);
         after.is_none_or(|after| after.current.instance_version != versions.current.instance_version)
     });
-    let bounds = Bounds::of(spec);
+    let bounds = UpdateBounds::of(spec);
     let side_by_side = renews && spec.update.strategy == Strategy::BlueGreen;
     let extra = bounds.extra.min(spec.canary_instances().unwrap_or(u32::MAX));
     let extra = if renews && !side_by_side { extra } else { 0 };
@@ -186,7 +186,7 @@ fn places(spec: &ServiceSpec, indices: Vec<u32>, catalogue: &Catalogue, agents: 
         let mut known = machines.iter();
         known.find(|machine| Some(machine.agent_id.as_str()) == instance.agent_id.as_deref())
     });
-    let decisions = Round::new(&offers).decide(spec, &shape(spec), indices, here, holds);
+    let decisions = PlacementRound::new(&offers).decide(spec, &shape(spec), indices, here, holds);
     let starts = decisions.into_iter().map(|decision| Start {
         index: decision.index,
         agent_id: decision.machine.agent_id,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::agent_metadata::AgentsById;
 use crate::catalogue::{Catalogue, SchedulerStats};
 use crate::placement::FailedPorts;
-use crate::plan::{Effect, Input, Millis, Observed, Plan};
+use crate::plan::{Effect, Input, Millis, ObservedState, Plan};
 use crate::store::{Recovered, Store, StoreError};
 use crate::versions::{Change, Versions};
 
@@ -119,8 +119,8 @@ impl Services {
         for (service, restarts) in recovered.restarts {
             plan.step(now, Input::Restarted { service, restarts }, &mut early);
         }
-        for home in recovered.homes {
-            plan.step(now, Input::Home(Box::new(home)), &mut early);
+        for volume_set in recovered.volume_sets {
+            plan.step(now, Input::VolumeSet(Box::new(volume_set)), &mut early);
         }
         let mut known = Vec::new();
         // Of two tasks of one instance the older was given up on, so the newer is to have the slot.
@@ -248,9 +248,9 @@ impl Services {
                     }
                 }
                 Effect::Switch { service, base } => self.deferred.push_back(Deferred::Switch { service, base }),
-                Effect::KeepHome(home) => self.deferred.push_back(Deferred::Home(home)),
-                Effect::KeepLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
-                Effect::DropHome(id) => self.deferred.push_back(Deferred::NoHome(id)),
+                Effect::SaveVolumeSet(volume_set) => self.deferred.push_back(Deferred::VolumeSet(volume_set)),
+                Effect::SaveLaunches(launches) => self.deferred.push_back(Deferred::Launches(launches)),
+                Effect::DeleteVolumeSet(id) => self.deferred.push_back(Deferred::NoHome(id)),
                 Effect::Restarted { service, restarts } => self.keep_restarts(&service, restarts),
                 Effect::Removed(service) => {
                     tracing::info!(service, "service removed");
@@ -375,8 +375,8 @@ impl Scheduler for Services {
         for placed in &answer.placed {
             self.counts.launched += 1;
             self.placed.insert(placed.launch.task_id.clone(), now);
-            if let Some((home, _)) = &placed.residence {
-                self.step(context, Input::Home(Box::new(home.clone())));
+            if let Some((volume_set, _)) = &placed.residence {
+                self.step(context, Input::VolumeSet(Box::new(volume_set.clone())));
             }
         }
         let more = answer.more;
@@ -406,9 +406,11 @@ impl Scheduler for Services {
         let news = status::news(status);
         let task_id = news.task_id.as_str();
         match news.state {
-            Observed::Ended | Observed::Vanished => tracing::info!(task_id, reason = news.message, "instance ended"),
-            Observed::Unreachable => tracing::warn!(task_id, "instance unreachable"),
-            Observed::Starting | Observed::Running => {
+            ObservedState::Ended | ObservedState::Vanished => {
+                tracing::info!(task_id, reason = news.message, "instance ended")
+            }
+            ObservedState::Unreachable => tracing::warn!(task_id, "instance unreachable"),
+            ObservedState::Starting | ObservedState::Running => {
                 tracing::debug!(task_id, state = ?news.state, "instance heard of")
             }
         }

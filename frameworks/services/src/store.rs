@@ -17,7 +17,7 @@ use proffer_sdk::leadership::{Fence, LEADER, LeadershipError};
 use proffer_sdk::state::StateError;
 
 use crate::plan::Launch;
-use crate::plan::homes::Home;
+use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
 
 pub use directory::Directory;
@@ -108,7 +108,7 @@ pub struct Recovered {
     /// How often instances were replaced, by service.
     pub restarts: BTreeMap<String, u64>,
     /// Where persistent volumes lie.
-    pub homes: Vec<Home>,
+    pub volume_sets: Vec<VolumeSet>,
     /// The tasks that were not known to have ended, in the order of their launches.
     pub launches: Vec<Launch>,
 }
@@ -119,7 +119,7 @@ pub(crate) struct Known<'a> {
     /// The versions of the services.
     pub(crate) services: &'a BTreeMap<String, Versions>,
     /// Where persistent volumes lie.
-    pub(crate) homes: Vec<&'a Home>,
+    pub(crate) volume_sets: Vec<&'a VolumeSet>,
     /// The tasks that are not known to have ended.
     pub(crate) launches: Vec<&'a Launch>,
 }
@@ -191,18 +191,18 @@ impl Store {
     }
 
     /// Keeps where persistent volumes lie.
-    pub async fn keep_home(&mut self, home: &Home) -> Result<(), StoreError> {
+    pub async fn save_volume_set(&mut self, volume_set: &VolumeSet) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.keep_home(home),
-            Self::Masters(replicated) => replicated.keep_home(home).await,
+            Self::Directory(directory) => directory.save_volume_set(volume_set),
+            Self::Masters(replicated) => replicated.save_volume_set(volume_set).await,
         }
     }
 
     /// Drops what is known of persistent volumes that are no more.
-    pub async fn drop_home(&mut self, id: &str) -> Result<(), StoreError> {
+    pub async fn delete_volume_set(&mut self, id: &str) -> Result<(), StoreError> {
         match self {
-            Self::Directory(directory) => directory.drop_home(id),
-            Self::Masters(replicated) => replicated.drop_home(id).await,
+            Self::Directory(directory) => directory.delete_volume_set(id),
+            Self::Masters(replicated) => replicated.delete_volume_set(id).await,
         }
     }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State, UpdateState};
-use crate::plan::failures::{FREQUENT_RESTARTS, RESTART_WINDOW};
+use crate::plan::restart_backoff::{FREQUENT_RESTARTS, RESTART_WINDOW};
 
 /// The kind of all of them.
 const KIND: &str = "service";

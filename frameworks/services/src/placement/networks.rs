@@ -5,7 +5,7 @@ use proffer_proto::v1::Attribute;
 
 use crate::spec::{ServiceSpec, network};
 
-/// The network of a service that an agent with these attributes lacks. An agent without the list may have any.
+/// Returns the service's network if the agent lacks it. An agent that lists no networks may have any.
 pub(crate) fn missing_network<'a>(spec: &'a ServiceSpec, attributes: &[Attribute]) -> Option<&'a str> {
     let wanted = network::name(spec.network.as_deref(), &spec.port_mappings)?;
     (!has_network(attributes, wanted)?).then_some(wanted)

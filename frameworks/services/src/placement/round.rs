@@ -1,4 +1,4 @@
-//! What is decided about one set of offers.
+//! A placement round: matches missing instances against one set of offers.
 
 use std::collections::HashMap;
 
@@ -7,37 +7,37 @@ use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 
 use crate::spec::ServiceSpec;
 
-use super::{AgentMetadata, Chooser, missing_network};
+use super::{AgentMetadata, AgentSelector, missing_network};
 
-/// Where an instance goes.
+/// The placement of one instance.
 #[derive(Clone, Debug)]
-pub struct Decision {
+pub struct InstancePlacement {
     /// The index of the instance.
     pub index: u32,
-    /// What of which offers it takes.
+    /// The offers and resources that it uses.
     pub placement: Placement,
     /// The agent.
     pub machine: AgentMetadata,
 }
 
-/// Places instances on what is left of some offers, one service after the other.
+/// Places instances on the remaining resources of a set of offers, service by service.
 #[derive(Debug)]
-pub struct Round {
+pub struct PlacementRound {
     machines: Vec<AgentMetadata>,
-    /// The attributes of each agent that are sets, which a [`AgentMetadata`] lacks.
+    /// The set-valued attributes of each agent, which [`AgentMetadata`] omits.
     sets: Vec<Vec<Attribute>>,
     matchers: Vec<Matcher>,
-    /// Thousandths of processors that are left of each agent.
-    room: Vec<u64>,
+    /// The free millicores of each agent.
+    capacity: Vec<u64>,
 }
 
-impl Round {
-    /// Begins with these offers.
+impl PlacementRound {
+    /// Starts a round.
     pub fn new(offers: &[Offer]) -> Self {
-        let mut from_agent_info: HashMap<&str, usize> = HashMap::new();
+        let mut agent_indices: HashMap<&str, usize> = HashMap::new();
         let mut grouped: Vec<Vec<&Offer>> = Vec::new();
         for offer in offers {
-            let index = *from_agent_info.entry(&offer.agent_id.value).or_insert_with(|| {
+            let index = *agent_indices.entry(&offer.agent_id.value).or_insert_with(|| {
                 grouped.push(Vec::new());
                 grouped.len() - 1
             });
@@ -49,13 +49,13 @@ impl Round {
                 .map(|offers| AgentMetadata::from_offer(offers[0]))
                 .collect(),
             sets: grouped.iter().map(|offers| sets(offers[0])).collect(),
-            room: grouped.iter().map(|offers| cpus(offers)).collect(),
+            capacity: grouped.iter().map(|offers| cpus(offers)).collect(),
             matchers: grouped.into_iter().map(Matcher::new).collect(),
         }
     }
 
-    /// Finds agents for instances of a service, as many as have room. `here` is where its other instances are;
-    /// `neighbours` says whether instances of another service are on an agent.
+    /// Places as many instances of a service as fit. `here` has the agents of its other instances. `neighbours` returns
+    /// true if the named service has an instance on an agent.
     pub fn decide<'a>(
         &mut self,
         spec: &ServiceSpec,
@@ -63,11 +63,11 @@ impl Round {
         indices: impl IntoIterator<Item = u32>,
         here: impl IntoIterator<Item = &'a AgentMetadata>,
         neighbours: impl Fn(&str, &AgentMetadata) -> bool,
-    ) -> Vec<Decision> {
-        let mut chooser = Chooser::new(spec, &self.machines, self.room.clone(), here, neighbours);
+    ) -> Vec<InstancePlacement> {
+        let mut chooser = AgentSelector::new(spec, &self.machines, self.capacity.clone(), here, neighbours);
         for (machine, sets) in self.sets.iter().enumerate() {
             if missing_network(spec, sets).is_some() {
-                chooser.close(machine);
+                chooser.exclude(machine);
             }
         }
         let taken = (spec.cpus * 1000.0).round() as u64;
@@ -77,14 +77,14 @@ impl Round {
                 let Some(machine) = chooser.best() else { break None };
                 match self.matchers[machine].place(shape) {
                     Some(placement) => break Some((machine, placement)),
-                    // All instances of a service are alike: where one finds no room the others do not either.
-                    None => chooser.close(machine),
+                    // All instances have the same shape, so no other one fits there either.
+                    None => chooser.exclude(machine),
                 }
             };
             let Some((machine, placement)) = placed else { break };
-            self.room[machine] = self.room[machine].saturating_sub(taken);
-            chooser.place(machine, self.room[machine]);
-            decisions.push(Decision {
+            self.capacity[machine] = self.capacity[machine].saturating_sub(taken);
+            chooser.place(machine, self.capacity[machine]);
+            decisions.push(InstancePlacement {
                 index,
                 placement,
                 machine: self.machines[machine].clone(),
@@ -99,7 +99,7 @@ fn sets(offer: &Offer) -> Vec<Attribute> {
     sets.cloned().collect()
 }
 
-/// The processors of some offers, in thousandths.
+/// The offered millicores.
 fn cpus(offers: &[&Offer]) -> u64 {
     let resources = offers.iter().flat_map(|offer| &offer.resources);
     let cpus = resources.filter(|resource| resource.name == "cpus");

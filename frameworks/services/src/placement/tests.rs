@@ -140,8 +140,8 @@ proptest! {
     ) {
         let mut placed: Vec<&AgentMetadata> = here.iter().map(|index| &machines[*index]).collect();
         let room = vec![7; machines.len()];
-        let mut chooser = Chooser::new(&spec, &machines, room, placed.clone(), |_, machine| cached(machine));
-        chooser.close(full);
+        let mut chooser = AgentSelector::new(&spec, &machines, room, placed.clone(), |_, machine| cached(machine));
+        chooser.exclude(full);
         for _ in 0..count {
             let possible: Vec<_> = (0..machines.len()).filter(|index| {
                 *index != full && spec.constraints.iter().all(|rule| allowed(rule, &machines[*index], &placed))
@@ -169,7 +169,7 @@ fn six(constraints: &[(&str, Operator)]) -> Vec<String> {
             .collect(),
         ..ServiceSpec::command("web", "true")
     };
-    let mut chooser = Chooser::new(&spec, &machines, vec![0; 5], [], |_, _| false);
+    let mut chooser = AgentSelector::new(&spec, &machines, vec![0; 5], [], |_, _| false);
     let mut agents = Vec::new();
     while agents.len() < 6
         && let Some(index) = chooser.best()

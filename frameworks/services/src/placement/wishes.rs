@@ -1,4 +1,4 @@
-//! What the master is told, so that it offers only what is of use: rules that look at one agent alone, and demand.
+//! Offer constraints and resource demand, which let the master offer only usable agents.
 
 use proffer_proto::Rejection;
 use proffer_proto::v1::Request;
@@ -7,14 +7,14 @@ use proffer_sdk::wishes::{self, Attribute};
 
 use crate::spec::{Constraint, Operator, ServiceSpec};
 
-/// The most shapes of demand that a master takes.
+/// The master's limit on demand shapes.
 const SHAPES_MAX: usize = 64;
 
-/// The most services whose rules a master is told; with more it offers all agents.
+/// With more services than this, no constraints are sent and the master offers all agents.
 const GROUPS_MAX: usize = 64;
 
-/// On which agents at least one of the services may have an instance, as far as an agent alone decides that; `None` where
-/// that is any.
+/// Offer constraints that match every agent whose attributes suit at least one service. Returns `None` if any agent
+/// may.
 pub fn constraints<'a>(role: &str, missing: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<OfferConstraints> {
     let groups: Vec<Vec<_>> = missing.into_iter().map(of_service).collect();
     let anywhere = groups.is_empty() || groups.len() > GROUPS_MAX || groups.iter().any(Vec::is_empty);
@@ -36,14 +36,15 @@ fn of_constraint(constraint: &Constraint) -> Option<AttributeConstraint> {
     match &constraint.operator {
         Operator::Like(pattern) => Some(attribute.matches(pattern)),
         Operator::Unlike(pattern) => Some(attribute.differs_from(pattern)),
-        // A number is no text for the master, so that only its presence is asked for.
+        // The master compares only text and the value may be a number, so only presence is required.
         _ => (!matches!(constraint.attribute.as_str(), "hostname" | "@hostname")).then(|| attribute.exists()),
     }
 }
 
-/// What is missing, as shapes of resources with how often each; empty where there are too many of them.
+/// The missing instances as resource shapes with counts; empty if there are too many shapes.
 ///
-/// A launched task meets the first shape that fits into it. So the larger come first: then a task meets its own.
+/// A launched task satisfies the first shape that fits into it. Larger shapes come first, so that each task satisfies
+/// its own.
 pub fn demand<'a>(missing: impl IntoIterator<Item = (&'a ServiceSpec, u32)>) -> Vec<Request> {
     let mut shapes: Vec<(Shape, u32)> = Vec::new();
     for (spec, count) in missing {
@@ -76,7 +77,7 @@ pub(crate) fn demand_by_role<'a>(
     all
 }
 
-/// Processors, memory, disk, and how many ports.
+/// CPUs, memory, disk and the number of ports.
 type Shape = (f64, f64, f64, usize);
 
 fn shape(spec: &ServiceSpec) -> Shape {
@@ -90,7 +91,7 @@ fn request((cpus, mem, disk, ports): &Shape, count: u32) -> Result<Request, Reje
         text.push_str(&format!(";disk:{disk}"));
     }
     if *ports > 0 {
-        // Of ports it counts how many.
+        // Only the number of ports matters.
         text.push_str(&format!(";ports:[1-{ports}]"));
     }
     wishes::demand(&text, count)

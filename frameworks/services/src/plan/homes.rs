@@ -1,15 +1,14 @@
-//! Where the persistent volumes of instances lie.
+//! The life cycle of the persistent volumes of instances.
 //!
-//! An instance with persistent volumes has a home: the agent on which they were made, to which it always comes back. Life
-//! of a home:
+//! The volumes of one instance form a [`VolumeSet`], which pins the instance to their agent:
 //!
 //! ```text
-//!   chosen ----- its task runs -----> made ----- not wanted any more, given up -----> doomed ----- destroyed ----> (gone)
+//!   chosen ----- its task runs -----> made ----- unneeded, or agent timeout --------> doomed ----- destroyed ----> (gone)
 //!      |                                                                                 ^
 //!      +------------------------- another agent is taken instead ------------------------+
 //! ```
 //!
-//! One that was only chosen may have volumes or not: nobody knows until a task with them runs, or an offer shows them.
+//! The volumes of a set that is only chosen may or may not exist. A running task or an offer shows that they do.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +19,19 @@ use crate::spec::{ScaleDown, ServiceSpec};
 
 use super::{Effect, InstanceId, Millis, Phase, Service, millis};
 
-/// For so long after volumes were doomed, or the start of the process, offers are asked for to destroy them. Later they are
-/// destroyed when they happen to be offered.
-const DESTROY_PATIENCE: Millis = 60_000;
+/// How long offers are requested to destroy volumes, after they became obsolete or the scheduler started. Later, they
+/// are destroyed only if they happen to be offered.
+const DESTROY_OFFERS_PERIOD: Millis = 60_000;
 
-/// For so long after volumes were doomed it is remembered that they are: an agent that never comes back is not waited for for ever.
-const DOOMED_PATIENCE: Millis = 30 * 24 * 3_600_000;
+/// How long obsolete volumes stay on record, because their agent may never return.
+const OBSOLETE_RETENTION: Millis = 30 * 24 * 3_600_000;
 
-/// Where the persistent volumes of one instance lie.
+/// The persistent volumes of one instance, and their agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Home {
-    /// Tells it from every other one.
+pub struct VolumeSet {
+    /// A unique id.
     pub id: String,
-    /// Whose it is.
+    /// The owning instance.
     pub instance: InstanceId,
     /// The role for which the volumes are reserved. Absent in older records: the scheduler's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -40,20 +39,20 @@ pub struct Home {
     /// The agent.
     pub machine: AgentMetadata,
     /// The volumes.
-    pub volumes: Vec<HomeVolume>,
-    /// Whether the volumes are certainly there.
+    pub volumes: Vec<PersistentVolume>,
+    /// True once the volumes are known to exist.
     #[serde(default)]
     pub made: bool,
-    /// Whether the volumes are to be destroyed.
+    /// True if the volumes are obsolete and must be destroyed.
     #[serde(default)]
     pub doomed: bool,
-    /// Since when they are.
+    /// When they became obsolete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doomed_at_ms: Option<Millis>,
 }
 
-impl Home {
-    /// Its role, given that of the scheduler.
+impl VolumeSet {
+    /// Its role, or the scheduler's default role.
     pub fn role_or<'a>(&'a self, of_scheduler: &'a str) -> &'a str {
         self.role.as_deref().unwrap_or(of_scheduler)
     }
@@ -61,32 +60,32 @@ impl Home {
 
 /// One persistent volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct HomeVolume {
+pub struct PersistentVolume {
     /// Its id on the agent.
     pub id: String,
-    /// Where the instance sees it.
+    /// The mount path in the container.
     pub path: String,
-    /// How much it held when it was made, in MiB.
+    /// The size in MiB.
     pub size: f64,
 }
 
-/// All homes.
+/// The volume sets of all instances.
 #[derive(Clone, Debug, Default)]
-pub struct Homes {
-    known: BTreeMap<InstanceId, Home>,
-    doomed: BTreeMap<String, Home>,
-    /// Until when offers are asked for to destroy what is doomed.
-    asks_until: Millis,
+pub struct VolumeSets {
+    known: BTreeMap<InstanceId, VolumeSet>,
+    doomed: BTreeMap<String, VolumeSet>,
+    /// Offers are requested until then, to destroy obsolete volumes.
+    needs_offers_until: Millis,
 }
 
-impl Homes {
-    /// The home of an instance.
-    pub fn of(&self, instance: &InstanceId) -> Option<&Home> {
+impl VolumeSets {
+    /// The volume set of an instance.
+    pub fn of(&self, instance: &InstanceId) -> Option<&VolumeSet> {
         self.known.get(instance)
     }
 
-    /// The homes of a service, by index.
-    pub fn of_service<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a Home> {
+    /// The volume sets of a service, by index.
+    pub fn of_service<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a VolumeSet> {
         let first = InstanceId {
             service: service.to_owned(),
             index: 0,
@@ -95,148 +94,160 @@ impl Homes {
             index: u32::MAX,
             ..first.clone()
         };
-        self.known.range(first..=last).map(|(_, home)| home)
+        self.known.range(first..=last).map(|(_, volume_set)| volume_set)
     }
 
-    /// All of them, with those whose volumes are to be destroyed.
-    pub fn all(&self) -> impl Iterator<Item = &Home> {
+    /// All volume sets, including obsolete ones.
+    pub fn all(&self) -> impl Iterator<Item = &VolumeSet> {
         self.known.values().chain(self.doomed.values())
     }
 
-    /// Those whose volumes are to be destroyed.
-    pub fn doomed(&self) -> impl Iterator<Item = &Home> {
+    /// The obsolete volume sets.
+    pub fn doomed(&self) -> impl Iterator<Item = &VolumeSet> {
         self.doomed.values()
     }
 
-    /// Whether offers are asked for to destroy volumes.
+    /// Returns true if offers are needed to destroy volumes.
     pub(super) fn ask(&self, now: Millis) -> bool {
-        now < self.asks_until && self.doomed.values().any(|home| home.made)
+        now < self.needs_offers_until && self.doomed.values().any(|volume_set| volume_set.made)
     }
 
-    /// A home was chosen, or is known from an earlier process; the one before is doomed.
-    pub(super) fn insert(&mut self, now: Millis, home: Home, effects: &mut Vec<Effect>) {
-        if home.doomed && home.doomed_at_ms.is_some() {
-            self.asks_until = now + DESTROY_PATIENCE;
-            self.doomed.insert(home.id.clone(), home);
+    /// Adds a new or recovered volume set. The instance's previous set becomes obsolete.
+    pub(super) fn insert(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+        if volume_set.doomed && volume_set.doomed_at_ms.is_some() {
+            self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
+            self.doomed.insert(volume_set.id.clone(), volume_set);
             return;
         }
-        if home.doomed {
-            // It was kept by a version that did not say when.
-            return self.doom_home(now, home, effects);
+        if volume_set.doomed {
+            // An older release stored it without a timestamp.
+            return self.mark_set_obsolete(now, volume_set, effects);
         }
-        let before = self.known.insert(home.instance.clone(), home.clone());
-        if let Some(before) = before.filter(|before| before.id != home.id) {
-            self.doom_home(now, before, effects);
+        let before = self.known.insert(volume_set.instance.clone(), volume_set.clone());
+        if let Some(before) = before.filter(|before| before.id != volume_set.id) {
+            self.mark_set_obsolete(now, before, effects);
         }
     }
 
-    /// A task of the instance runs there: its volumes are there.
+    /// Marks the volumes as existing, because a task of the instance runs on their agent.
     pub(super) fn runs(&mut self, instance: &InstanceId, agent_id: &str, effects: &mut Vec<Effect>) {
-        if let Some(home) = self.known.get_mut(instance)
-            && !home.made
-            && home.machine.agent_id == agent_id
+        if let Some(volume_set) = self.known.get_mut(instance)
+            && !volume_set.made
+            && volume_set.machine.agent_id == agent_id
         {
-            home.made = true;
-            effects.push(Effect::KeepHome(Box::new(home.clone())));
+            volume_set.made = true;
+            effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         }
     }
 
-    /// Takes the present names and attributes of agents.
+    /// Updates the host names and attributes of agents.
     pub(super) fn refresh(&mut self, agents: &AgentsById, effects: &mut Vec<Effect>) {
-        for home in self.known.values_mut() {
-            if home.machine.refresh(agents) {
-                effects.push(Effect::KeepHome(Box::new(home.clone())));
+        for volume_set in self.known.values_mut() {
+            if volume_set.machine.refresh(agents) {
+                effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
             }
         }
     }
 
-    /// The volumes of an instance are to be destroyed.
-    pub(super) fn doom(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
-        if let Some(home) = self.known.remove(instance) {
-            self.doom_home(now, home, effects);
+    /// Marks an instance's volumes as obsolete.
+    pub(super) fn mark_obsolete(&mut self, now: Millis, instance: &InstanceId, effects: &mut Vec<Effect>) {
+        if let Some(volume_set) = self.known.remove(instance) {
+            self.mark_set_obsolete(now, volume_set, effects);
         }
     }
 
-    /// Those of all instances of a service.
-    pub(super) fn doom_service(&mut self, now: Millis, service: &str, effects: &mut Vec<Effect>) {
-        let instances: Vec<_> = self.of_service(service).map(|home| home.instance.clone()).collect();
+    /// Marks all volumes of a service as obsolete.
+    pub(super) fn mark_service_obsolete(&mut self, now: Millis, service: &str, effects: &mut Vec<Effect>) {
+        let instances: Vec<_> = self
+            .of_service(service)
+            .map(|volume_set| volume_set.instance.clone())
+            .collect();
         for instance in instances {
-            self.doom(now, &instance, effects);
+            self.mark_obsolete(now, &instance, effects);
         }
     }
 
-    fn doom_home(&mut self, now: Millis, home: Home, effects: &mut Vec<Effect>) {
-        let home = Home {
+    fn mark_set_obsolete(&mut self, now: Millis, volume_set: VolumeSet, effects: &mut Vec<Effect>) {
+        let volume_set = VolumeSet {
             doomed: true,
             doomed_at_ms: Some(now),
-            ..home
+            ..volume_set
         };
-        effects.push(Effect::KeepHome(Box::new(home.clone())));
+        effects.push(Effect::SaveVolumeSet(Box::new(volume_set.clone())));
         effects.push(Effect::Revive);
-        self.asks_until = now + DESTROY_PATIENCE;
-        self.doomed.insert(home.id.clone(), home);
+        self.needs_offers_until = now + DESTROY_OFFERS_PERIOD;
+        self.doomed.insert(volume_set.id.clone(), volume_set);
     }
 
-    /// The volumes of a doomed home are no more.
     pub(super) fn destroyed(&mut self, id: &str, effects: &mut Vec<Effect>) {
         if self.doomed.remove(id).is_some() {
-            effects.push(Effect::DropHome(id.to_owned()));
+            effects.push(Effect::DeleteVolumeSet(id.to_owned()));
         }
     }
 
-    /// Dooms what the specifications do not want any more, and what was waited for long enough; forgets what could not be destroyed for
-    /// a long time.
+    /// Marks volumes as obsolete if their instance is gone or their agent has timed out, and forgets expired obsolete
+    /// ones.
     pub(super) fn sweep(&mut self, now: Millis, services: &BTreeMap<String, Service>, effects: &mut Vec<Effect>) {
-        let forgotten = self.doomed.values().filter(|home| forgotten_at(home) <= now);
-        let forgotten: Vec<String> = forgotten.map(|home| home.id.clone()).collect();
+        let forgotten = self
+            .doomed
+            .values()
+            .filter(|volume_set| forgotten_at(volume_set) <= now);
+        let forgotten: Vec<String> = forgotten.map(|volume_set| volume_set.id.clone()).collect();
         for id in forgotten {
             self.destroyed(&id, effects);
         }
-        let is_over = |home: &&Home| {
-            let service = services.get(&home.instance.service);
-            service.is_some_and(|service| is_over(now, service, home))
+        let is_over = |volume_set: &&VolumeSet| {
+            let service = services.get(&volume_set.instance.service);
+            service.is_some_and(|service| is_over(now, service, volume_set))
         };
-        let over = self.known.values().filter(is_over).map(|home| home.instance.clone());
+        let over = self
+            .known
+            .values()
+            .filter(is_over)
+            .map(|volume_set| volume_set.instance.clone());
         let over: Vec<InstanceId> = over.collect();
         for instance in over {
-            self.doom(now, &instance, effects);
+            self.mark_obsolete(now, &instance, effects);
         }
     }
 
-    /// When time alone changes something next.
+    /// The time of the next timer.
     pub(super) fn wake_at(&self, now: Millis, services: &BTreeMap<String, Service>) -> Option<Millis> {
         let ends = self
             .known
             .values()
-            .filter_map(|home| given_up_at(services.get(&home.instance.service)?, home));
-        let asks = (!self.doomed.is_empty()).then_some(self.asks_until);
+            .filter_map(|volume_set| abandoned_at(services.get(&volume_set.instance.service)?, volume_set));
+        let asks = (!self.doomed.is_empty()).then_some(self.needs_offers_until);
         let forgotten = self.doomed.values().map(forgotten_at);
         ends.chain(asks).chain(forgotten).filter(|time| *time > now).min()
     }
 }
 
-fn is_over(now: Millis, service: &Service, home: &Home) -> bool {
-    let index = home.instance.index;
+fn is_over(now: Millis, service: &Service, volume_set: &VolumeSet) -> bool {
+    let index = volume_set.instance.index;
     let surplus = !service.is_wanted(index) && !service.slots.contains_key(&index);
     let deletes = service.spec.persistence.scale_down == ScaleDown::Delete;
-    (surplus && deletes) || given_up_at(service, home).is_some_and(|time| time <= now)
+    (surplus && deletes) || abandoned_at(service, volume_set).is_some_and(|time| time <= now)
 }
 
-/// When an instance waits no longer for the agent on which its volumes lie. One that was only chosen may be left at any time.
-fn given_up_at(service: &Service, home: &Home) -> Option<Millis> {
-    let patience = patience(&service.spec).filter(|_| home.made)?;
-    match service.slots.get(&home.instance.index)?.phase {
-        Phase::Missing { due } => Some(due.saturating_add(patience)),
+/// When an instance stops waiting for the agent of its volumes. A set that is only chosen can be abandoned at any time.
+fn abandoned_at(service: &Service, volume_set: &VolumeSet) -> Option<Millis> {
+    let replace_timeout = replace_timeout(&service.spec).filter(|_| volume_set.made)?;
+    match service.slots.get(&volume_set.instance.index)?.phase {
+        Phase::Missing { due } => Some(due.saturating_add(replace_timeout)),
         _ => None,
     }
 }
 
-/// When it is forgotten that the volumes of a doomed home were to be destroyed.
-fn forgotten_at(home: &Home) -> Millis {
-    home.doomed_at_ms.unwrap_or_default().saturating_add(DOOMED_PATIENCE)
+/// When an obsolete volume set is forgotten.
+fn forgotten_at(volume_set: &VolumeSet) -> Millis {
+    volume_set
+        .doomed_at_ms
+        .unwrap_or_default()
+        .saturating_add(OBSOLETE_RETENTION)
 }
 
-fn patience(spec: &ServiceSpec) -> Option<Millis> {
+fn replace_timeout(spec: &ServiceSpec) -> Option<Millis> {
     spec.persistence.replace_after_seconds.map(millis)
 }
 

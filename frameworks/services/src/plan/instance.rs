@@ -1,4 +1,4 @@
-//! How instances and their tasks are called.
+//! Instance and task ids, and the record of a launch.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::agent_metadata::{AgentMetadata, PortAssignment};
 use crate::spec::ServiceSpec;
 
-/// Milliseconds since the epoch.
+/// Milliseconds: a Unix timestamp or a duration.
 pub type Millis = u64;
 
 /// One instance of a service, shown as `web.2`.
@@ -20,8 +20,8 @@ pub struct InstanceId {
 }
 
 impl InstanceId {
-    /// The instance of a task id such as `web.2.1f3a`.
-    pub fn of_task(task_id: &str) -> Option<Self> {
+    /// Parses a task id such as `web.2.1f3a`.
+    pub fn from_task_id(task_id: &str) -> Option<Self> {
         let mut parts = task_id.split('.');
         let (service, index, unique) = (parts.next()?, parts.next()?, parts.next()?);
         if service.is_empty() || unique.is_empty() || parts.next().is_some() {
@@ -33,17 +33,17 @@ impl InstanceId {
         })
     }
 
-    /// The instance of a task id such as `web.2.1f3a`, or of that of one beside it such as `web.2.1f3a.tail`, with the id of the instance's
-    /// own task.
-    pub fn of_member(task_id: &str) -> Option<(Self, &str)> {
+    /// Parses a main task id such as `web.2.1f3a` or a sidecar's such as `web.2.1f3a.tail`. Also returns the main task
+    /// id.
+    pub fn from_group_task_id(task_id: &str) -> Option<(Self, &str)> {
         let main = match task_id.match_indices('.').nth(2) {
             Some((end, _)) if end + 1 < task_id.len() && !task_id[end + 1..].contains('.') => &task_id[..end],
             _ => task_id,
         };
-        Some((Self::of_task(main)?, main))
+        Some((Self::from_task_id(main)?, main))
     }
 
-    /// The id of a task of this instance; `unique` tells it from its other tasks.
+    /// Builds a task id of this instance with a `unique` suffix.
     pub fn task_id(&self, unique: &str) -> String {
         format!("{self}.{unique}")
     }
@@ -55,40 +55,40 @@ impl fmt::Display for InstanceId {
     }
 }
 
-/// The launch of one task; what is written down before it.
+/// The record of a launch, which is stored before the task is launched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
-    /// The task.
+    /// The id of the main task.
     pub task_id: String,
-    /// Whose task it is.
+    /// The instance.
     pub instance: InstanceId,
-    /// The version of the specification that it has.
+    /// The version of its specification.
     pub version: u64,
     /// The agent on which it is launched.
     #[serde(default)]
     pub machine: AgentMetadata,
-    /// What has to be heard of it before it takes requests.
+    /// The checks that must pass before it is ready.
     #[serde(default)]
-    pub gates: Gates,
+    pub gates: ReadinessGates,
     /// Its ports, in the order of the specification.
     pub ports: Vec<PortAssignment>,
-    /// What is launched beside it.
+    /// Its sidecars.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sidecars: Vec<Beside>,
+    pub sidecars: Vec<LaunchedSidecar>,
 }
 
-/// A task that is launched beside that of an instance.
+/// A sidecar in a launch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Beside {
+pub struct LaunchedSidecar {
     /// The name of the sidecar.
     pub name: String,
-    /// Whether the instance goes on without it.
+    /// True if the instance keeps running without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }
 
-impl Beside {
-    /// What a specification wants beside each instance.
+impl LaunchedSidecar {
+    /// The sidecars of a specification.
     pub fn all_of(spec: &ServiceSpec) -> Vec<Self> {
         let sidecars = spec.sidecars.iter().map(|sidecar| Self {
             name: sidecar.name.clone(),
@@ -97,14 +97,14 @@ impl Beside {
         sidecars.collect()
     }
 
-    /// The id of its task, beside the one of the instance.
+    /// Builds its task id from the main task's.
     pub fn task_id(&self, main: &str) -> String {
         format!("{main}.{}", self.name)
     }
 }
 
 impl Launch {
-    /// What can be said of a task of which only the id is known.
+    /// A placeholder for a task that is known only by its id.
     pub(super) fn unknown(task_id: &str, instance: InstanceId, version: u64, agent_id: Option<String>) -> Self {
         Self {
             task_id: task_id.to_owned(),
@@ -114,41 +114,41 @@ impl Launch {
                 agent_id: agent_id.unwrap_or_default(),
                 ..AgentMetadata::default()
             },
-            gates: Gates::default(),
+            gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
         }
     }
 
-    /// The ids of all its tasks, its own first.
+    /// The ids of all its tasks, the main task first.
     pub fn task_ids(&self) -> impl Iterator<Item = String> + '_ {
         let sidecars = self.sidecars.iter().map(|beside| beside.task_id(&self.task_id));
         std::iter::once(self.task_id.clone()).chain(sidecars)
     }
 
-    /// Which sidecar a task is of, where it is of one.
-    pub fn sidecar(&self, task_id: &str) -> Option<&Beside> {
+    /// The sidecar that a task id belongs to.
+    pub fn sidecar(&self, task_id: &str) -> Option<&LaunchedSidecar> {
         let name = task_id.strip_prefix(&self.task_id)?.strip_prefix('.')?;
         self.sidecars.iter().find(|beside| beside.name == name)
     }
 
-    /// Its agent, where that is known.
+    /// Its agent, if known.
     pub fn agent_id(&self) -> Option<&str> {
         Some(self.machine.agent_id.as_str()).filter(|id| !id.is_empty())
     }
 }
 
-/// What has to be heard of an instance, beside that it runs, before it takes requests.
+/// The checks that a running instance must pass to be ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gates {
-    /// That its health check succeeded.
+pub struct ReadinessGates {
+    /// True if the health check must pass.
     pub health: bool,
-    /// That its readiness check succeeded.
+    /// True if the readiness check must pass.
     pub readiness: bool,
 }
 
-impl Gates {
-    /// Those of a specification.
+impl ReadinessGates {
+    /// The gates of a specification.
     pub fn of(spec: &ServiceSpec) -> Self {
         Self {
             health: spec.health.is_some(),
@@ -156,23 +156,23 @@ impl Gates {
         }
     }
 
-    /// Whether an instance with these verdicts takes requests.
-    pub fn open(self, verdicts: Verdicts) -> bool {
-        (!self.health || verdicts.healthy == Some(true)) && (!self.readiness || verdicts.ready == Some(true))
+    /// Returns true if the check results make the instance ready.
+    pub fn open(self, checks: CheckResults) -> bool {
+        (!self.health || checks.healthy == Some(true)) && (!self.readiness || checks.ready == Some(true))
     }
 }
 
-/// What the checks of an instance said last.
+/// The latest check results of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verdicts {
+pub struct CheckResults {
     /// The health check.
     pub healthy: Option<bool>,
     /// The readiness check.
     pub ready: Option<bool>,
 }
 
-impl Verdicts {
-    /// What is known after more was heard.
+impl CheckResults {
+    /// Merges in later results.
     pub(super) fn and_then(self, later: Self) -> Self {
         Self {
             healthy: later.healthy.or(self.healthy),

@@ -1,4 +1,4 @@
-//! The observation of a new version: `update.min_ready_seconds`.
+//! The observation period of a new version: `update.min_ready_seconds`.
 //!
 //! A version passes when one of its instances has been ready for that time without a break. Until then its instances do not count as
 //! replacements, and the update is not done. After a crash, every further instance has to pass as well.
@@ -32,7 +32,7 @@ impl MinReady {
         })
     }
 
-    /// Whether the version has yet to pass.
+    /// Returns true if the version has not passed yet.
     pub(super) fn is_pending(&self) -> bool {
         !self.passed
     }
@@ -43,7 +43,7 @@ impl MinReady {
     }
 
     /// Re-evaluates it. `ready_since` holds the earliest and the latest time at which one of the ready instances became ready.
-    pub(super) fn look(&mut self, now: Millis, ready_since: Option<(Millis, Millis)>) {
+    pub(super) fn evaluate(&mut self, now: Millis, ready_since: Option<(Millis, Millis)>) {
         if self.passed && !self.has_crashed {
             return;
         }

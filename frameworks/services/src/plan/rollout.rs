@@ -1,4 +1,4 @@
-//! The life of an update: from one version of what an instance is to the next.
+//! The state machine of a rolling update: progress deadline, canary and failure.
 //!
 //! ```text
 //!   a new version                        all instances have it and are ready
@@ -8,62 +8,62 @@
 //!                      v                                                       |
 //!                    stuck (reason) -------------------------------------------+
 //!                      |
-//!                      v   where the policy says so and an older version was done once
+//!                      v   if the policy says so and an older version was stable
 //!                    a new version, which is the old one: rolling (reverts)
 //! ```
 //!
 //! A new version is observed before its instances count: see [`min_ready`](super::min_ready).
 //!
-//! With a canary only so many instances get the new version at first. When those are ready they are watched for a time; if more
-//! of them than allowed end by themselves or stop being ready meanwhile, and those of the old version do so less often, the
-//! update has failed, else the others follow.
+//! With a canary, only a few instances get the new version first. Once ready, they are watched for a period. The update
+//! fails if they exit or lose readiness more often than allowed, and more often than the old version does. Otherwise
+//! the other instances follow.
 //!
-//! While it rolls, up to *extra* more instances may run, under indices above those that are wanted, so that an index never
-//! has two tasks; and no instance that is ready is ended while fewer than *least* would be left.
+//! During the update, up to *extra* additional instances may run. They use indices above the desired ones, so an index
+//! never has two tasks. A ready instance is killed only if at least *least* remain.
 
 use crate::spec::ServiceSpec;
 
 use super::Millis;
 use super::min_ready::MinReady;
 
-/// Where an update stands.
+/// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
-    /// What it is doing.
+    /// The current state.
     pub state: RolloutState,
-    /// Why it goes back to an older version, where it does.
+    /// The reason, if this update is an automatic rollback.
     pub reverts: Option<String>,
-    /// The first instances of the new version, where they are watched.
+    /// The canary, if the policy has one.
     pub canary: Option<Canary>,
     /// The observation of the version, unless it is the last one that worked.
     pub min_ready: Option<MinReady>,
-    /// Why the observation has failed, until [`Rollout::look`] acts on it.
+    /// Why the observation has failed, until [`Rollout::evaluate`] acts on it.
     failure: Option<String>,
 }
 
-/// The first instances of a new version.
+/// The canary instances of a new version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canary {
-    /// How many there are.
+    /// The number of canary instances.
     pub instances: u32,
-    /// How often instances of the new version ended by themselves or stopped being ready.
+    /// The number of exits and readiness losses of the new version.
     pub failures: u32,
-    /// How often they may.
+    /// The number of failures allowed.
     pub failures_max: u32,
-    /// How many instances of older versions there were beside them at first.
+    /// The initial number of instances with older versions.
     pub older: u32,
-    /// How often those ended by themselves or stopped being ready.
+    /// The number of exits and readiness losses of older versions.
     pub older_failures: u32,
-    /// For how long they are watched.
+    /// The length of the watch period.
     pub watch: Millis,
-    /// Since when they are.
+    /// The start of the watch period.
     pub since: Option<Millis>,
-    /// Whether they did well, so that the others follow.
+    /// True once the canary has passed.
     pub passed: bool,
 }
 
 impl Canary {
-    /// That of a specification, where it has one, beside so many instances of older versions.
+    /// The canary of a specification, if any, given the number of `older` instances.
     pub fn of(spec: &ServiceSpec, older: u32) -> Option<Self> {
         let policy = spec.update.canary?;
         Some(Self {
@@ -78,55 +78,55 @@ impl Canary {
         })
     }
 
-    /// Whether they failed more often than allowed, and each of them more often than those of older versions: what happens to all is
-    /// not held against the new version.
+    /// Returns true if the failures exceed both the limit and the older versions' rate per instance. A problem that
+    /// hits all versions does not fail the update.
     fn has_failed(&self) -> bool {
         let [failures, instances, older, older_failures] =
             [self.failures, self.instances, self.older.max(1), self.older_failures].map(u64::from);
         self.failures > self.failures_max && failures * older > older_failures * instances
     }
 
-    /// Until when they are watched.
+    /// The end of the watch period.
     fn until(&self) -> Option<Millis> {
         let since = self.since.filter(|_| !self.passed)?;
         Some(since.saturating_add(self.watch))
     }
 }
 
-/// What an update is doing.
+/// The state of an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RolloutState {
     /// Instances are being replaced.
     Rolling {
-        /// The most instances of the new version that were ready at once.
+        /// The highest number of simultaneously ready new instances.
         best: u32,
-        /// Until when more of them have to be.
+        /// The deadline for further progress.
         deadline: Millis,
     },
-    /// All instances have the version and were ready.
+    /// All instances have the new version and have been ready.
     Done,
-    /// It made no progress: nothing that is ready is ended any more.
+    /// The update failed. No further ready instances are killed.
     Stuck {
-        /// What did not happen.
+        /// Why it failed.
         reason: String,
     },
 }
 
-/// What a policy means for a number of instances.
+/// The update policy in absolute instance counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
-    /// So many are to be ready at any time.
+pub struct UpdateBounds {
+    /// The minimum number of ready instances.
     pub least: u32,
-    /// So many more than wanted may run.
+    /// The maximum surge above the desired count.
     pub extra: u32,
 }
 
-impl Bounds {
-    /// What the policy of a specification means.
+impl UpdateBounds {
+    /// Computes the bounds of a specification.
     pub fn of(spec: &ServiceSpec) -> Self {
         let count = |share: f64| (f64::from(spec.instances) * share - 1e-9).ceil().max(0.0) as u32;
         let (least, extra) = (count(spec.minimum_healthy()), count(spec.over_capacity()));
-        // Something has to be allowed to change.
+        // Without surge, one instance must be allowed to stop, or the update could not progress.
         let least = if extra == 0 {
             least.min(spec.instances.saturating_sub(1))
         } else {
@@ -136,18 +136,18 @@ impl Bounds {
     }
 }
 
-/// What is to be known of the instances of a service.
+/// The instance counts that drive an update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Count {
-    /// How many are wanted.
+pub struct InstanceCounts {
+    /// The desired number of instances.
     pub wanted: u32,
-    /// Those of the new version that are ready, among the wanted indices.
+    /// Ready new instances with a desired index.
     pub renewed: u32,
-    /// Those of the new version that are ready, among all indices.
+    /// Ready new instances with any index.
     pub ready: u32,
-    /// Those of older versions that were not told to end.
+    /// Old instances that are not being killed.
     pub outdated: u32,
-    /// Of those, the ones that are ready.
+    /// The ready ones among `outdated`.
     pub outdated_ready: u32,
     /// The new version.
     pub version: u64,
@@ -155,16 +155,16 @@ pub struct Count {
     pub ready_since: Option<(Millis, Millis)>,
 }
 
-impl Count {
+impl InstanceCounts {
     fn is_done(&self) -> bool {
         self.renewed == self.wanted && self.outdated == 0
     }
 }
 
 impl Rollout {
-    /// An update that begins.
-    pub fn begin(now: Millis, patience: Millis, reverts: Option<String>) -> Self {
-        let deadline = now.saturating_add(patience);
+    /// Starts an update.
+    pub fn begin(now: Millis, progress_timeout: Millis, reverts: Option<String>) -> Self {
+        let deadline = now.saturating_add(progress_timeout);
         Self {
             state: RolloutState::Rolling { best: 0, deadline },
             reverts,
@@ -174,12 +174,12 @@ impl Rollout {
         }
     }
 
-    /// Whether instances are being replaced.
+    /// Returns true while instances are being replaced.
     pub fn is_rolling(&self) -> bool {
         matches!(self.state, RolloutState::Rolling { .. })
     }
 
-    /// When time alone changes it.
+    /// The time of the next timer.
     pub fn deadline(&self, now: Millis) -> Option<Millis> {
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let times = match self.state {
@@ -192,7 +192,7 @@ impl Rollout {
         times.into_iter().flatten().filter(|time| *time > now).min()
     }
 
-    /// Whether the version has yet to stay ready for `min_ready_seconds`.
+    /// Returns true if the version has not yet stayed ready for `min_ready_seconds`.
     pub fn is_observing(&self) -> bool {
         self.min_ready.as_ref().is_some_and(MinReady::is_pending)
     }
@@ -228,39 +228,39 @@ impl Rollout {
         }
     }
 
-    /// The canary, while it is not known whether it does well.
+    /// The canary, until it has passed.
     pub fn watched(&self) -> Option<&Canary> {
         self.canary.as_ref().filter(|canary| !canary.passed)
     }
 
-    /// An instance of the new version ended by itself, or stopped being ready.
+    /// Records an exit or readiness loss of a new instance.
     pub fn failed(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.failures = canary.failures.saturating_add(1);
         }
     }
 
-    /// The same of an instance of an older version.
+    /// Records an exit or readiness loss of an old instance.
     pub fn older_failed(&mut self) {
         if let Some(canary) = &mut self.canary {
             canary.older_failures = canary.older_failures.saturating_add(1);
         }
     }
 
-    /// More time, as for something that takes it by design.
+    /// Extends the progress deadline to cover an intended delay.
     pub fn extend(&mut self, until: Millis) {
         if let RolloutState::Rolling { deadline, .. } = &mut self.state {
             *deadline = (*deadline).max(until);
         }
     }
 
-    /// Looks at the canary. Tells what is wrong with it.
-    fn watch(&mut self, now: Millis, patience: Millis, count: Count) -> Option<String> {
+    /// Evaluates the canary, and returns the reason if it has failed.
+    fn watch(&mut self, now: Millis, progress_timeout: Millis, count: InstanceCounts) -> Option<String> {
         let canary = self.canary.as_mut().filter(|canary| !canary.passed)?;
         if canary.has_failed() {
             return Some(format!(
-                "instances of the new version ended by themselves or stopped being ready {} times, where {} are allowed for the first {}; the {} \
-                 of the old version did so {} times",
+                "the canary failed: new instances exited or lost readiness {} times, with {} allowed for {} \
+                 canary instances; the {} old instances did so {} times",
                 canary.failures, canary.failures_max, canary.instances, canary.older, canary.older_failures
             ));
         }
@@ -269,14 +269,14 @@ impl Rollout {
         }
         let until = canary.since.get_or_insert(now).saturating_add(canary.watch);
         canary.passed = now >= until;
-        self.extend(now.max(until).saturating_add(patience));
+        self.extend(now.max(until).saturating_add(progress_timeout));
         None
     }
 
-    /// Looks at what there is. Tells whether the state became another one.
-    pub fn look(&mut self, now: Millis, patience: Millis, count: Count) -> bool {
+    /// Re-evaluates the update. Returns true if its state changed.
+    pub fn evaluate(&mut self, now: Millis, progress_timeout: Millis, count: InstanceCounts) -> bool {
         if let Some(min_ready) = &mut self.min_ready {
-            min_ready.look(now, count.ready_since);
+            min_ready.evaluate(now, count.ready_since);
         }
         if count.wanted == 0 {
             self.min_ready = None;
@@ -284,7 +284,7 @@ impl Rollout {
         let failure = self.failure.take();
         let failure = failure.map(|failure| format!("version {} {failure}", count.version));
         if self.is_rolling()
-            && let Some(reason) = failure.or_else(|| self.watch(now, patience, count))
+            && let Some(reason) = failure.or_else(|| self.watch(now, progress_timeout, count))
         {
             self.state = RolloutState::Stuck { reason };
             return true;
@@ -295,8 +295,8 @@ impl Rollout {
             return !done;
         }
         if self.state == RolloutState::Done && count.outdated > 0 {
-            // A task that had been given up came back, and has an older version.
-            *self = Self::begin(now, patience, self.reverts.take());
+            // An abandoned task with an older version has returned.
+            *self = Self::begin(now, progress_timeout, self.reverts.take());
         }
         let observed = self.min_ready.as_ref().and_then(MinReady::until);
         let RolloutState::Rolling { best, deadline } = &mut self.state else {
@@ -304,7 +304,7 @@ impl Rollout {
         };
         if count.ready > *best {
             *best = count.ready;
-            *deadline = observed.unwrap_or(now).saturating_add(patience).max(*deadline);
+            *deadline = observed.unwrap_or(now).saturating_add(progress_timeout).max(*deadline);
         }
         if now < *deadline {
             return false;
@@ -319,7 +319,7 @@ impl Rollout {
             count.ready.min(count.wanted),
             count.wanted,
             count.version,
-            patience / 1_000
+            progress_timeout / 1_000
         );
         self.state = RolloutState::Stuck { reason };
         true

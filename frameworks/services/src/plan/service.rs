@@ -6,13 +6,13 @@ use std::sync::Arc;
 use crate::agent_metadata::AgentsById;
 use crate::spec::{Partition, ServiceSpec, Strategy};
 
-use super::indices::{Reach, SIDE, Sides};
+use super::blue_green::{BlueGreen, IndexRanges, SIDE};
 use super::min_ready::MinReady;
-use super::rollout::{Bounds, Canary, Count, Rollout, RolloutState};
+use super::rollout::{Canary, InstanceCounts, Rollout, RolloutState, UpdateBounds};
 use super::silence::Silence;
-use super::slot::GivenUp;
+use super::slot::AbandonedTask;
 use super::tally::{Standing, Tally};
-use super::{Effect, Launch, Millis, News, Observed, Phase, Put, Slot, Verdicts, millis};
+use super::{CheckResults, Effect, Launch, Millis, ObservedState, Phase, Put, Slot, TaskUpdate, millis};
 use proffer_sdk::restart_backoff::Jitter;
 
 /// One service: what is wanted, and what there is.
@@ -37,9 +37,9 @@ pub struct Service {
     /// Agents of which nothing is heard.
     silence: Arc<Silence>,
     /// Which indices its instances have.
-    sides: Sides,
+    sides: BlueGreen,
     /// For which indices the slots were brought in line.
-    reach: Reach,
+    ranges: IndexRanges,
     tally: Tally,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Observation {
 
 impl Service {
     pub(super) fn new(now: Millis, put: &Put) -> Self {
-        let mut rollout = Rollout::begin(now, patience(&put.spec), put.reverts.clone());
+        let mut rollout = Rollout::begin(now, progress_timeout(&put.spec), put.reverts.clone());
         rollout.min_ready = min_ready(put);
         Self {
             spec: put.spec.clone(),
@@ -70,8 +70,8 @@ impl Service {
             rollout,
             leaving: BTreeSet::new(),
             silence: Arc::default(),
-            sides: Sides::new(put.base),
-            reach: Reach::default(),
+            sides: BlueGreen::new(put.base),
+            ranges: IndexRanges::default(),
             tally: Tally::default(),
         }
     }
@@ -82,21 +82,21 @@ impl Service {
     }
 
     /// Which indices there may be now: while an update rolls, some more than wanted.
-    pub(super) fn indices(&self) -> Reach {
+    pub(super) fn indices(&self) -> IndexRanges {
         let extra = self.extra();
         let watched = self.rollout.watched();
         let begun = watched.map_or(extra, |canary| extra.min(canary.instances));
-        self.sides.reach(self.wanted(), begun)
+        self.sides.ranges(self.wanted(), begun)
     }
 
     /// Which indices may go on: those beyond the first of a new version may stand in from the update before.
-    fn lasting(&self) -> Reach {
-        self.sides.reach(self.wanted(), self.extra())
+    fn lasting(&self) -> IndexRanges {
+        self.sides.ranges(self.wanted(), self.extra())
     }
 
     /// Whether an index is one of those that are wanted, now or when the side of the new version has taken over.
     pub(super) fn is_wanted(&self, index: u32) -> bool {
-        self.sides.reach(self.wanted(), 0).contains(index)
+        self.sides.ranges(self.wanted(), 0).contains(index)
     }
 
     /// Whether requests are to reach an instance: one on a silent agent only where there is no better one, or where most are
@@ -131,7 +131,7 @@ impl Service {
 
     /// The number of an instance among those of its side.
     pub fn number(index: u32) -> u32 {
-        Sides::number(index)
+        BlueGreen::number(index)
     }
 
     /// Whether two instances are of versions that serve together.
@@ -148,12 +148,12 @@ impl Service {
         if over || self.outdated() == 0 && !self.extra_is_needed() {
             return 0;
         }
-        Bounds::of(&self.spec).extra
+        UpdateBounds::of(&self.spec).extra
     }
 
     /// Until every wanted index has a ready instance those above them stand in.
     fn extra_is_needed(&self) -> bool {
-        let wanted = self.sides.reach(self.wanted(), 0);
+        let wanted = self.sides.ranges(self.wanted(), 0);
         self.tally.renewed < self.wanted()
             && self
                 .slots
@@ -197,14 +197,14 @@ impl Service {
     /// Takes another specification on.
     pub(super) fn put(&mut self, now: Millis, put: Put) {
         let renewed = self.instance_version != put.instance_version;
-        let patience = patience(&put.spec);
+        let progress_timeout = progress_timeout(&put.spec);
         let min_ready = min_ready(&put);
         let is_untried = self.rollout.state == RolloutState::Done && !put.is_stable;
         if renewed || is_untried || self.removed || self.rollout.is_rolling() || put.reverts.is_some() {
-            self.rollout = Rollout::begin(now, patience, put.reverts);
+            self.rollout = Rollout::begin(now, progress_timeout, put.reverts);
         } else if let RolloutState::Stuck { .. } = self.rollout.state {
             // Somebody changed something: it may work now.
-            self.rollout = Rollout::begin(now, patience, self.rollout.reverts.take());
+            self.rollout = Rollout::begin(now, progress_timeout, self.rollout.reverts.take());
         }
         self.rollout.min_ready = min_ready;
         self.spec = put.spec;
@@ -293,7 +293,7 @@ impl Service {
         let retires = millis(self.spec.update.retire_after_seconds.unwrap_or_default());
         let until = now.saturating_add(retires);
         self.sides.switch(base, Some(until).filter(|until| *until > now));
-        self.rollout.extend(until.saturating_add(patience(&self.spec)));
+        self.rollout.extend(until.saturating_add(progress_timeout(&self.spec)));
         self.recount();
     }
 
@@ -312,26 +312,26 @@ impl Service {
     }
 
     /// A task that was given up is back in its slot: its checks are as they were.
-    pub(super) fn resumed(&mut self, index: u32, verdicts: Verdicts) {
+    pub(super) fn resumed(&mut self, index: u32, checks: CheckResults) {
         if let Some(slot) = self.slots.get_mut(&index) {
-            slot.verdicts = verdicts;
+            slot.checks = checks;
         }
     }
 
     /// Something was told of a task of a slot.
-    pub(super) fn observed(&mut self, now: Millis, index: u32, news: News, jitter: &mut Jitter) -> Observation {
+    pub(super) fn observed(&mut self, now: Millis, index: u32, news: TaskUpdate, jitter: &mut Jitter) -> Observation {
         let mut observation = Observation::default();
         if let Some(slot) = self.slots.get_mut(&index) {
             let was_ready = slot.is_ready();
             let heard = slot.hear(news);
             observation.ends = heard.ends;
             let Some(news) = heard.news else { return observation };
-            (observation.over, observation.runs) = (news.is_over(), news.state == Observed::Running);
+            (observation.over, observation.runs) = (news.is_over(), news.state == ObservedState::Running);
             observation.restarts = news.is_over() && !slot.killing;
             self.restarts += u64::from(observation.restarts);
-            let ended = news.state == Observed::Ended && !slot.killing;
+            let ended = news.state == ObservedState::Ended && !slot.killing;
             // That its agent is away is no fault of its version.
-            let away = news.state == Observed::Unreachable;
+            let away = news.state == ObservedState::Unreachable;
             let (ending, version) = (slot.is_ending(), slot.version());
             slot.observed(now, news, &self.spec.backoff, jitter);
             let unready = was_ready && !observation.over && !away && !ending && !slot.is_ready();
@@ -357,10 +357,10 @@ impl Service {
     }
 
     /// Brings all slots in line with what is wanted. What is given up is returned.
-    pub(super) fn converge_all(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<GivenUp> {
-        let reach = self.indices();
-        self.reach = reach.clone();
-        for index in reach.iter() {
+    pub(super) fn converge_all(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
+        let ranges = self.indices();
+        self.ranges = ranges.clone();
+        for index in ranges.iter() {
             if let std::collections::btree_map::Entry::Vacant(vacant) = self.slots.entry(index) {
                 vacant.insert(Slot::missing(now));
                 self.count(index);
@@ -374,7 +374,7 @@ impl Service {
     }
 
     /// Brings the slots whose time has come in line with what is wanted.
-    pub(super) fn converge_due(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<GivenUp> {
+    pub(super) fn converge_due(&mut self, now: Millis, effects: &mut Vec<Effect>) -> Vec<AbandonedTask> {
         if self.sides.retired(now) {
             return self.converge_all(now, effects);
         }
@@ -390,7 +390,7 @@ impl Service {
     }
 
     /// Brings one slot in line with what is wanted. A task that is waited for no longer is returned.
-    pub(super) fn converge(&mut self, now: Millis, index: u32, effects: &mut Vec<Effect>) -> Option<GivenUp> {
+    pub(super) fn converge(&mut self, now: Millis, index: u32, effects: &mut Vec<Effect>) -> Option<AbandonedTask> {
         let (wanted, surplus) = (self.is_wanted(index), !self.lasting().contains(index));
         let unneeded = !self.indices().contains(index);
         let given_up_at = self.slots.get(&index).and_then(|slot| self.given_up_at(slot));
@@ -398,12 +398,12 @@ impl Service {
         slot.expire_failures(now, &self.spec.backoff);
         let is_away = matches!(slot.phase, Phase::Unreachable { .. });
         let waited = is_away && surplus || given_up_at.is_some_and(|time| time <= now);
-        let given_up = if waited { slot.give_up(now) } else { None };
+        let abandoned = if waited { slot.abandon(now) } else { None };
         if surplus && !self.sides.retires(index) {
             slot.kill(&self.spec, effects);
         }
         let is_over = unneeded && slot.task.is_none();
-        if given_up.is_some() && wanted {
+        if abandoned.is_some() && wanted {
             self.restarts += 1;
             effects.push(self.restarted());
         }
@@ -411,7 +411,7 @@ impl Service {
             self.slots.remove(&index);
         }
         self.count(index);
-        given_up
+        abandoned
     }
 
     /// Goes on with an update: ends what may be ended. Tells whether the number of instances that there may be changed.
@@ -420,7 +420,7 @@ impl Service {
             return false;
         }
         let ready_since = self.tally.ready_since.first().zip(self.tally.ready_since.last());
-        let count = Count {
+        let count = InstanceCounts {
             wanted: self.wanted(),
             renewed: self.tally.renewed,
             ready: self.tally.current,
@@ -432,9 +432,9 @@ impl Service {
         self.look_for_older();
         if self.silence.outage {
             // Nothing can become ready of which nothing is heard.
-            self.rollout.extend(now.saturating_add(patience(&self.spec)));
+            self.rollout.extend(now.saturating_add(progress_timeout(&self.spec)));
         }
-        if self.rollout.look(now, patience(&self.spec), count) {
+        if self.rollout.evaluate(now, progress_timeout(&self.spec), count) {
             let failure = self.last_failure();
             if let (RolloutState::Stuck { reason }, Some(failure)) = (&mut self.rollout.state, failure) {
                 reason.push_str(&failure);
@@ -457,7 +457,7 @@ impl Service {
                 self.replace(effects);
             }
         }
-        self.indices() != self.reach
+        self.indices() != self.ranges
     }
 
     /// How the instance ended that failed most often.
@@ -475,7 +475,7 @@ impl Service {
     /// Ends instances of older versions, as many as may be missed; those that are not ready first. Of what an earlier process
     /// launched, only what was heard of.
     fn replace(&mut self, effects: &mut Vec<Effect>) {
-        let least = Bounds::of(&self.spec).least;
+        let least = UpdateBounds::of(&self.spec).least;
         let observed = if self.rollout.is_observing() {
             self.tally.current
         } else {
@@ -606,6 +606,6 @@ fn min_ready(put: &Put) -> Option<MinReady> {
 }
 
 /// How long an update may make no progress.
-fn patience(spec: &ServiceSpec) -> Millis {
+fn progress_timeout(spec: &ServiceSpec) -> Millis {
     millis(spec.update.progress_deadline_seconds)
 }

@@ -104,7 +104,7 @@ impl Listener {
     }
 
     /// Whether new instances are to go elsewhere while there is a choice.
-    pub(super) fn distrusts(&self, now: Millis, agent_id: &str) -> bool {
+    pub(super) fn is_suspect(&self, now: Millis, agent_id: &str) -> bool {
         let silent = self.known.silent.contains_key(agent_id) || self.heard.away.contains(agent_id);
         let until = self.distrusted.get(agent_id).map(|since| since + DISTRUST);
         silent || until.is_some_and(|until| now < until)

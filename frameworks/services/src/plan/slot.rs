@@ -7,9 +7,9 @@ use crate::spec::{Backoff, ServiceSpec};
 
 use proffer_sdk::restart_backoff::Jitter;
 
-use super::failures::{self, CRASH_LOOP, RECENT_RESTARTS_MAX, RESTART_WINDOW};
-use super::members::{Heard, Members};
-use super::{Effect, Launch, Millis, News, Observed, Verdicts, millis};
+use super::restart_backoff::{self, CRASH_LOOP, RECENT_RESTARTS_MAX, RESTART_WINDOW};
+use super::task_group::{Heard, TaskGroup};
+use super::{CheckResults, Effect, Launch, Millis, ObservedState, TaskUpdate, millis};
 
 /// What an instance is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,11 +37,11 @@ pub enum Phase {
 
 /// A task that is waited for no longer.
 #[derive(Debug)]
-pub(super) struct GivenUp {
+pub(super) struct AbandonedTask {
     pub(super) launch: Launch,
-    pub(super) members: Members,
+    pub(super) members: TaskGroup,
     /// What its checks said last. They are told again only when they change, so that this holds when it comes back.
-    pub(super) verdicts: Verdicts,
+    pub(super) checks: CheckResults,
 }
 
 /// The place of one instance.
@@ -57,9 +57,9 @@ pub struct Slot {
     /// first.
     pub known: bool,
     /// What the checks of its task said last.
-    pub verdicts: Verdicts,
+    pub checks: CheckResults,
     /// What is known of its task and of those beside it, where there are some.
-    pub members: Members,
+    pub members: TaskGroup,
     /// Failures in a row, which the back-off grows with.
     pub failures: u32,
     /// When it recently ended by itself after a stable run, oldest first. The back-off does not count these failures.
@@ -87,8 +87,8 @@ impl Slot {
             task: None,
             killing: false,
             known: true,
-            verdicts: Verdicts::default(),
-            members: Members::default(),
+            checks: CheckResults::default(),
+            members: TaskGroup::default(),
             failures: 0,
             recent_restarts: VecDeque::new(),
             ready_since: None,
@@ -111,8 +111,8 @@ impl Slot {
         self.killing = false;
         self.known = known;
         (self.ready_since, self.has_been_ready) = (None, false);
-        self.verdicts = Verdicts::default();
-        self.members = Members::default();
+        self.checks = CheckResults::default();
+        self.members = TaskGroup::default();
         self.progress = None;
         self.addresses.clear();
     }
@@ -125,13 +125,13 @@ impl Slot {
 
     /// Whether its task is to end, because somebody asked for it or because one beside it has ended.
     pub fn is_ending(&self) -> bool {
-        self.killing || self.members.are_broken()
+        self.killing || self.members.is_broken()
     }
 
     /// What something that was told of one of its tasks means to it.
-    pub(super) fn hear(&mut self, news: News) -> Heard {
+    pub(super) fn hear(&mut self, update: TaskUpdate) -> Heard {
         match &self.task {
-            Some(task) => self.members.hear(task, news),
+            Some(task) => self.members.hear(task, update),
             None => Heard::default(),
         }
     }
@@ -139,7 +139,7 @@ impl Slot {
     /// Whether its task takes requests.
     pub fn is_ready(&self) -> bool {
         let runs = matches!(self.phase, Phase::Running { .. }) && !self.is_ending();
-        runs && self.task.as_ref().is_some_and(|task| task.gates.open(self.verdicts))
+        runs && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
     /// Whether its task took requests when something was heard of it last.
@@ -149,7 +149,7 @@ impl Slot {
             Phase::Unreachable { running_since, .. } => running_since.is_some(),
             Phase::Missing { .. } | Phase::Starting => false,
         };
-        ran && !self.is_ending() && self.task.as_ref().is_some_and(|task| task.gates.open(self.verdicts))
+        ran && !self.is_ending() && self.task.as_ref().is_some_and(|task| task.gates.open(self.checks))
     }
 
     /// The agent of its task.
@@ -199,7 +199,7 @@ impl Slot {
             // Others may have found it while it was ready, or before this process was there.
             let found = self.is_ready() || !self.known;
             self.killing = true;
-            if self.members.are_broken() {
+            if self.members.is_broken() {
                 // It was asked for already.
                 return;
             }
@@ -212,67 +212,68 @@ impl Slot {
     }
 
     /// Waits no longer for an unreachable task.
-    pub(super) fn give_up(&mut self, now: Millis) -> Option<GivenUp> {
+    pub(super) fn abandon(&mut self, now: Millis) -> Option<AbandonedTask> {
         self.phase = Phase::Missing { due: now };
         self.killing = false;
         let members = std::mem::take(&mut self.members);
-        let verdicts = std::mem::take(&mut self.verdicts);
+        let checks = std::mem::take(&mut self.checks);
         let mut launch = self.task.take()?;
-        if !members.are_broken() {
+        if !members.is_broken() {
             // What it could be without is not waited for when it comes back.
             let main = &launch.task_id;
             launch.sidecars.retain(|beside| !members.is_over(&beside.task_id(main)));
         }
-        Some(GivenUp {
+        Some(AbandonedTask {
             launch,
             members,
-            verdicts,
+            checks,
         })
     }
 
-    pub(super) fn observed(&mut self, now: Millis, news: News, backoff: &Backoff, jitter: &mut Jitter) {
-        let state = news.state;
+    pub(super) fn observed(&mut self, now: Millis, update: TaskUpdate, backoff: &Backoff, jitter: &mut Jitter) {
+        let state = update.state;
         if let Some(task) = &mut self.task
-            && let Some(agent_id) = news.agent_id
+            && let Some(agent_id) = update.agent_id
         {
             task.machine.agent_id = agent_id;
         }
         self.known = true;
-        self.verdicts = self.verdicts.and_then(news.verdicts);
-        if let (Some(digest), Some(task)) = (news.image, &self.task) {
+        self.checks = self.checks.and_then(update.checks);
+        if let (Some(digest), Some(task)) = (update.image, &self.task) {
             self.image = Some((task.version, digest));
         }
-        if !news.addresses.is_empty() {
-            self.addresses = news.addresses;
+        if !update.addresses.is_empty() {
+            self.addresses = update.addresses;
         }
-        self.progress = (state == Observed::Starting && !news.message.is_empty()).then(|| news.message.clone());
+        self.progress =
+            (state == ObservedState::Starting && !update.message.is_empty()).then(|| update.message.clone());
         self.phase = match (state, self.phase) {
             (_, Phase::Missing { due }) => Phase::Missing { due },
-            (Observed::Starting, phase) => phase,
-            (Observed::Running, Phase::Running { since }) => Phase::Running { since },
+            (ObservedState::Starting, phase) => phase,
+            (ObservedState::Running, Phase::Running { since }) => Phase::Running { since },
             (
-                Observed::Running,
+                ObservedState::Running,
                 Phase::Unreachable {
                     running_since: Some(since),
                     ..
                 },
             ) => Phase::Running { since },
-            (Observed::Running, Phase::Starting | Phase::Unreachable { .. }) => Phase::Running { since: now },
-            (Observed::Unreachable, Phase::Starting) => Phase::Unreachable {
+            (ObservedState::Running, Phase::Starting | Phase::Unreachable { .. }) => Phase::Running { since: now },
+            (ObservedState::Unreachable, Phase::Starting) => Phase::Unreachable {
                 since: now,
                 running_since: None,
             },
-            (Observed::Unreachable, Phase::Running { since }) => Phase::Unreachable {
+            (ObservedState::Unreachable, Phase::Running { since }) => Phase::Unreachable {
                 since: now,
                 running_since: Some(since),
             },
-            (Observed::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
-            (Observed::Ended | Observed::Vanished, _) => {
+            (ObservedState::Unreachable, phase @ Phase::Unreachable { .. }) => phase,
+            (ObservedState::Ended | ObservedState::Vanished, _) => {
                 let wait = self.ended(now, state, backoff, jitter);
-                self.last_end = Some(news.message);
+                self.last_end = Some(update.message);
                 self.last_end_at = Some(now);
                 self.task = None;
-                self.members = Members::default();
+                self.members = TaskGroup::default();
                 self.killing = false;
                 Phase::Missing { due: now + wait }
             }
@@ -282,26 +283,30 @@ impl Slot {
     }
 
     /// How long to wait after the end of the task.
-    fn ended(&mut self, now: Millis, state: Observed, backoff: &Backoff, jitter: &mut Jitter) -> Millis {
+    fn ended(&mut self, now: Millis, state: ObservedState, backoff: &Backoff, jitter: &mut Jitter) -> Millis {
         let ran_since = match self.phase {
             Phase::Running { since } => Some(since),
             Phase::Unreachable { running_since, .. } => running_since,
             Phase::Missing { .. } | Phase::Starting => None,
         };
         let stable = ran_since.is_some_and(|since| now.saturating_sub(since) >= millis(backoff.reset_after_seconds));
-        if stable && state == Observed::Ended && !self.killing {
+        if stable && state == ObservedState::Ended && !self.killing {
             if self.recent_restarts.len() == RECENT_RESTARTS_MAX {
                 self.recent_restarts.pop_front();
             }
             self.recent_restarts.push_back(now);
         }
-        if self.killing || stable || (state == Observed::Vanished && ran_since.is_some()) {
-            self.failures = if state == Observed::Vanished { self.failures } else { 0 };
+        if self.killing || stable || (state == ObservedState::Vanished && ran_since.is_some()) {
+            self.failures = if state == ObservedState::Vanished {
+                self.failures
+            } else {
+                0
+            };
             return 0;
         }
-        if state == Observed::Ended {
+        if state == ObservedState::Ended {
             self.failures = self.failures.saturating_add(1);
         }
-        failures::wait(backoff, self.failures, jitter)
+        restart_backoff::wait(backoff, self.failures, jitter)
     }
 }

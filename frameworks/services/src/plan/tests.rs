@@ -26,7 +26,7 @@ fn spec(id: &str, instances: u32) -> ServiceSpec {
 }
 
 fn launch(instance: &str, unique: &str, version: u64) -> Launch {
-    let instance = InstanceId::of_task(&format!("{instance}.x")).unwrap();
+    let instance = InstanceId::from_task_id(&format!("{instance}.x")).unwrap();
     Launch::unknown(
         &instance.task_id(unique),
         instance.clone(),
@@ -46,12 +46,12 @@ fn put(spec: ServiceSpec, version: u64) -> Input {
     }))
 }
 
-fn news(task_id: &str, state: Observed) -> News {
-    News {
+fn news(task_id: &str, state: ObservedState) -> TaskUpdate {
+    TaskUpdate {
         task_id: task_id.to_owned(),
         agent_id: None,
         state,
-        verdicts: Verdicts::default(),
+        checks: CheckResults::default(),
         message: String::new(),
         image: None,
         addresses: Vec::new(),
@@ -68,11 +68,11 @@ fn parse(line: &str) -> (Millis, Input) {
         "recover" => Input::Recovered(launch(words[2], words[3], number(4))),
         "task" => {
             let state = match words[3] {
-                "starting" => Observed::Starting,
-                "running" => Observed::Running,
-                "unreachable" => Observed::Unreachable,
-                "ended" => Observed::Ended,
-                "vanished" => Observed::Vanished,
+                "starting" => ObservedState::Starting,
+                "running" => ObservedState::Running,
+                "unreachable" => ObservedState::Unreachable,
+                "ended" => ObservedState::Ended,
+                "vanished" => ObservedState::Vanished,
                 other => panic!("no such state: {other}"),
             };
             Input::Task(news(words[2], state))
@@ -93,13 +93,13 @@ fn show(effect: &Effect) -> String {
         Effect::Suppress => "suppress".to_owned(),
         Effect::Forget(task_id) => format!("forget {task_id}"),
         Effect::Switch { service, base } => format!("switch {service} {base}"),
-        Effect::KeepHome(home) => {
-            let made = if home.made { " made" } else { "" };
-            let doomed = if home.doomed { " doomed" } else { "" };
-            format!("home {} {}{made}{doomed}", home.instance, home.id)
+        Effect::SaveVolumeSet(volume_set) => {
+            let made = if volume_set.made { " made" } else { "" };
+            let doomed = if volume_set.doomed { " doomed" } else { "" };
+            format!("home {} {}{made}{doomed}", volume_set.instance, volume_set.id)
         }
-        Effect::KeepLaunches(launches) => format!("moved {}", launches.len()),
-        Effect::DropHome(id) => format!("no home {id}"),
+        Effect::SaveLaunches(launches) => format!("moved {}", launches.len()),
+        Effect::DeleteVolumeSet(id) => format!("no home {id}"),
         Effect::Restarted { service, restarts } => format!("restarts {service} {restarts}"),
         Effect::Removed(id) => format!("removed {id}"),
         Effect::Settled { service, version } => format!("settled {service} {version}"),
@@ -148,7 +148,7 @@ fn what_was_found_by_others_drains_before_it_ends() {
     wanted.drain_seconds = 3.0;
     step(put(wanted, 1));
     step(Input::Launched(vec![launch("web.0", "a", 1), launch("web.1", "b", 1)]));
-    step(Input::Task(news("web.0.a", Observed::Running)));
+    step(Input::Task(news("web.0.a", ObservedState::Running)));
     step(Input::Recovered(launch("web.2", "c", 1)));
     let kills = step(Input::Remove("web".to_owned()));
     assert_eq!(

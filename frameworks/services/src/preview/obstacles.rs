@@ -9,7 +9,7 @@ use proffer_sdk::unschedulable::{Obstacle, Summary};
 
 use super::{Cluster, Scope, free, machine, touches};
 use crate::catalogue::{Catalogue, Instance, ServiceStatus, State};
-use crate::placement::{AgentMetadata, missing_network, residence};
+use crate::placement::{AgentMetadata, missing_network, volume_affinity};
 use crate::plan::Millis;
 use crate::scheduler::shape;
 use crate::spec::constraints::regex;
@@ -133,7 +133,7 @@ pub(super) fn places<'a>(
         .collect();
     let volumes = spec.volumes.iter().filter_map(|volume| volume.persistent_mib());
     let volumes_mib = if has_volumes { 0.0 } else { volumes.sum() };
-    let shape = residence::shape_with(&shape(spec), volumes_mib);
+    let shape = volume_affinity::shape_with(&shape(spec), volumes_mib);
     let mut summary = Summary::default();
     for (agent, machine) in cluster.agents.iter().zip(&machines) {
         if let Some((singular, plural)) = spec.constraints.iter().find_map(|rule| broken(rule, machine, &here)) {

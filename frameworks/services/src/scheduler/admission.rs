@@ -67,10 +67,10 @@ impl Services {
             .map(|service| service.spec.role_or(default));
         service.or_else(|| {
             self.plan
-                .homes()
+                .volume_sets()
                 .of_service(id)
                 .next()
-                .map(|home| home.role_or(default))
+                .map(|volume_set| volume_set.role_or(default))
         })
     }
 
@@ -158,9 +158,9 @@ impl Services {
         asker.require(Right::Run, role)?;
         if let Some(owner) = self.owner(&spec.id).filter(|owner| *owner != role) {
             asker.require(Right::Run, owner)?;
-            let mut homes = self.plan.homes().of_service(&spec.id);
-            if let Some(home) = homes.find(|home| home.role_or(default) != role) {
-                let reserved = home.role_or(default);
+            let mut volume_sets = self.plan.volume_sets().of_service(&spec.id);
+            if let Some(volume_set) = volume_sets.find(|volume_set| volume_set.role_or(default) != role) {
+                let reserved = volume_set.role_or(default);
                 let problem = format!(
                     "is {role:?}, but the persistent volumes of `{}` are reserved for {reserved:?}",
                     spec.id

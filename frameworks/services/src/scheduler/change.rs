@@ -5,7 +5,7 @@ use proffer_sdk::{Asker, Context};
 
 use super::launching::Answer;
 use super::{Accepted, ChangeError, Message, Request, Services};
-use crate::plan::homes::Home;
+use crate::plan::volume_sets::VolumeSet;
 use crate::plan::{Input, Launch, Put};
 use crate::proxy_labels;
 use crate::spec::{INSTANCES_MAX, OnFailure};
@@ -21,7 +21,7 @@ pub(super) enum Deferred {
         base: u32,
     },
     /// What is known of persistent volumes.
-    Home(Box<Home>),
+    VolumeSet(Box<VolumeSet>),
     /// Launches whose agents have changed.
     Launches(Vec<Launch>),
     /// Persistent volumes are no more.
@@ -46,7 +46,7 @@ impl Services {
         while let Some(deferred) = self.deferred.pop_front() {
             match deferred {
                 Deferred::Switch { service, base } => self.switch(context, service, base).await,
-                Deferred::Home(home) => self.keep_home(&home).await,
+                Deferred::VolumeSet(volume_set) => self.save_volume_set(&volume_set).await,
                 Deferred::Launches(launches) => {
                     if let Err(error) = self.store.replace_launches(&launches).await {
                         let error = &error as &dyn std::error::Error;
@@ -54,9 +54,9 @@ impl Services {
                     }
                 }
                 Deferred::NoHome(id) => {
-                    if let Err(error) = self.store.drop_home(&id).await {
+                    if let Err(error) = self.store.delete_volume_set(&id).await {
                         tracing::warn!(
-                            home = id,
+                            volume_set = id,
                             error = &error as &dyn std::error::Error,
                             "cannot save that volumes were destroyed"
                         );
@@ -75,17 +75,17 @@ impl Services {
 
     /// Keeps launches, and first where the volumes of their instances are going to lie.
     pub(super) async fn keep_launches(&mut self, answer: &Answer, launches: &[Launch]) -> Result<(), StoreError> {
-        for home in answer.placed.iter().filter_map(|placed| placed.residence.as_ref()) {
-            self.store.keep_home(&home.0).await?;
+        for volume_set in answer.placed.iter().filter_map(|placed| placed.residence.as_ref()) {
+            self.store.save_volume_set(&volume_set.0).await?;
         }
         self.store.launching(launches).await
     }
 
     /// What is lost of this is found out again: that volumes are there, or are to be destroyed.
-    async fn keep_home(&mut self, home: &Home) {
-        if let Err(error) = self.store.keep_home(home).await {
+    async fn save_volume_set(&mut self, volume_set: &VolumeSet) {
+        if let Err(error) = self.store.save_volume_set(volume_set).await {
             tracing::warn!(
-                home = home.id,
+                volume_set = volume_set.id,
                 error = &error as &dyn std::error::Error,
                 "cannot save where volumes are"
             );

@@ -20,7 +20,7 @@ impl CheckOutputs {
         let Some(data) = status.data.as_ref().filter(|data| !data.is_empty()) else {
             return;
         };
-        let Some((instance, main)) = InstanceId::of_member(&status.task_id.value) else {
+        let Some((instance, main)) = InstanceId::from_group_task_id(&status.task_id.value) else {
             return;
         };
         let service = plan.services().get(&instance.service);

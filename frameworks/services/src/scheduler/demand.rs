@@ -17,8 +17,8 @@ impl Services {
         }
         let mut missing: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         // Volumes are on agents of their own, which need not be what new instances want.
-        let doomed = self.plan.homes().doomed();
-        let mut with_volumes: BTreeSet<&str> = doomed.map(|home| home.role_or(self.roles.own())).collect();
+        let doomed = self.plan.volume_sets().doomed();
+        let mut with_volumes: BTreeSet<&str> = doomed.map(|volume_set| volume_set.role_or(self.roles.own())).collect();
         for (service, indices) in self.missing() {
             let (role, count) = (self.role_of(service), u32::try_from(indices.len()).unwrap_or(u32::MAX));
             missing.entry(role).or_default().push((&service.spec, count));
@@ -72,7 +72,11 @@ impl Services {
     fn roles_in_need(&self) -> BTreeSet<String> {
         let services = self.plan.services().values();
         let missing = services.filter(|service| service.missing(self.stepped_at).next().is_some());
-        let doomed = self.plan.homes().doomed().map(|home| home.role_or(self.roles.own()));
+        let doomed = self
+            .plan
+            .volume_sets()
+            .doomed()
+            .map(|volume_set| volume_set.role_or(self.roles.own()));
         let roles: BTreeSet<&str> = missing.map(|service| self.role_of(service)).chain(doomed).collect();
         let subscribed = roles.into_iter().filter(|role| self.roles.subscribed().contains(*role));
         subscribed.map(str::to_owned).collect()

@@ -9,9 +9,11 @@ use proffer_sdk::offers::Placement;
 use proffer_sdk::{Context, Offers, operations};
 
 use super::{Message, Services, task};
-use crate::placement::{AgentMetadata, Decision, Round, residence};
-use crate::plan::homes::Home;
-use crate::plan::{Beside, Gates, Input, InstanceId, Launch, News, Observed, PortAssignment, Service};
+use crate::placement::{AgentMetadata, InstancePlacement, PlacementRound, volume_affinity};
+use crate::plan::volume_sets::VolumeSet;
+use crate::plan::{
+    Input, InstanceId, Launch, LaunchedSidecar, ObservedState, PortAssignment, ReadinessGates, Service, TaskUpdate,
+};
 use crate::spec::ServiceSpec;
 use crate::template::Facts;
 
@@ -30,7 +32,7 @@ pub(super) struct Placed {
     bytes: usize,
     pub(super) launch: Launch,
     /// Where its persistent volumes lie, and what is to be done first.
-    pub(super) residence: Option<(Home, Vec<Operation>)>,
+    pub(super) residence: Option<(VolumeSet, Vec<Operation>)>,
 }
 
 /// What is made of some offers.
@@ -80,7 +82,7 @@ impl Services {
     fn find_places(&self, role: &str, offers: &[Offer], answer: &mut Answer) {
         let stateful = self.missing_in(role).any(|(service, _)| service.spec.is_stateful());
         let leaving = offers.iter().any(|offer| !self.stays(offer));
-        if !stateful && !leaving && self.plan.homes().doomed().next().is_none() {
+        if !stateful && !leaving && self.plan.volume_sets().doomed().next().is_none() {
             return self.place_plain(role, offers, answer, false);
         }
         let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
@@ -101,7 +103,7 @@ impl Services {
         if offers.is_empty() {
             return;
         }
-        let mut round = Round::new(&self.without_failed_ports(offers));
+        let mut round = PlacementRound::new(&self.without_failed_ports(offers));
         for (service, mut indices) in self.missing_in(role).filter(|(service, _)| !service.spec.is_stateful()) {
             if in_need {
                 let placed = answer.placed.iter().map(|placed| &placed.launch.instance);
@@ -120,8 +122,8 @@ impl Services {
     }
 
     /// An instance that ends by itself may have found its ports taken.
-    pub(super) fn note_failure(&mut self, news: &News) {
-        let instance = InstanceId::of_member(&news.task_id).filter(|_| news.state == Observed::Ended);
+    pub(super) fn note_failure(&mut self, news: &TaskUpdate) {
+        let instance = InstanceId::from_group_task_id(&news.task_id).filter(|_| news.state == ObservedState::Ended);
         let Some((instance, main)) = instance else { return };
         let service = self.plan.services().get(&instance.service);
         let slot = service.and_then(|service| service.slots.get(&instance.index));
@@ -158,17 +160,17 @@ impl Services {
     }
 
     fn destroy(&self, role: &str, agents: &mut BTreeMap<&str, Vec<&Offer>>, answer: &mut Answer) {
-        let doomed = self.plan.homes().doomed();
-        for home in doomed.filter(|home| home.role_or(self.roles.own()) == role) {
-            let Some(offers) = agents.get(home.machine.agent_id.as_str()) else {
+        let doomed = self.plan.volume_sets().doomed();
+        for volume_set in doomed.filter(|volume_set| volume_set.role_or(self.roles.own()) == role) {
+            let Some(offers) = agents.get(volume_set.machine.agent_id.as_str()) else {
                 continue;
             };
-            let mut operations = residence::destruction(offers, home);
+            let mut operations = volume_affinity::destroy_operations(offers, volume_set);
             let Some(last) = operations.pop() else { continue };
             let unique = uuid::Uuid::new_v4().simple().to_string();
-            operations.push(operations::named(last, &format!("{DESTROY}{}.{unique}", home.id)));
-            answer.destroyed.push((residence::ids(offers), operations));
-            agents.remove(home.machine.agent_id.as_str());
+            operations.push(operations::named(last, &format!("{DESTROY}{}.{unique}", volume_set.id)));
+            answer.destroyed.push((volume_affinity::ids(offers), operations));
+            agents.remove(volume_set.machine.agent_id.as_str());
         }
     }
 
@@ -183,19 +185,20 @@ impl Services {
                     service: spec.id.clone(),
                     index,
                 };
-                let Some(home) = self.plan.homes().of(&instance) else {
+                let Some(volume_set) = self.plan.volume_sets().of(&instance) else {
                     fresh.push(instance);
                     continue;
                 };
-                let offers = agents.get(home.machine.agent_id.as_str());
-                let resides =
-                    offers.and_then(|offers| residence::reside(offers, spec, &shape, &instance, Some(home), role));
+                let offers = agents.get(volume_set.machine.agent_id.as_str());
+                let resides = offers.and_then(|offers| {
+                    volume_affinity::place_with_volumes(offers, spec, &shape, &instance, Some(volume_set), role)
+                });
                 match resides {
                     Some(residence) => {
-                        agents.remove(home.machine.agent_id.as_str());
+                        agents.remove(volume_set.machine.agent_id.as_str());
                         answer.placed.extend(resident(service, index, residence));
                     }
-                    None if home.made => {}
+                    None if volume_set.made => {}
                     None => fresh.push(instance),
                 }
             }
@@ -214,14 +217,15 @@ impl Services {
         let (spec, role) = (&service.spec, self.role_of(service));
         let volumes_mib = spec.volumes.iter().filter_map(|volume| volume.persistent_mib()).sum();
         let shape = task::shape(spec);
-        let whole = residence::shape_with(&shape, volumes_mib);
+        let whole = volume_affinity::shape_with(&shape, volumes_mib);
         let mut here: Vec<AgentMetadata> = machines(service).cloned().collect();
         for instance in fresh {
             let all: Vec<&Offer> = agents.values().flatten().copied().collect();
             let (staying, leaving): (Vec<&Offer>, Vec<&Offer>) = all.into_iter().partition(|offer| self.stays(offer));
             let decision = [staying, leaving].into_iter().find_map(|offers| {
-                let offers = residence::without_reserved_disk(&offers);
-                let decided = Round::new(&offers).decide(spec, &whole, [instance.index], &here, self.neighbours(role));
+                let offers = volume_affinity::without_reserved_disk(&offers);
+                let decided =
+                    PlacementRound::new(&offers).decide(spec, &whole, [instance.index], &here, self.neighbours(role));
                 decided.into_iter().next()
             });
             let Some(decision) = decision else {
@@ -230,7 +234,7 @@ impl Services {
             let agent = decision.machine.agent_id.as_str();
             let resides = agents
                 .get(agent)
-                .and_then(|offers| residence::reside(offers, spec, &shape, &instance, None, role));
+                .and_then(|offers| volume_affinity::place_with_volumes(offers, spec, &shape, &instance, None, role));
             agents.remove(agent);
             if let Some(residence) = resides {
                 answer.placed.extend(resident(service, instance.index, residence));
@@ -277,13 +281,13 @@ impl Services {
     /// What became of volumes that were to be destroyed.
     pub(super) fn destroyed(&mut self, context: &mut Context<Message>, status: &OperationStatus) {
         let id = status.operation_id.as_ref().map(|id| id.value.as_str());
-        let Some((home, _)) = id.and_then(|id| id.strip_prefix(DESTROY)?.split_once('.')) else {
+        let Some((volume_set, _)) = id.and_then(|id| id.strip_prefix(DESTROY)?.split_once('.')) else {
             return;
         };
         match status.state() {
-            OperationState::OperationFinished => self.step(context, Input::Destroyed(home.to_owned())),
+            OperationState::OperationFinished => self.step(context, Input::Destroyed(volume_set.to_owned())),
             state => tracing::warn!(
-                home,
+                volume_set,
                 state = state.as_str_name(),
                 message = status.message(),
                 "volumes not destroyed"
@@ -318,15 +322,15 @@ fn machines(service: &Service) -> impl Iterator<Item = &AgentMetadata> {
 }
 
 /// The task of an instance with persistent volumes.
-fn resident(service: &Service, index: u32, residence: residence::Residence) -> Option<Placed> {
-    let decision = Decision {
+fn resident(service: &Service, index: u32, residence: volume_affinity::VolumePlacement) -> Option<Placed> {
+    let decision = InstancePlacement {
         index,
         placement: residence.placement,
-        machine: residence.home.machine.clone(),
+        machine: residence.volume_set.machine.clone(),
     };
     let mut placed = launches(service, vec![decision]);
     let mut one = placed.pop()?;
-    one.residence = Some((residence.home, residence.operations));
+    one.residence = Some((residence.volume_set, residence.operations));
     Some(one)
 }
 
@@ -344,7 +348,7 @@ fn pinned(service: &Service) -> Cow<'_, ServiceSpec> {
 }
 
 /// The tasks for what was decided about a service. Those of one round know each other as peers.
-fn launches(service: &Service, decisions: Vec<Decision>) -> Vec<Placed> {
+fn launches(service: &Service, decisions: Vec<InstancePlacement>) -> Vec<Placed> {
     let spec = &*pinned(service);
     let launches: Vec<_> = decisions
         .into_iter()
@@ -359,8 +363,8 @@ fn launches(service: &Service, decisions: Vec<Decision>) -> Vec<Placed> {
                 version: service.instance_version,
                 ports: task::ports(spec, &decision.placement),
                 machine: decision.machine,
-                gates: Gates::of(spec),
-                sidecars: Beside::all_of(spec),
+                gates: ReadinessGates::of(spec),
+                sidecars: LaunchedSidecar::all_of(spec),
             };
             (decision.placement, launch)
         })

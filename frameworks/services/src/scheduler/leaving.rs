@@ -38,7 +38,7 @@ impl Services {
             }
             tracing::info!(agent_id, "agent is asked back");
             self.asked.entry(agent_id.clone()).or_default().push(offer.id);
-            self.step(context, Input::Leave(agent_id));
+            self.step(context, Input::Drain(agent_id));
         }
     }
 
@@ -52,7 +52,7 @@ impl Services {
         let staying: Vec<String> = staying.map(|offer| offer.agent_id.value.clone()).collect();
         for agent_id in staying {
             self.asked.remove(&agent_id);
-            self.step(context, Input::Stay(agent_id));
+            self.step(context, Input::Undrain(agent_id));
         }
     }
 
@@ -84,7 +84,7 @@ impl Services {
     /// Whether new instances may go to what is offered while there is a choice.
     pub(super) fn stays(&self, offer: &Offer) -> bool {
         let now = self.clock.now();
-        is_there_for(offer, now, AVOID) && !self.plan.distrusts(now, &offer.agent_id.value)
+        is_there_for(offer, now, AVOID) && !self.plan.is_suspect(now, &offer.agent_id.value)
     }
 }
 

@@ -62,13 +62,13 @@ pub(crate) async fn listen(masters: Masters, catalogue: watch::Receiver<Catalogu
     loop {
         let mut pause = INTERVAL;
         let endpoints = endpoints(&catalogue.borrow());
-        let homes = homes(&catalogue.borrow());
-        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !homes.is_empty() || last.is_some();
+        let volume_sets = volume_sets(&catalogue.borrow());
+        let is_needed = |endpoints: &Endpoints| !endpoints.is_empty() || !volume_sets.is_empty() || last.is_some();
         if let Some(endpoints) = endpoints.filter(is_needed) {
             match operator.get_agents().await {
                 Ok(agents) => {
                     pause = poll_interval(agents.agents.len());
-                    let used = machines(&agents, |id| endpoints.contains_key(id) || homes.contains(id));
+                    let used = machines(&agents, |id| endpoints.contains_key(id) || volume_sets.contains(id));
                     if sender.send(Message::Agents(used)).is_err() {
                         return;
                     }
@@ -105,7 +105,7 @@ fn endpoints(catalogue: &Catalogue) -> Option<Endpoints> {
 }
 
 /// The agents with persistent volumes.
-fn homes(catalogue: &Catalogue) -> BTreeSet<String> {
+fn volume_sets(catalogue: &Catalogue) -> BTreeSet<String> {
     let volumes = catalogue.services.values().flat_map(|service| {
         let used = service.instances.iter().filter_map(|one| one.volumes.as_ref());
         used.chain(&service.kept_volumes)
@@ -123,7 +123,7 @@ fn machines(agents: &GetAgents, is_used: impl Fn(&str) -> bool) -> AgentsById {
 async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<String, Instant>) -> Heard {
     let now = Instant::now();
     let id = |info: &proffer_proto::v1::AgentInfo| info.id.clone().unwrap_or_default().value;
-    let given_up: BTreeSet<String> = agents
+    let abandoned: BTreeSet<String> = agents
         .unreachable_agents
         .iter()
         .map(|agent| id(&agent.agent_info))
@@ -149,7 +149,7 @@ async fn hear(agents: &GetAgents, endpoints: &Endpoints, missed: &mut HashMap<St
         } else {
             AWAY_AFTER
         };
-        let is_away = given_up.contains(agent) || now.duration_since(since) >= patience;
+        let is_away = abandoned.contains(agent) || now.duration_since(since) >= patience;
         if is_away {
             away.insert(agent.clone());
         }

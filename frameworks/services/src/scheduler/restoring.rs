@@ -12,7 +12,7 @@ use crate::versions::Versions;
 fn known<'a>(plan: &'a Plan, services: &'a BTreeMap<String, Versions>) -> Known<'a> {
     Known {
         services,
-        homes: plan.homes().all().collect(),
+        volume_sets: plan.volume_sets().all().collect(),
         launches: plan.launches().collect(),
     }
 }

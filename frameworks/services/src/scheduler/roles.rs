@@ -20,7 +20,11 @@ impl Services {
             .services()
             .values()
             .map(|service| service.spec.role_or(default));
-        let volumes = self.plan.homes().doomed().map(|home| home.role_or(default));
+        let volumes = self
+            .plan
+            .volume_sets()
+            .doomed()
+            .map(|volume_set| volume_set.role_or(default));
         services.chain(volumes).chain([default]).collect()
     }
 

@@ -6,25 +6,25 @@ use proffer_proto::redact;
 use proffer_sdk::proto::v1::task_status::Reason;
 use proffer_sdk::proto::v1::{CheckStatusInfo, TaskState, TaskStatus};
 
-use crate::plan::{News, Observed, Verdicts};
+use crate::plan::{CheckResults, ObservedState, TaskUpdate};
 use crate::spec::DEFAULT_NETWORK;
 
 /// What a status update means to the plan. Its message reaches events, logs and callers with `list`, so it is redacted.
-pub(super) fn news(mut status: TaskStatus) -> News {
+pub(super) fn news(mut status: TaskStatus) -> TaskUpdate {
     redact::status(&mut status);
-    News {
+    TaskUpdate {
         state: match is_draining(&status) {
             // It is no fault of its own.
-            true if status.state() == TaskState::TaskKilled => Observed::Vanished,
+            true if status.state() == TaskState::TaskKilled => ObservedState::Vanished,
             _ => observed(status.state()),
         },
         message: match observed(status.state()) {
-            Observed::Starting => status.message().to_owned(),
+            ObservedState::Starting => status.message().to_owned(),
             _ => end_message(&status),
         },
         image: image(&status),
         addresses: addresses(&status),
-        verdicts: Verdicts {
+        checks: CheckResults {
             healthy: status.healthy,
             ready: status.check_status.as_ref().and_then(succeeded),
         },
@@ -57,15 +57,15 @@ pub(super) fn is_draining(status: &TaskStatus) -> bool {
     status.reason.is_some() && status.reason() == Reason::AgentDraining
 }
 
-fn observed(state: TaskState) -> Observed {
+fn observed(state: TaskState) -> ObservedState {
     use TaskState::*;
     match state {
-        TaskStaging | TaskStarting => Observed::Starting,
-        TaskRunning | TaskKilling => Observed::Running,
-        TaskUnreachable => Observed::Unreachable,
-        TaskFinished | TaskFailed | TaskKilled | TaskError => Observed::Ended,
+        TaskStaging | TaskStarting => ObservedState::Starting,
+        TaskRunning | TaskKilling => ObservedState::Running,
+        TaskUnreachable => ObservedState::Unreachable,
+        TaskFinished | TaskFailed | TaskKilled | TaskError => ObservedState::Ended,
         // The master does not know the agent of an unknown task: nobody will ever hear of it again.
-        TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => Observed::Vanished,
+        TaskLost | TaskDropped | TaskGone | TaskGoneByOperator | TaskUnknown => ObservedState::Vanished,
     }
 }
 

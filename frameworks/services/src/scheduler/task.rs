@@ -14,7 +14,7 @@ use proffer_sdk::{Context, Pod, Task, operations, pod};
 use prost::Message as _;
 
 use super::Message;
-use crate::plan::{Beside, InstanceId, PortAssignment};
+use crate::plan::{InstanceId, LaunchedSidecar, PortAssignment};
 use crate::spec::env::secret_of;
 use crate::spec::{self, Artifact, Mode, Probe, Run, SHARED, ServiceSpec, Sidecar, VolumeSource};
 use crate::template::{Facts, fill};
@@ -93,7 +93,7 @@ pub(crate) fn build(spec: &ServiceSpec, facts: &Facts<'_>) -> (Launchable, usize
     if let Some(disk) = spec.shared_disk {
         pod = pod.shared_disk(disk);
     }
-    for (sidecar, beside) in spec.sidecars.iter().zip(Beside::all_of(spec)) {
+    for (sidecar, beside) in spec.sidecars.iter().zip(LaunchedSidecar::all_of(spec)) {
         let task = sidecar_task(spec, sidecar, beside.task_id(facts.task), facts);
         bytes += task.encoded_len();
         let task = with_resources(Task::from(task), sidecar.cpus, sidecar.mem, sidecar.disk);

@@ -121,8 +121,8 @@ mod tests {
             step("first", &["printf", "%s|", odd, ""]),
             step("a-second", &["echo", "-", "2"]),
         ];
-        let home = std::env::var("HOME").unwrap_or_default();
-        let expected = format!("{odd}||- 2\nmain '/bin/sh' {home}\n");
+        let volume_set = std::env::var("HOME").unwrap_or_default();
+        let expected = format!("{odd}||- 2\nmain '/bin/sh' {volume_set}\n");
         assert_eq!(run(&spec), (expected, String::new(), Some(0)));
     }
 

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Launch;
-use crate::plan::homes::Home;
+use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
 
 use super::{Recovered, StoreError};
@@ -58,8 +58,8 @@ enum Line<'a> {
 impl Directory {
     /// Opens the directory, and makes it where it is missing.
     pub fn open(directory: &Path) -> Result<(Self, Recovered), StoreError> {
-        let [services, homes, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
-        for path in [directory, &services, &homes, &restarts] {
+        let [services, volume_sets, restarts] = ["services", "homes", "restarts"].map(|name| directory.join(name));
+        for path in [directory, &services, &volume_sets, &restarts] {
             modes::create_directory(path, PRIVATE_DIRECTORY).map_err(failed("create the directory", path))?;
         }
         let lock = lock(directory)?;
@@ -71,7 +71,7 @@ impl Directory {
             framework_id: read_framework_id(&directory.join("framework-id"))?,
             services: read_services(&services)?,
             restarts: read_restarts(&restarts)?,
-            homes: read_homes(&homes)?,
+            volume_sets: read_homes(&volume_sets)?,
             launches: launches.clone(),
         };
         let path = directory.join("tasks.log");
@@ -125,14 +125,14 @@ impl Directory {
     }
 
     /// Keeps where persistent volumes lie.
-    pub(super) fn keep_home(&self, home: &Home) -> Result<(), StoreError> {
-        let path = self.home_path(&home.id);
-        let text = serde_json::to_vec_pretty(home).map_err(|error| failed("encode", &path)(error.into()))?;
+    pub(super) fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
+        let path = self.home_path(&volume_set.id);
+        let text = serde_json::to_vec_pretty(volume_set).map_err(|error| failed("encode", &path)(error.into()))?;
         write_atomically(&path, &text)
     }
 
     /// Drops what is known of persistent volumes that are no more.
-    pub(super) fn drop_home(&self, id: &str) -> Result<(), StoreError> {
+    pub(super) fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
         remove(&self.home_path(id))
     }
 
@@ -259,7 +259,7 @@ fn read_services(directory: &Path) -> Result<Vec<Versions>, StoreError> {
     Ok(services)
 }
 
-fn read_homes(directory: &Path) -> Result<Vec<Home>, StoreError> {
+fn read_homes(directory: &Path) -> Result<Vec<VolumeSet>, StoreError> {
     read_all(directory)
 }
 
@@ -363,7 +363,7 @@ mod tests {
     fn launch(task_id: &str) -> Launch {
         Launch {
             task_id: task_id.to_owned(),
-            instance: InstanceId::of_task(task_id).unwrap(),
+            instance: InstanceId::from_task_id(task_id).unwrap(),
             version: 1,
             machine: crate::placement::AgentMetadata {
                 agent_id: "a1".to_owned(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::plan::Launch;
-use crate::plan::homes::Home;
+use crate::plan::volume_sets::VolumeSet;
 use crate::versions::Versions;
 
 use super::Known;
@@ -66,7 +66,7 @@ pub(super) type Memory = Arc<Mutex<Option<Remembered>>>;
 pub(super) struct Remembered {
     pub(super) written: Written,
     pub(super) services: BTreeMap<String, Versions>,
-    homes: Vec<Home>,
+    volume_sets: Vec<VolumeSet>,
     launches: Vec<Launch>,
 }
 
@@ -75,7 +75,7 @@ impl Remembered {
         Self {
             written,
             services: known.services.clone(),
-            homes: known.homes.into_iter().cloned().collect(),
+            volume_sets: known.volume_sets.into_iter().cloned().collect(),
             launches: known.launches.into_iter().cloned().collect(),
         }
     }
@@ -83,7 +83,7 @@ impl Remembered {
     pub(super) fn known(&self) -> Known<'_> {
         Known {
             services: &self.services,
-            homes: self.homes.iter().collect(),
+            volume_sets: self.volume_sets.iter().collect(),
             launches: self.launches.iter().collect(),
         }
     }

@@ -28,7 +28,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Launch;
-use crate::plan::homes::Home;
+use crate::plan::volume_sets::VolumeSet;
 use crate::versions::{Version, Versions};
 
 use self::later::Later;
@@ -111,7 +111,7 @@ impl Replicated {
         let mut tasks = state.list(TASK).await.map_err(failed("list", TASK))?;
         // Versions only grow, so this is their order.
         tasks.sort_by_key(|entry| entry.version);
-        let homes = state.list(HOME).await.map_err(failed("list", HOME))?;
+        let volume_sets = state.list(HOME).await.map_err(failed("list", HOME))?;
         let restarts = state.list(RESTARTS).await.map_err(failed("list", RESTARTS))?;
         let restarts = restarts.iter().filter_map(|entry| {
             let service = entry.key.strip_prefix(RESTARTS)?.to_owned();
@@ -148,7 +148,7 @@ impl Replicated {
         let recovered = Recovered {
             framework_id: id.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
             restarts,
-            homes: homes
+            volume_sets: volume_sets
                 .iter()
                 .map(|entry| parse(&entry.key, &entry.value))
                 .collect::<Result<_, _>>()?,
@@ -248,12 +248,13 @@ impl Replicated {
         Ok(())
     }
 
-    pub(super) async fn keep_home(&self, home: &Home) -> Result<(), StoreError> {
-        self.put(&format!("{HOME}{}", home.id), encode(home)).await?;
+    pub(super) async fn save_volume_set(&self, volume_set: &VolumeSet) -> Result<(), StoreError> {
+        self.put(&format!("{HOME}{}", volume_set.id), encode(volume_set))
+            .await?;
         Ok(self.fence.check().await?)
     }
 
-    pub(super) async fn drop_home(&self, id: &str) -> Result<(), StoreError> {
+    pub(super) async fn delete_volume_set(&self, id: &str) -> Result<(), StoreError> {
         let key = format!("{HOME}{id}");
         self.state.delete(&key).await.map_err(failed("delete", &key))
     }

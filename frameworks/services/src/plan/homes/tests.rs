@@ -1,13 +1,13 @@
 //! What becomes of persistent volumes when instances and agents come and go.
 
 use super::*;
-use crate::plan::{Gates, Input, Launch, News, Observed, Plan, Put, Verdicts};
+use crate::plan::{CheckResults, Input, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate};
 use crate::spec::{Partition, Persistence};
 
 /// A plan of one service, and the homes that its effects would have had kept.
 struct Bench {
     plan: Plan,
-    kept: BTreeMap<String, Home>,
+    kept: BTreeMap<String, VolumeSet>,
     effects: Vec<Effect>,
     version: u64,
 }
@@ -47,8 +47,10 @@ impl Bench {
         self.plan.step(now, input, &mut effects);
         for effect in &effects {
             match effect {
-                Effect::KeepHome(home) => drop(self.kept.insert(home.id.clone(), (**home).clone())),
-                Effect::DropHome(id) => drop(self.kept.remove(id)),
+                Effect::SaveVolumeSet(volume_set) => {
+                    drop(self.kept.insert(volume_set.id.clone(), (**volume_set).clone()))
+                }
+                Effect::DeleteVolumeSet(id) => drop(self.kept.remove(id)),
                 _ => {}
             }
         }
@@ -56,14 +58,14 @@ impl Bench {
     }
 
     /// An instance is launched, for the first time or once more, and runs.
-    fn run(&mut self, now: Millis, index: u32, task: &str, agent: &str, home: Option<&str>) {
+    fn run(&mut self, now: Millis, index: u32, task: &str, agent: &str, volume_set: Option<&str>) {
         let instance = instance(index);
         let machine = AgentMetadata {
             agent_id: agent.to_owned(),
             ..AgentMetadata::default()
         };
-        if let Some(id) = home {
-            let home = Home {
+        if let Some(id) = volume_set {
+            let volume_set = VolumeSet {
                 id: id.to_owned(),
                 instance: instance.clone(),
                 role: None,
@@ -73,28 +75,28 @@ impl Bench {
                 doomed: false,
                 doomed_at_ms: None,
             };
-            self.kept.insert(id.to_owned(), home.clone());
-            self.step(now, Input::Home(Box::new(home)));
+            self.kept.insert(id.to_owned(), volume_set.clone());
+            self.step(now, Input::VolumeSet(Box::new(volume_set)));
         }
         let launch = Launch {
             task_id: instance.task_id(task),
             instance,
             version: 1,
             machine,
-            gates: Gates::default(),
+            gates: ReadinessGates::default(),
             ports: Vec::new(),
             sidecars: Vec::new(),
         };
         self.step(now, Input::Launched(vec![launch]));
-        self.tell(now, index, task, Observed::Running);
+        self.tell(now, index, task, ObservedState::Running);
     }
 
-    fn tell(&mut self, now: Millis, index: u32, task: &str, state: Observed) {
-        let news = News {
+    fn tell(&mut self, now: Millis, index: u32, task: &str, state: ObservedState) {
+        let news = TaskUpdate {
             task_id: instance(index).task_id(task),
             agent_id: None,
             state,
-            verdicts: Verdicts::default(),
+            checks: CheckResults::default(),
             message: String::new(),
             image: None,
             addresses: Vec::new(),
@@ -102,14 +104,15 @@ impl Bench {
         self.step(now, Input::Task(news));
     }
 
-    fn home(&self, index: u32) -> Option<&str> {
-        Some(self.plan.homes().of(&instance(index))?.id.as_str())
+    fn volume_set(&self, index: u32) -> Option<&str> {
+        Some(self.plan.volume_sets().of(&instance(index))?.id.as_str())
     }
 
     /// The kept homes, with whether they are made and doomed.
     fn kept(&self) -> Vec<(&str, bool, bool)> {
         let kept = self.kept.values();
-        kept.map(|home| (home.id.as_str(), home.made, home.doomed)).collect()
+        kept.map(|volume_set| (volume_set.id.as_str(), volume_set.made, volume_set.doomed))
+            .collect()
     }
 }
 
@@ -132,26 +135,29 @@ fn an_instance_has_its_home_for_ever_unless_it_is_said_otherwise() {
     let mut bench = Bench::new(1, Persistence::default());
     bench.run(1, 0, "t1", "a1", Some("h1"));
     assert_eq!(bench.kept(), [("h1", true, false)]);
-    bench.tell(2, 0, "t1", Observed::Unreachable);
+    bench.tell(2, 0, "t1", ObservedState::Unreachable);
     bench.step(1_000_000_000, Input::Tick);
-    assert_eq!(bench.home(0), Some("h1"));
+    assert_eq!(bench.volume_set(0), Some("h1"));
     assert_eq!(
         bench.plan.wake_at(1_000_000_000),
         None,
         "there is nothing to wait for but the agent"
     );
     bench.run(1_000_000_001, 0, "t2", "a1", None);
-    assert_eq!((bench.home(0), bench.kept()), (Some("h1"), vec![("h1", true, false)]));
+    assert_eq!(
+        (bench.volume_set(0), bench.kept()),
+        (Some("h1"), vec![("h1", true, false)])
+    );
 }
 
 #[test]
 fn an_outage_of_the_scheduler_does_not_count_against_volumes() {
     let mut bench = Bench::new(1, policy(ScaleDown::Keep, Some(30.0)));
     bench.run(1, 0, "t1", "a1", Some("h1"));
-    bench.tell(1_000, 0, "t1", Observed::Unreachable);
+    bench.tell(1_000, 0, "t1", ObservedState::Unreachable);
     bench.step(111_000, Input::Stalled(100_000));
     assert_eq!(
-        (bench.home(0), bench.plan.wake_at(111_000)),
+        (bench.volume_set(0), bench.plan.wake_at(111_000)),
         (Some("h1"), Some(131_000))
     );
 }
@@ -168,22 +174,22 @@ fn a_home_and_its_instance_follow_an_agent_that_is_renamed() {
     let (agents, mut effects) = ([("a1".to_owned(), machine.clone())].into(), Vec::new());
     bench.plan.refresh(&agents, &mut effects);
     bench.plan.refresh(&agents, &mut effects);
-    let [Effect::KeepLaunches(launches), Effect::KeepHome(home)] = &effects[..] else {
+    let [Effect::SaveLaunches(launches), Effect::SaveVolumeSet(volume_set)] = &effects[..] else {
         panic!("{effects:?}");
     };
-    assert_eq!((&launches[0].machine, &home.machine), (&machine, &machine));
+    assert_eq!((&launches[0].machine, &volume_set.machine), (&machine, &machine));
 }
 
 #[test]
 fn after_the_time_that_is_said_volumes_are_doomed_and_the_instance_is_free() {
     let mut bench = Bench::new(1, policy(ScaleDown::Keep, Some(30.0)));
     bench.run(1, 0, "t1", "a1", Some("h1"));
-    bench.tell(1_000, 0, "t1", Observed::Unreachable);
+    bench.tell(1_000, 0, "t1", ObservedState::Unreachable);
     assert_eq!(bench.plan.wake_at(1_000), Some(31_000));
     bench.step(30_999, Input::Tick);
-    assert_eq!(bench.home(0), Some("h1"));
+    assert_eq!(bench.volume_set(0), Some("h1"));
     bench.step(31_000, Input::Tick);
-    assert_eq!((bench.home(0), bench.kept()), (None, vec![("h1", true, true)]));
+    assert_eq!((bench.volume_set(0), bench.kept()), (None, vec![("h1", true, true)]));
     assert!(bench.effects.contains(&Effect::Revive));
     bench.run(32_000, 0, "t2", "a2", Some("h2"));
     assert_eq!(bench.kept(), [("h1", true, true), ("h2", true, false)]);
@@ -203,12 +209,12 @@ fn fewer_instances_keep_their_volumes_or_do_not() {
         bench.run(1, 0, "t0", "a1", Some("h0"));
         bench.run(1, 1, "t1", "a2", Some("h1"));
         bench.put(2, 1, policy(scale_down, None));
-        assert_eq!(bench.home(1), Some("h1"), "its task has not ended yet");
-        bench.tell(3, 1, "t1", Observed::Ended);
-        assert_eq!(bench.home(1), (!doomed).then_some("h1"));
+        assert_eq!(bench.volume_set(1), Some("h1"), "its task has not ended yet");
+        bench.tell(3, 1, "t1", ObservedState::Ended);
+        assert_eq!(bench.volume_set(1), (!doomed).then_some("h1"));
         assert_eq!(bench.kept(), [("h0", true, false), ("h1", true, doomed)]);
         bench.step(4, Input::Remove("db".to_owned()));
-        bench.tell(5, 0, "t0", Observed::Ended);
+        bench.tell(5, 0, "t0", ObservedState::Ended);
         assert!(bench.plan.services().is_empty());
         assert_eq!(bench.kept(), [("h0", true, doomed), ("h1", true, doomed)]);
     }
@@ -219,24 +225,24 @@ fn what_cannot_be_destroyed_is_forgotten_after_a_month_over_restarts_too() {
     let mut bench = Bench::new(1, policy(ScaleDown::Delete, None));
     bench.run(1, 0, "t0", "a1", Some("h0"));
     bench.put(2, 0, policy(ScaleDown::Delete, None));
-    bench.tell(1_000, 0, "t0", Observed::Ended);
+    bench.tell(1_000, 0, "t0", ObservedState::Ended);
     assert_eq!(bench.kept(), [("h0", true, true)]);
-    let home = bench.kept["h0"].clone();
+    let volume_set = bench.kept["h0"].clone();
     let mut again = Bench::new(0, policy(ScaleDown::Delete, None));
-    again.step(500_000, Input::Home(Box::new(home)));
+    again.step(500_000, Input::VolumeSet(Box::new(volume_set)));
     let month = 30 * 24 * 3_600_000;
     assert_eq!(again.plan.wake_at(600_000), Some(1_000 + month));
     again.step(999 + month, Input::Tick);
     assert!(again.effects.is_empty(), "{:?}", again.effects);
     again.step(1_000 + month, Input::Tick);
-    assert!(again.effects.contains(&Effect::DropHome("h0".to_owned())));
-    assert_eq!(again.plan.homes().doomed().count(), 0);
+    assert!(again.effects.contains(&Effect::DeleteVolumeSet("h0".to_owned())));
+    assert_eq!(again.plan.volume_sets().doomed().count(), 0);
 }
 
 #[test]
 fn a_place_that_was_only_chosen_may_be_left_for_another() {
     let mut bench = Bench::new(1, Persistence::default());
-    let home = |id: &str| Home {
+    let volume_set = |id: &str| VolumeSet {
         id: id.to_owned(),
         instance: instance(0),
         role: None,
@@ -246,7 +252,10 @@ fn a_place_that_was_only_chosen_may_be_left_for_another() {
         doomed: false,
         doomed_at_ms: None,
     };
-    bench.step(1, Input::Home(Box::new(home("h1"))));
-    bench.step(2, Input::Home(Box::new(home("h2"))));
-    assert_eq!((bench.home(0), bench.kept()), (Some("h2"), vec![("h1", false, true)]));
+    bench.step(1, Input::VolumeSet(Box::new(volume_set("h1"))));
+    bench.step(2, Input::VolumeSet(Box::new(volume_set("h2"))));
+    assert_eq!(
+        (bench.volume_set(0), bench.kept()),
+        (Some("h2"), vec![("h1", false, true)])
+    );
 }

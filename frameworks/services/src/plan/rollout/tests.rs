@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::plan::{Effect, Gates, Input, InstanceId, Launch, News, Observed, Plan, Put, Verdicts};
+use crate::plan::{
+    CheckResults, Effect, Input, InstanceId, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate,
+};
 use crate::plan::{SIDE, Service};
 use crate::spec::{Backoff, CanaryPolicy, CanarySize, Operator, Strategy as Order, UpdatePolicy};
 
@@ -27,7 +29,7 @@ fn policy(minimum_healthy: Option<f64>, over_capacity: Option<f64>) -> UpdatePol
 fn canary(count: u32, watch_seconds: f64, max_failures: u32) -> UpdatePolicy {
     UpdatePolicy {
         canary: Some(CanaryPolicy {
-            size: CanarySize::Count(count),
+            size: CanarySize::InstanceCounts(count),
             watch_seconds,
             max_failures,
         }),
@@ -69,12 +71,16 @@ fn bounds_are_shares_rounded_up_and_always_let_something_change() {
         (1, Some(0.9), Some(0.0), 0, 0),
         (10, Some(0.7), Some(1.0), 7, 10),
     ] {
-        let bounds = Bounds::of(&spec(instances, policy(minimum, over)));
-        assert_eq!(bounds, Bounds { least, extra }, "{instances} {minimum:?} {over:?}");
+        let bounds = UpdateBounds::of(&spec(instances, policy(minimum, over)));
+        assert_eq!(
+            bounds,
+            UpdateBounds { least, extra },
+            "{instances} {minimum:?} {over:?}"
+        );
     }
     let mut exclusive = spec(4, UpdatePolicy::default());
     exclusive.constraints = vec![crate::spec::Constraint::new("hostname", Operator::Unique)];
-    assert_eq!(Bounds::of(&exclusive), Bounds { least: 3, extra: 0 });
+    assert_eq!(UpdateBounds::of(&exclusive), UpdateBounds { least: 3, extra: 0 });
 }
 
 /// How the instances of a version behave.
@@ -178,9 +184,9 @@ impl World {
                     if let Some((_, life)) = self.tasks.get(&task_id) {
                         // Those beyond all that may be are ended whatever they are: somebody wants fewer.
                         let aside = self.spec.update.strategy == Order::BlueGreen;
-                        let extra = if aside { 0 } else { Bounds::of(&self.spec).extra };
+                        let extra = if aside { 0 } else { UpdateBounds::of(&self.spec).extra };
                         let most = self.spec.instances + extra;
-                        let index = InstanceId::of_task(&task_id).unwrap().index;
+                        let index = InstanceId::from_task_id(&task_id).unwrap().index;
                         let surplus = Service::number(index) >= most || !Service::same_side(index, self.base);
                         self.ended_ready |= *life == Life::Ready && !surplus;
                         self.doomed.insert(task_id);
@@ -188,7 +194,7 @@ impl World {
                 }
                 Effect::Switch { base, .. } => {
                     let ready = self.tasks.iter().filter(|(id, (version, life))| {
-                        let index = InstanceId::of_task(id).unwrap().index;
+                        let index = InstanceId::from_task_id(id).unwrap().index;
                         let wanted = Service::same_side(index, base) && Service::number(index) < self.spec.instances;
                         wanted && *version == self.version && *life == Life::Ready
                     });
@@ -258,13 +264,13 @@ impl World {
 
     fn of(&self, task_id: &str) -> Launch {
         Launch {
-            gates: Gates {
+            gates: ReadinessGates {
                 health: false,
                 readiness: true,
             },
             ..Launch::unknown(
                 task_id,
-                InstanceId::of_task(task_id).unwrap(),
+                InstanceId::from_task_id(task_id).unwrap(),
                 self.tasks[task_id].0,
                 None,
             )
@@ -280,36 +286,36 @@ impl World {
         let (task_id, version) = (task_id.clone(), *version);
         if self.doomed.remove(&task_id) {
             self.tasks.remove(&task_id);
-            return self.tell(&task_id, Observed::Ended, None);
+            return self.tell(&task_id, ObservedState::Ended, None);
         }
         match (life, self.kinds[&version]) {
             (Life::Starting, _) => {
                 self.tasks.insert(task_id.clone(), (version, Life::Running));
-                self.tell(&task_id, Observed::Running, None);
+                self.tell(&task_id, ObservedState::Running, None);
             }
             (Life::Running, Kind::Good) => {
                 self.tasks.insert(task_id.clone(), (version, Life::Ready));
-                self.tell(&task_id, Observed::Running, Some(true));
+                self.tell(&task_id, ObservedState::Running, Some(true));
             }
             (Life::Running, Kind::Deaf) => {
                 self.tasks.insert(task_id.clone(), (version, Life::Useless));
-                self.tell(&task_id, Observed::Running, Some(false));
+                self.tell(&task_id, ObservedState::Running, Some(false));
             }
             (Life::Running, Kind::Crashing) => {
                 self.tasks.remove(&task_id);
-                self.tell(&task_id, Observed::Ended, None);
+                self.tell(&task_id, ObservedState::Ended, None);
             }
             (Life::Ready | Life::Useless, _) => {}
         }
     }
 
-    fn tell(&mut self, task_id: &str, state: Observed, ready: Option<bool>) {
-        let verdicts = Verdicts { healthy: None, ready };
-        self.step(Input::Task(News {
+    fn tell(&mut self, task_id: &str, state: ObservedState, ready: Option<bool>) {
+        let checks = CheckResults { healthy: None, ready };
+        self.step(Input::Task(TaskUpdate {
             task_id: task_id.to_owned(),
             agent_id: None,
             state,
-            verdicts,
+            checks,
             message: String::new(),
             image: None,
             addresses: Vec::new(),
@@ -327,9 +333,9 @@ impl World {
         for task_id in tasks {
             match self.tasks[&task_id].1 {
                 Life::Starting => {}
-                Life::Running => self.tell(&task_id, Observed::Running, None),
-                Life::Ready => self.tell(&task_id, Observed::Running, Some(true)),
-                Life::Useless => self.tell(&task_id, Observed::Running, Some(false)),
+                Life::Running => self.tell(&task_id, ObservedState::Running, None),
+                Life::Ready => self.tell(&task_id, ObservedState::Running, Some(true)),
+                Life::Useless => self.tell(&task_id, ObservedState::Running, Some(false)),
             }
         }
     }
@@ -347,7 +353,7 @@ impl World {
 
     /// Whether a task is of a version that served before.
     fn retires(&self, task_id: &str) -> bool {
-        let index = InstanceId::of_task(task_id).unwrap().index;
+        let index = InstanceId::from_task_id(task_id).unwrap().index;
         !Service::same_side(index, self.base) && self.tasks[task_id].0 != self.version
     }
 
@@ -389,10 +395,14 @@ impl World {
 
     /// Never more than allowed, and nothing ready was ended below what is to be left.
     fn check(&mut self, event: &Event) {
-        let indices: Vec<_> = self.tasks.keys().map(|id| InstanceId::of_task(id).unwrap()).collect();
+        let indices: Vec<_> = self
+            .tasks
+            .keys()
+            .map(|id| InstanceId::from_task_id(id).unwrap())
+            .collect();
         let distinct: BTreeSet<_> = indices.iter().collect();
         assert_eq!(distinct.len(), indices.len(), "an index has two tasks");
-        let bounds = Bounds::of(&self.spec);
+        let bounds = UpdateBounds::of(&self.spec);
         let by_update = self.ended_ready && !matches!(event, Event::Scale(_));
         if by_update && self.plan.services()["web"].rollout.is_rolling() {
             assert!(self.ready() >= bounds.least as usize, "too few are left: {bounds:?}");
@@ -482,7 +492,7 @@ fn a_canary_that_fails_is_taken_back_and_no_other_instance_notices() {
             .0
             .clone();
         world.tasks.remove(&first);
-        world.tell(&first, Observed::Ended, None);
+        world.tell(&first, ObservedState::Ended, None);
         world.go_on();
         assert_eq!(
             world.reverts.is_some(),
@@ -514,7 +524,7 @@ fn what_the_old_version_does_as_often_is_not_held_against_a_canary() {
         .clone();
     for task_id in old.iter().chain([&first]) {
         if world.tasks.remove(task_id).is_some() {
-            world.tell(task_id, Observed::Ended, None);
+            world.tell(task_id, ObservedState::Ended, None);
         }
     }
     world.go_on();
@@ -532,24 +542,24 @@ fn instances_of_an_agent_that_goes_are_replaced_first() {
         // Which agent a task is on is told with its state.
         let tasks: Vec<String> = world.tasks.keys().cloned().collect();
         for (number, task_id) in tasks.iter().enumerate() {
-            world.step(Input::Task(News {
+            world.step(Input::Task(TaskUpdate {
                 task_id: task_id.clone(),
                 agent_id: Some(format!("a{number}")),
-                state: Observed::Running,
-                verdicts: Verdicts::default(),
+                state: ObservedState::Running,
+                checks: CheckResults::default(),
                 message: String::new(),
                 image: None,
                 addresses: Vec::new(),
             }));
         }
-        world.step(Input::Leave("a1".to_owned()));
+        world.step(Input::Drain("a1".to_owned()));
         let wanted: Vec<_> = world.plan.wanted(world.now).collect();
         assert_eq!(wanted.len(), 1, "{wanted:?}");
         assert!(world.doomed.is_empty(), "the replacement comes first");
         world.go_on();
         assert_eq!(world.versions(), [1; 3]);
         assert!(!world.tasks.contains_key(&tasks[1]) && world.tasks.contains_key(&tasks[0]));
-        world.step(Input::Stay("a1".to_owned()));
+        world.step(Input::Undrain("a1".to_owned()));
         assert_eq!(world.plan.services()["web"].rollout.state, RolloutState::Done);
     }
 }

@@ -1,10 +1,10 @@
 //! What becomes of instances whose agents fall silent, one or most of them.
 
 use super::*;
-use crate::plan::{Gates, Input, InstanceId, Launch, News, Observed, Plan, Put, Verdicts};
+use crate::plan::{CheckResults, Input, InstanceId, Launch, ObservedState, Plan, Put, ReadinessGates, TaskUpdate};
 use crate::spec::{HealthCheck, Partition, PortSpec, Probe, ServiceSpec};
 
-const READY: Verdicts = Verdicts {
+const READY: CheckResults = CheckResults {
     healthy: Some(true),
     ready: None,
 };
@@ -41,7 +41,7 @@ impl Bench {
         })));
         for index in 0..instances {
             bench.launch(index, "t", index);
-            bench.tell(index, "t", index, Observed::Running, READY);
+            bench.tell(index, "t", index, ObservedState::Running, READY);
         }
         bench
     }
@@ -56,7 +56,7 @@ impl Bench {
             index,
         };
         let launch = Launch {
-            gates: Gates {
+            gates: ReadinessGates {
                 health: true,
                 readiness: false,
             },
@@ -65,12 +65,12 @@ impl Bench {
         self.step(Input::Launched(vec![launch]));
     }
 
-    fn tell(&mut self, index: u32, unique: &str, agent: u32, state: Observed, verdicts: Verdicts) {
-        self.step(Input::Task(News {
+    fn tell(&mut self, index: u32, unique: &str, agent: u32, state: ObservedState, checks: CheckResults) {
+        self.step(Input::Task(TaskUpdate {
             task_id: format!("web.{index}.{unique}"),
             agent_id: Some(format!("a{agent}")),
             state,
-            verdicts,
+            checks,
             message: String::new(),
             image: None,
             addresses: Vec::new(),
@@ -124,17 +124,17 @@ fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
     assert_eq!(bench.stands(), all());
     for agent in 0..4 {
         bench.pass(100);
-        bench.tell(agent, "t", agent, Observed::Unreachable, Verdicts::default());
+        bench.tell(agent, "t", agent, ObservedState::Unreachable, CheckResults::default());
     }
     bench.pass(3_600_000);
     assert_eq!(bench.stands(), all());
     // The first that comes back is not given what the others have.
     bench.hear(&[0, 1, 3], &[0, 1, 3], true);
-    bench.tell(2, "t", 2, Observed::Running, Verdicts::default());
+    bench.tell(2, "t", 2, ObservedState::Running, CheckResults::default());
     bench.pass(5_000);
     assert_eq!(bench.stands(), all());
     for agent in [0, 1] {
-        bench.tell(agent, "t", agent, Observed::Running, Verdicts::default());
+        bench.tell(agent, "t", agent, ObservedState::Running, CheckResults::default());
     }
     bench.hear(&[3], &[3], true);
     assert_eq!(bench.stands(), all());
@@ -150,8 +150,8 @@ fn when_the_masters_lose_sight_of_all_agents_everything_is_found_as_before() {
 fn most_agents_that_are_dead_are_replaced_by_the_others_after_a_while() {
     let mut bench = Bench::new(3, AT_ONCE);
     bench.hear(&[0, 1], &[0, 1], true);
-    bench.tell(0, "t", 0, Observed::Unreachable, Verdicts::default());
-    bench.tell(1, "t", 1, Observed::Unreachable, Verdicts::default());
+    bench.tell(0, "t", 0, ObservedState::Unreachable, CheckResults::default());
+    bench.tell(1, "t", 1, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
     assert_eq!(bench.plan.wake_at(bench.now), Some(HOLD));
     bench.pass(HOLD);
@@ -165,24 +165,24 @@ fn one_silent_agent_is_left_out_while_others_are_heard_of_and_replaced_when_it_i
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]), "it answers");
     bench.hear(&[1], &[1], true);
     assert_eq!(bench.stands(), (vec![0, 2], vec![]));
-    assert!(bench.plan.distrusts(bench.now, "a1") && !bench.plan.distrusts(bench.now, "a0"));
-    bench.tell(1, "t", 1, Observed::Unreachable, Verdicts::default());
+    assert!(bench.plan.is_suspect(bench.now, "a1") && !bench.plan.is_suspect(bench.now, "a0"));
+    bench.tell(1, "t", 1, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0, 2], vec![1]));
     // Back before it was replaced, it is what it was, without a word of its checks.
-    bench.tell(1, "t", 1, Observed::Running, Verdicts::default());
+    bench.tell(1, "t", 1, ObservedState::Running, CheckResults::default());
     bench.hear(&[], &[], true);
     assert_eq!(bench.stands(), (vec![0, 1, 2], vec![]));
-    assert!(bench.plan.distrusts(bench.now, "a1"), "it was silent a moment ago");
-    assert!(!bench.plan.distrusts(bench.now + DISTRUST, "a1"));
+    assert!(bench.plan.is_suspect(bench.now, "a1"), "it was silent a moment ago");
+    assert!(!bench.plan.is_suspect(bench.now + DISTRUST, "a1"));
 }
 
 #[test]
 fn the_only_agent_of_a_cluster_is_waited_for() {
     let mut bench = Bench::new(1, AT_ONCE);
     bench.hear(&[0], &[0], false);
-    bench.tell(0, "t", 0, Observed::Unreachable, Verdicts::default());
+    bench.tell(0, "t", 0, ObservedState::Unreachable, CheckResults::default());
     assert_eq!(bench.stands(), (vec![0], vec![]));
-    bench.tell(0, "t", 0, Observed::Running, Verdicts::default());
+    bench.tell(0, "t", 0, ObservedState::Running, CheckResults::default());
     assert_eq!((bench.stands(), bench.plan.outage()), ((vec![0], vec![]), None));
 }
 
@@ -190,7 +190,7 @@ fn the_only_agent_of_a_cluster_is_waited_for() {
 fn a_launch_of_which_nobody_has_heard_is_given_up_as_soon_as_its_agent_is_silent() {
     for (partition, missing) in [(AT_ONCE, vec![1]), (Partition::Keep, vec![])] {
         let mut bench = Bench::new(3, partition);
-        bench.tell(1, "t", 1, Observed::Vanished, Verdicts::default());
+        bench.tell(1, "t", 1, ObservedState::Vanished, CheckResults::default());
         bench.launch(1, "u", 2);
         assert_eq!(bench.stands().1, [0; 0]);
         bench.hear(&[2], &[2], true);
@@ -202,7 +202,7 @@ fn a_launch_of_which_nobody_has_heard_is_given_up_as_soon_as_its_agent_is_silent
 fn where_nobody_listens_to_agents_most_of_them_are_missed_all_the_same() {
     let mut bench = Bench::new(4, AT_ONCE);
     for agent in 0..4 {
-        bench.tell(agent, "t", agent, Observed::Unreachable, Verdicts::default());
+        bench.tell(agent, "t", agent, ObservedState::Unreachable, CheckResults::default());
     }
     assert_eq!(bench.stands(), (vec![2, 3], vec![0, 1]));
 }

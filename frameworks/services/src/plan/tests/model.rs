@@ -62,15 +62,15 @@ struct World {
     version: u64,
     tasks: BTreeMap<String, Task>,
     away: BTreeSet<usize>,
-    updates: VecDeque<(String, Observed)>,
+    updates: VecDeque<(String, ObservedState)>,
     kills: VecDeque<String>,
     unique: u64,
     /// What runs beside each instance.
-    sidecars: Vec<Beside>,
+    sidecars: Vec<LaunchedSidecar>,
 }
 
 impl World {
-    fn new(sidecars: Vec<Beside>) -> Self {
+    fn new(sidecars: Vec<LaunchedSidecar>) -> Self {
         Self {
             now: 0,
             plan: Plan::new(11),
@@ -103,9 +103,9 @@ impl World {
                 | Effect::Stuck { .. }
                 | Effect::Switch { .. }
                 | Effect::Restarted { .. }
-                | Effect::KeepHome(_)
-                | Effect::KeepLaunches(_)
-                | Effect::DropHome(_) => {}
+                | Effect::SaveVolumeSet(_)
+                | Effect::SaveLaunches(_)
+                | Effect::DeleteVolumeSet(_) => {}
             }
         }
     }
@@ -156,11 +156,12 @@ impl World {
     }
 
     /// That one task of an instance is unreachable is said of all of it.
-    fn give_out(&mut self, told: &str, state: Observed) {
-        let beside = |task_id: &str| state == Observed::Unreachable && main_of(task_id) == main_of(told);
+    fn give_out(&mut self, told: &str, state: ObservedState) {
+        let beside = |task_id: &str| state == ObservedState::Unreachable && main_of(task_id) == main_of(told);
         for (task_id, task) in &mut self.tasks {
             if task_id == told || beside(task_id) {
-                task.given_out = (task.given_out || state == Observed::Unreachable) && state != Observed::Running;
+                task.given_out =
+                    (task.given_out || state == ObservedState::Unreachable) && state != ObservedState::Running;
             }
         }
     }
@@ -179,7 +180,7 @@ impl World {
             self.step(Input::Launched(vec![launch]));
             for task_id in task_ids {
                 if self.away.contains(&agent) {
-                    self.updates.push_back((task_id, Observed::Vanished));
+                    self.updates.push_back((task_id, ObservedState::Vanished));
                     continue;
                 }
                 let task = Task {
@@ -189,7 +190,7 @@ impl World {
                     given_out: false,
                 };
                 self.tasks.insert(task_id.clone(), task);
-                self.updates.push_back((task_id, Observed::Running));
+                self.updates.push_back((task_id, ObservedState::Running));
             }
         }
     }
@@ -214,7 +215,7 @@ impl World {
             if let Some(task) = self.tasks.get_mut(&task_id) {
                 task.alive = false;
             }
-            self.updates.push_back((task_id, Observed::Ended));
+            self.updates.push_back((task_id, ObservedState::Ended));
         }
     }
 
@@ -231,7 +232,7 @@ impl World {
                 .filter(|(_, task)| task.alive && task.agent == agent)
             {
                 task.given_out = true;
-                self.updates.push_back((task_id.clone(), Observed::Unreachable));
+                self.updates.push_back((task_id.clone(), ObservedState::Unreachable));
             }
         }
     }
@@ -239,7 +240,7 @@ impl World {
     fn come_back(&mut self, agent: usize) {
         if self.away.remove(&agent) {
             for (task_id, _) in self.tasks.iter().filter(|(_, task)| task.alive && task.agent == agent) {
-                self.updates.push_back((task_id.clone(), Observed::Running));
+                self.updates.push_back((task_id.clone(), ObservedState::Running));
             }
         }
     }
@@ -251,10 +252,10 @@ impl World {
                 Some(task) if task.alive && self.away.contains(&task.agent) => self.kills.push_back(task_id),
                 Some(task) if task.alive => {
                     task.alive = false;
-                    self.updates.push_back((task_id, Observed::Ended));
+                    self.updates.push_back((task_id, ObservedState::Ended));
                 }
                 Some(_) => {}
-                None => self.updates.push_back((task_id, Observed::Vanished)),
+                None => self.updates.push_back((task_id, ObservedState::Vanished)),
             }
         }
     }
@@ -278,10 +279,10 @@ impl World {
         let told: BTreeSet<String> = living.map(|(task_id, _)| task_id.clone()).chain(known).collect();
         for task_id in told {
             let state = match self.tasks.get(&task_id) {
-                Some(task) if task.alive && self.away.contains(&task.agent) => Observed::Unreachable,
-                Some(task) if task.alive => Observed::Running,
-                Some(_) => Observed::Ended,
-                None => Observed::Vanished,
+                Some(task) if task.alive && self.away.contains(&task.agent) => ObservedState::Unreachable,
+                Some(task) if task.alive => ObservedState::Running,
+                Some(_) => ObservedState::Ended,
+                None => ObservedState::Vanished,
             };
             self.updates.push_back((task_id, state));
         }
@@ -295,7 +296,7 @@ impl World {
             .iter()
             .filter(|(_, task)| task.alive && !task.doomed && !task.given_out)
         {
-            let (instance, main) = InstanceId::of_member(task_id).unwrap();
+            let (instance, main) = InstanceId::from_group_task_id(task_id).unwrap();
             if let Some(other) = seen.insert(instance, main).filter(|other| *other != main) {
                 panic!("two tasks of one instance: {other} and {main}");
             }
@@ -307,7 +308,7 @@ impl World {
         let live = self.tasks.iter().filter(|(_, task)| task.alive);
         let needed = live.filter(|(task_id, _)| !self.is_optional(task_id));
         let named = needed.map(|(task_id, _)| {
-            let (instance, main) = InstanceId::of_member(task_id).unwrap();
+            let (instance, main) = InstanceId::from_group_task_id(task_id).unwrap();
             (instance, task_id[main.len()..].to_owned())
         });
         named.collect()
@@ -341,12 +342,12 @@ impl World {
 
 /// The id of the instance's own task.
 fn main_of(task_id: &str) -> &str {
-    InstanceId::of_member(task_id).unwrap().1
+    InstanceId::from_group_task_id(task_id).unwrap().1
 }
 
 /// Carries a history out, and looks at what is there when all is well again.
 fn ends_as_wanted(events: &[Event], sidecars: &[(&str, bool)]) -> Result<(), TestCaseError> {
-    let beside = |(name, optional): &(&str, bool)| Beside {
+    let beside = |(name, optional): &(&str, bool)| LaunchedSidecar {
         name: (*name).to_owned(),
         optional: *optional,
     };

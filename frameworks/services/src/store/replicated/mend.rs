@@ -59,11 +59,11 @@ impl Replicated {
         }
         let launches = known.launches.into_iter();
         let launches = launches.map(|launch| (format!("{TASK}{}", launch.task_id), encode(launch)));
-        let homes = known.homes.into_iter();
-        let homes = homes.map(|home| (format!("{HOME}{}", home.id), encode(home)));
+        let volume_sets = known.volume_sets.into_iter();
+        let volume_sets = volume_sets.map(|volume_set| (format!("{HOME}{}", volume_set.id), encode(volume_set)));
         // What is known of a home may have changed since: where anything was lost all of them are written.
-        let homes = homes.filter(|(key, _)| lost > 0 || stored.get(key).is_none());
-        let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(homes);
+        let volume_sets = volume_sets.filter(|(key, _)| lost > 0 || stored.get(key).is_none());
+        let puts = launches.filter(|(key, _)| stored.get(key).is_none()).chain(volume_sets);
         let puts: Vec<_> = puts.map(async |(key, value)| self.put(&key, value).await).collect();
         lost += puts.len();
         try_join_all(puts).await?;
@@ -152,10 +152,10 @@ mod tests {
         for versions in services.values() {
             store.keep_service(versions).await.unwrap();
         }
-        let (homes, launches) = (Vec::new(), Vec::new());
+        let (volume_sets, launches) = (Vec::new(), Vec::new());
         store.remember(Known {
             services: &services,
-            homes,
+            volume_sets,
             launches,
         });
     }

@@ -1,7 +1,7 @@
 //! The observation of a new version, restarts after it, and timeouts during an outage of the scheduler.
 
 use super::*;
-use crate::plan::failures::RESTART_WINDOW;
+use crate::plan::restart_backoff::RESTART_WINDOW;
 
 /// A policy with the default of `min_ready_seconds`.
 pub(super) fn observed(policy: UpdatePolicy) -> UpdatePolicy {
@@ -38,7 +38,7 @@ impl World {
         let task = self.tasks.iter().rfind(|(_, task)| **task == (version, Life::Ready));
         let task_id = task.unwrap().0.clone();
         self.tasks.remove(&task_id);
-        self.tell(&task_id, Observed::Ended, None);
+        self.tell(&task_id, ObservedState::Ended, None);
     }
 
     fn web(&self) -> &Service {

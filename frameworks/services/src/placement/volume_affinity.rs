@@ -1,6 +1,7 @@
-//! Places instances that have persistent volumes: each where its volumes lie, a new one where there is disk for them.
+//! Volume affinity: places an instance on the agent that has its persistent volumes, or on one with enough disk to
+//! create them.
 //!
-//! Of the offers of one agent at most one such instance is placed at a time, and takes all of them: what it leaves is
+//! Each round places at most one such instance on an agent. It accepts all offers of that agent, and the remainder is
 //! offered again at once.
 
 use proffer_proto::v1::offer::Operation;
@@ -9,26 +10,26 @@ use proffer_sdk::offers::{Matcher, Placement, TaskShape};
 use proffer_sdk::operations;
 
 use crate::plan::InstanceId;
-use crate::plan::homes::{Home, HomeVolume};
+use crate::plan::volume_sets::{PersistentVolume, VolumeSet};
 use crate::spec::{Mode, ServiceSpec, VolumeSpec};
 
 use super::AgentMetadata;
 
-/// Less is none: as masters count.
+/// The masters' precision. A smaller difference counts as zero.
 const LEAST_GROWTH_MIB: f64 = 0.001;
 
-/// Where an instance with persistent volumes goes.
+/// The placement of an instance with persistent volumes.
 #[derive(Clone, Debug)]
-pub struct Residence {
-    /// Its home as it is then.
-    pub home: Home,
-    /// What is to be done before the launch: reservations, and volumes that are not there yet.
+pub struct VolumePlacement {
+    /// Its volumes after the operations.
+    pub volume_set: VolumeSet,
+    /// The operations before the launch: reserve disk, and create or grow volumes.
     pub operations: Vec<Operation>,
-    /// What the task takes, with its volumes.
+    /// The task's resources, including its volumes.
     pub placement: Placement,
 }
 
-/// What an instance needs beside volumes that are there: its own share, and disk for volumes that are to be made.
+/// Adds the disk for new volumes to an instance's shape.
 pub fn shape_with(shape: &TaskShape, volumes_mib: f64) -> TaskShape {
     let disk = shape.scalars.get("disk").copied().unwrap_or_default() + volumes_mib;
     match disk > 0.0 {
@@ -37,7 +38,7 @@ pub fn shape_with(shape: &TaskShape, volumes_mib: f64) -> TaskShape {
     }
 }
 
-/// The offers without reserved disk, of which no volumes are made.
+/// Removes reserved disk, which is never used for new volumes, from the offers.
 pub fn without_reserved_disk(offers: &[&Offer]) -> Vec<Offer> {
     let plain = |resource: &Resource| resource.name != "disk" || resource.reservations.is_empty();
     let stripped = offers.iter().map(|offer| Offer {
@@ -47,17 +48,17 @@ pub fn without_reserved_disk(offers: &[&Offer]) -> Vec<Offer> {
     stripped.collect()
 }
 
-/// Places an instance on the agent of these offers, where it has room there. `home` is where its volumes are, or may be; it is
-/// of this agent.
-pub fn reside(
+/// Places an instance on the agent of `offers`, if it fits. `volume_set` has its existing or tentative volumes, which must be
+/// on this agent.
+pub fn place_with_volumes(
     offers: &[&Offer],
     spec: &ServiceSpec,
     shape: &TaskShape,
     instance: &InstanceId,
-    home: Option<&Home>,
+    volume_set: Option<&VolumeSet>,
     role: &str,
-) -> Option<Residence> {
-    let mut home = home.cloned().unwrap_or_else(|| Home {
+) -> Option<VolumePlacement> {
+    let mut volume_set = volume_set.cloned().unwrap_or_else(|| VolumeSet {
         id: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
         instance: instance.clone(),
         role: None,
@@ -67,13 +68,13 @@ pub fn reside(
         doomed: false,
         doomed_at_ms: None,
     });
-    home.role = Some(role.to_owned());
-    // The agent may have another name or other attributes by now.
-    home.machine = AgentMetadata::from_offer(offers[0]);
+    volume_set.role = Some(role.to_owned());
+    // The agent's host name or attributes may have changed.
+    volume_set.machine = AgentMetadata::from_offer(offers[0]);
     let (mut taken, mut growing) = (Vec::new(), Vec::new());
-    let mut missing: Vec<(&VolumeSpec, HomeVolume)> = Vec::new();
+    let mut missing: Vec<(&VolumeSpec, PersistentVolume)> = Vec::new();
     for (number, (wanted, size)) in persistent(spec).enumerate() {
-        let known = home.volumes.iter_mut().find(|known| known.path == wanted.path);
+        let known = volume_set.volumes.iter_mut().find(|known| known.path == wanted.path);
         match known.map(|known| (offered(offers, &known.id), known)) {
             Some((Some(volume), known)) => {
                 let more = size - mebibytes(volume);
@@ -84,13 +85,13 @@ pub fn reside(
                     growing.push((wanted, volume.clone(), more));
                 }
             }
-            // It is there, and in use, or on its way here.
-            Some(_) if home.made => return None,
+            // The volume exists, but is in use or not offered yet.
+            Some(_) if volume_set.made => return None,
             Some((None, known)) => missing.push((wanted, known.clone())),
             None => {
-                let id = format!("{instance}.{}.{number}", home.id);
+                let id = format!("{instance}.{}.{number}", volume_set.id);
                 let path = wanted.path.clone();
-                missing.push((wanted, HomeVolume { id, path, size }));
+                missing.push((wanted, PersistentVolume { id, path, size }));
             }
         }
     }
@@ -120,22 +121,22 @@ pub fn reside(
         operations.push(operations::reserve(space));
         operations.push(operations::create(vec![made.clone()]));
         taken.push(mounted(made, wanted));
-        if home.volumes.iter().all(|known| known.id != volume.id) {
-            home.volumes.push(volume);
+        if volume_set.volumes.iter().all(|known| known.id != volume.id) {
+            volume_set.volumes.push(volume);
         }
     }
     placement.resources.extend(taken);
     placement.offer_ids = ids(offers);
-    Some(Residence {
-        home,
+    Some(VolumePlacement {
+        volume_set,
         operations,
         placement,
     })
 }
 
-/// What destroys the volumes of a home that these offers hold.
-pub fn destruction(offers: &[&Offer], home: &Home) -> Vec<Operation> {
-    let volumes = home.volumes.iter().filter_map(|known| offered(offers, &known.id));
+/// The operations that destroy and unreserve the offered volumes of a set.
+pub fn destroy_operations(offers: &[&Offer], volume_set: &VolumeSet) -> Vec<Operation> {
+    let volumes = volume_set.volumes.iter().filter_map(|known| offered(offers, &known.id));
     let operations = volumes.flat_map(|volume| {
         let mut space = volume.clone();
         space.disk = None;
@@ -165,7 +166,7 @@ fn offered<'a>(offers: &[&'a Offer], id: &str) -> Option<&'a Resource> {
     resources.find(|resource| operations::volume_id(resource) == Some(id))
 }
 
-/// The volume as the specification wants it to be seen.
+/// Applies the specified mount path and mode to a volume.
 fn mounted(mut volume: Resource, wanted: &VolumeSpec) -> Resource {
     if let Some(mount) = volume.disk.as_mut().and_then(|disk| disk.volume.as_mut()) {
         mount.container_path.clone_from(&wanted.path);
@@ -176,7 +177,7 @@ fn mounted(mut volume: Resource, wanted: &VolumeSpec) -> Resource {
     }
 }
 
-/// So much disk as it is when it is reserved for the role.
+/// Takes `amount_mib` of disk from `resources`, and returns it as reserved for the role.
 fn space(resources: &mut Vec<Resource>, amount_mib: f64, role: &str) -> Option<Vec<Resource>> {
     let pieces = operations::carve(resources, "disk", amount_mib)?;
     Some(
@@ -191,7 +192,7 @@ fn mebibytes(resource: &Resource) -> f64 {
     resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value)
 }
 
-/// Pieces that are alike as one.
+/// Merges pieces of the same resource.
 fn whole(pieces: &[Resource]) -> Option<Resource> {
     let mut whole = pieces.first()?.clone();
     let value = pieces.iter().map(mebibytes).sum();
@@ -221,7 +222,7 @@ mod tests {
     }
 
     /// Places an instance on an agent with 1024 MiB of disk beside the volumes.
-    fn placed(spec: &ServiceSpec, home: Option<&Home>, volumes: &[Resource]) -> Option<Residence> {
+    fn placed(spec: &ServiceSpec, volume_set: Option<&VolumeSet>, volumes: &[Resource]) -> Option<VolumePlacement> {
         let mut offer = testing::offer("o1", "a1", 1.0, 128.0, 31000..=31000);
         offer.resources.extend(volumes.iter().cloned());
         let instance = InstanceId {
@@ -229,10 +230,10 @@ mod tests {
             index: 0,
         };
         let shape = TaskShape::default().cpus(spec.cpus).mem(spec.mem);
-        reside(&[&offer], spec, &shape, &instance, home, ROLE)
+        place_with_volumes(&[&offer], spec, &shape, &instance, volume_set, ROLE)
     }
 
-    fn volumes(residence: &Residence) -> Vec<Resource> {
+    fn volumes(residence: &VolumePlacement) -> Vec<Resource> {
         let resources = residence.placement.resources.iter();
         let volumes = resources.filter(|resource| operations::volume_id(resource).is_some());
         volumes.cloned().collect()
@@ -243,23 +244,23 @@ mod tests {
         let first = placed(&spec(64.0), None, &[]).unwrap();
         let made = volumes(&first);
         assert_eq!((first.operations.len(), mebibytes(&made[0])), (2, 64.0));
-        let home = Home {
+        let volume_set = VolumeSet {
             made: true,
-            ..first.home
+            ..first.volume_set
         };
         for size in [64.0, 32.0] {
-            let same = placed(&spec(size), Some(&home), &made).unwrap();
+            let same = placed(&spec(size), Some(&volume_set), &made).unwrap();
             assert!(same.operations.is_empty());
             assert_eq!(volumes(&same), made);
         }
-        let larger = placed(&spec(80.5), Some(&home), &made).unwrap();
+        let larger = placed(&spec(80.5), Some(&volume_set), &made).unwrap();
         let grown = volumes(&larger);
-        assert_eq!((mebibytes(&grown[0]), larger.home.volumes[0].size), (80.5, 80.5));
+        assert_eq!((mebibytes(&grown[0]), larger.volume_set.volumes[0].size), (80.5, 80.5));
         let reserved = &larger.operations[0].reserve.as_ref().unwrap().resources;
         let growth = larger.operations[1].grow_volume.as_ref().unwrap();
         assert_eq!(operations::volume_id(&growth.volume), operations::volume_id(&made[0]));
         assert_eq!((&growth.addition, mebibytes(&growth.addition)), (&reserved[0], 16.5));
         assert_eq!(growth.addition.reservations, growth.volume.reservations);
-        assert!(placed(&spec(2_000.0), Some(&home), &made).is_none());
+        assert!(placed(&spec(2_000.0), Some(&volume_set), &made).is_none());
     }
 }

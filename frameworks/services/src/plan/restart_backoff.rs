@@ -1,4 +1,4 @@
-//! How long the restart of a failed instance waits, and when failures are a crash loop.
+//! Restart backoff and crash loop detection.
 
 use proffer_sdk::restart_backoff::{Jitter, delay_ms};
 
@@ -6,19 +6,19 @@ use crate::spec::Backoff;
 
 use super::Millis;
 
-/// So many failures in a row are a crash loop.
+/// The number of consecutive failures that counts as a crash loop.
 pub const CRASH_LOOP: u32 = 5;
 
-/// A restart after a stable run is remembered for so long.
+/// The window in which restarts after a stable run are counted.
 pub const RESTART_WINDOW: Millis = 10 * 60_000;
 
-/// So many restarts of one instance within [`RESTART_WINDOW`] are frequent.
+/// The number of restarts of one instance within [`RESTART_WINDOW`] that counts as frequent.
 pub const FREQUENT_RESTARTS: u32 = 3;
 
-/// At most so many restarts of one instance are remembered.
+/// The maximum number of recorded restarts for each instance.
 pub(super) const RECENT_RESTARTS_MAX: usize = 100;
 
-/// How long to wait after the n-th failure in a row, with chance.
+/// The jittered delay after consecutive failures.
 pub(super) fn wait(backoff: &Backoff, failures: u32, jitter: &mut Jitter) -> Millis {
     jitter.apply(delay_ms(
         failures.max(1),

@@ -1,7 +1,7 @@
-//! Ports on which instances failed: whatever else has them there, the next attempt takes others.
+//! Avoidance of host ports on which instances have failed.
 //!
-//! A port is free for the masters when no task has it. A program beside the agent may have it all the same, and the lowest free port would
-//! be given to one instance after the other.
+//! The masters consider a port free if no task has it, but another program on the host may still use it. Without this
+//! list, every restart would get the same lowest free port and fail again.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,26 +10,26 @@ use proffer_proto::v1::{Offer, value};
 use crate::agent_metadata::PortAssignment;
 use crate::plan::Millis;
 
-/// For so long after a failure other ports are taken.
-const DISTRUST: Millis = 10 * 60_000;
+/// How long a port is avoided after a failure.
+const AVOID_FOR: Millis = 10 * 60_000;
 
-/// So many ports are remembered of each agent.
+/// The maximum number of avoided ports on each agent.
 const PORTS_MAX: usize = 64;
 
-/// The ports on which instances failed lately, by agent.
+/// The ports of recently failed instances, by agent.
 #[derive(Debug, Default)]
 pub struct FailedPorts {
     agents: HashMap<String, Vec<(u16, Millis)>>,
 }
 
 impl FailedPorts {
-    /// An instance with these ports ended by itself.
+    /// Records the ports of a failed instance.
     pub fn note(&mut self, now: Millis, agent_id: &str, ports: &[PortAssignment]) {
         if ports.is_empty() {
             return;
         }
         self.agents.retain(|_, known| {
-            known.retain(|(_, at)| now < at + DISTRUST);
+            known.retain(|(_, at)| now < at + AVOID_FOR);
             !known.is_empty()
         });
         let known = self.agents.entry(agent_id.to_owned()).or_default();
@@ -39,19 +39,19 @@ impl FailedPorts {
         known.drain(..surplus);
     }
 
-    /// Whether nothing is to be left out of offers.
+    /// Returns true if no port is avoided.
     pub fn is_empty(&self) -> bool {
         self.agents.is_empty()
     }
 
-    /// An offer without these ports, the latest first, as long as half of those that it has are left. `wanted` are those that somebody wants
-    /// by their numbers.
+    /// Returns the offer without failed ports. It removes the most recent first, at most half of the offer's ports, and
+    /// none of the fixed ports in `wanted`.
     pub fn without(&self, now: Millis, offer: &Offer, wanted: &BTreeSet<u16>) -> Offer {
         let mut offer = offer.clone();
         let Some(known) = self.agents.get(&offer.agent_id.value) else {
             return offer;
         };
-        let known = known.iter().rev().filter(|(_, at)| now < at + DISTRUST);
+        let known = known.iter().rev().filter(|(_, at)| now < at + AVOID_FOR);
         let known = known.map(|(port, _)| *port).filter(|port| !wanted.contains(port));
         let mut ranges: Vec<&mut Vec<value::Range>> = offer
             .resources
@@ -69,7 +69,7 @@ impl FailedPorts {
     }
 }
 
-/// Takes one port out of some ranges.
+/// Removes one port from the ranges.
 fn cut(ranges: &mut Vec<value::Range>, port: u64) {
     let Some(index) = ranges
         .iter()
@@ -116,7 +116,7 @@ mod tests {
         let fixed = || TaskShape::default().fixed_port(31_000);
         assert_eq!(place(&failed, 5, fixed(), &[]), None);
         assert_eq!(place(&failed, 5, fixed(), &[31_000]), Some(vec![31_000]));
-        assert_eq!(place(&failed, DISTRUST + 5, any(), &[]), Some(vec![31_000]));
+        assert_eq!(place(&failed, AVOID_FOR + 5, any(), &[]), Some(vec![31_000]));
         assert!(place(&failed, 5, TaskShape::default().any_ports(2), &[]).is_some());
     }
 }

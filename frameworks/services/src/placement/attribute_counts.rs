@@ -1,21 +1,20 @@
-//! The values of one attribute, numbered.
+//! Instance counts for each value of one agent attribute.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::AgentMetadata;
 
-/// Where each agent stands with one attribute, and how many instances lie on each value.
 #[derive(Debug)]
-pub(super) struct Field {
-    /// The number of each agent's value.
+pub(super) struct AttributeCounts {
+    /// The interned attribute value of each agent.
     of: Vec<u32>,
-    /// How many instances lie on each value.
+    /// The instance count of each value.
     counts: Vec<u32>,
-    /// On how many values so many instances lie, of those that have some.
+    /// A histogram: the number of values for each non-zero instance count.
     used: BTreeMap<u32, usize>,
 }
 
-impl Field {
+impl AttributeCounts {
     pub(super) fn new(attribute: &str, machines: &[AgentMetadata], here: &[&AgentMetadata]) -> Self {
         let mut numbers: HashMap<Option<&str>, u32> = HashMap::new();
         let mut number = |value| {
@@ -38,30 +37,30 @@ impl Field {
         field
     }
 
-    /// The number of an agent's value.
+    /// An agent's interned value.
     pub(super) fn value(&self, machine: usize) -> u32 {
         self.of[machine]
     }
 
-    /// How many instances lie on an agent's value.
+    /// The instance count of an agent's value.
     pub(super) fn count(&self, machine: usize) -> u32 {
         self.counts[self.of[machine] as usize]
     }
 
-    /// An instance goes to an agent.
+    /// Records an instance on an agent.
     pub(super) fn add(&mut self, machine: usize) {
         self.add_to(self.of[machine]);
     }
 
-    /// Whether no instance lies anywhere.
+    /// Returns true if no instance is placed.
     pub(super) fn is_unused(&self) -> bool {
         self.used.is_empty()
     }
 
-    /// How many instances lie on the value with the fewest, of at least so many values that have some; otherwise none.
+    /// The lowest instance count of a used value, or 0 if fewer than `values` values are in use.
     pub(super) fn fewest(&self, values: usize) -> u32 {
         let fewest = self.used.keys().next().copied().unwrap_or(0);
-        // Few kinds of counts: where there are many, values are counted no further than needed.
+        // Stop as soon as enough values are found.
         let mut missing = values;
         for count in self.used.values() {
             missing = missing.saturating_sub(*count);

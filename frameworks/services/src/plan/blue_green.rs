@@ -1,9 +1,8 @@
-//! Which indices the instances of a service have.
+//! Instance index ranges for blue-green deployments.
 //!
-//! As a rule those from 0 on. Where versions run side by side (blue-green), the one that serves has the indices of one side,
-//! the next one those of the other, and when that has taken over it is the other way round: the sides begin at 0 and at
-//! [`SIDE`]. Which side serves is kept with the versions of the service before anything is ended, so that a scheduler that is
-//! started again does not take the new side for surplus.
+//! Indices normally start at 0. In a blue-green update the serving version uses one side and the next version the
+//! other, and they swap at the switch. The sides start at 0 and at [`SIDE`]. The serving side is stored with the
+//! service's versions before any task is killed, so that a restarted scheduler does not treat the new side as surplus.
 
 use std::ops::Range;
 
@@ -11,30 +10,30 @@ use crate::spec::INSTANCES_MAX;
 
 use super::Millis;
 
-/// Where the indices of the other side begin: beyond all those that one side may have, with those of an update.
+/// The first index of the second side. It is above every index of the first, including the extra ones of an update.
 pub const SIDE: u32 = 2 * INSTANCES_MAX + 1;
 
-/// Which side serves, and what there is on the other one.
+/// The blue-green state of a service.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sides {
-    /// The first index of the side that serves.
+pub(super) struct BlueGreen {
+    /// The first index of the serving side.
     base: u32,
-    /// Whether the other side has the next version, and waits for taking over.
+    /// True while the other side has the next version and waits for the switch.
     awaiting: bool,
-    /// Whether it was said that it takes over.
+    /// True once the switch was requested.
     switching: bool,
-    /// Until when the other side has what served before.
+    /// The old version keeps running on the other side until then.
     retiring: Option<Millis>,
 }
 
-/// Some indices.
+/// The desired index ranges of both sides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reach {
+pub(super) struct IndexRanges {
     serving: Range<u32>,
     aside: Range<u32>,
 }
 
-impl Reach {
+impl IndexRanges {
     pub(super) fn contains(&self, index: u32) -> bool {
         self.serving.contains(&index) || self.aside.contains(&index)
     }
@@ -44,7 +43,7 @@ impl Reach {
     }
 }
 
-impl Sides {
+impl BlueGreen {
     pub(super) fn new(base: u32) -> Self {
         Self {
             base,
@@ -52,18 +51,18 @@ impl Sides {
         }
     }
 
-    /// A change of the service says which side serves.
+    /// Sets the serving side after a change of the service.
     pub(super) fn put(&mut self, base: u32) {
         self.base = base;
         self.switching = false;
     }
 
-    /// The number of an index on its side.
+    /// The offset of an index within its side.
     pub(super) fn number(index: u32) -> u32 {
         index % SIDE
     }
 
-    /// Whether an index is on the side that serves.
+    /// Returns true if the index is on the serving side.
     pub(super) fn serves(&self, index: u32) -> bool {
         index / SIDE == self.base / SIDE
     }
@@ -73,16 +72,16 @@ impl Sides {
         if self.base == 0 { SIDE } else { 0 }
     }
 
-    /// The indices of so many instances, and more of them on the side that serves.
-    pub(super) fn reach(&self, wanted: u32, extra: u32) -> Reach {
+    /// The index ranges for `wanted` instances, plus `extra` on the serving side.
+    pub(super) fn ranges(&self, wanted: u32, extra: u32) -> IndexRanges {
         let aside = if self.awaiting { wanted } else { 0 };
-        Reach {
+        IndexRanges {
             serving: self.base..self.base + wanted + extra,
             aside: self.other()..self.other() + aside,
         }
     }
 
-    /// The indices of the side that waits for taking over.
+    /// The indices of the side that waits for the switch.
     pub(super) fn aside(&self, wanted: u32) -> impl Iterator<Item = u32> + use<> {
         self.other()..self.other() + wanted
     }
@@ -91,10 +90,10 @@ impl Sides {
         self.awaiting
     }
 
-    /// Tells whether that is another answer than before.
+    /// Returns true if the value changed.
     pub(super) fn set_awaiting(&mut self, awaiting: bool) -> bool {
         if awaiting {
-            // What served before the last update has to make room.
+            // The version from before the last update must free that side.
             self.retiring = None;
         }
         std::mem::replace(&mut self.awaiting, awaiting) != awaiting
@@ -108,7 +107,7 @@ impl Sides {
         self.switching = true;
     }
 
-    /// That side serves from now on; the other one may go on until then.
+    /// Makes `base` the serving side. The other side may run until `until`.
     pub(super) fn switch(&mut self, base: u32, until: Option<Millis>) {
         if self.base != base {
             self.base = base;
@@ -118,17 +117,17 @@ impl Sides {
         self.switching = false;
     }
 
-    /// When what served before is to end.
+    /// When the old side is stopped.
     pub(super) fn retires_at(&self) -> Option<Millis> {
         self.retiring
     }
 
-    /// Whether an index is of what served before, and may go on.
+    /// Returns true if the index is on the old side, and that may still run.
     pub(super) fn retires(&self, index: u32) -> bool {
         self.retiring.is_some() && !self.serves(index)
     }
 
-    /// Whether the time of what served before is over just now.
+    /// Returns true, once, when the old side's time has expired.
     pub(super) fn retired(&mut self, now: Millis) -> bool {
         self.retiring.take_if(|until| *until <= now).is_some()
     }

@@ -1,0 +1,218 @@
+//! The task group of an instance with sidecars: derives the instance's state from the states of its tasks.
+//!
+//! The instance is running when all its required tasks are, and has terminated when all its tasks have. It *breaks*
+//! when the first required task terminates. The others are then killed, and until they are gone the instance keeps its
+//! slot and is not ready.
+
+use std::collections::BTreeMap;
+
+use super::{CheckResults, Launch, ObservedState, TaskUpdate};
+
+/// The task states of one instance.
+#[derive(Clone, Debug, Default)]
+pub struct TaskGroup {
+    /// The last reported state of each task, by id.
+    reported: BTreeMap<String, ObservedState>,
+    /// The state and message of the first required task that terminated.
+    broken: Option<(ObservedState, String)>,
+}
+
+/// The consequences of one task's update.
+#[derive(Debug, Default)]
+pub(super) struct GroupUpdate {
+    /// The update for the instance as a whole.
+    pub(super) update: Option<TaskUpdate>,
+    /// The tasks to kill.
+    pub(super) ends: Vec<String>,
+}
+
+impl TaskGroup {
+    /// Returns true if the remaining tasks must be killed.
+    pub fn is_broken(&self) -> bool {
+        self.broken.is_some()
+    }
+
+    /// The last reported state of a task.
+    pub fn reported(&self, task_id: &str) -> Option<ObservedState> {
+        self.reported.get(task_id).copied()
+    }
+
+    /// Applies an update of one task.
+    pub(super) fn hear(&mut self, launch: &Launch, update: TaskUpdate) -> GroupUpdate {
+        if launch.sidecars.is_empty() {
+            return GroupUpdate {
+                update: Some(update),
+                ends: Vec::new(),
+            };
+        }
+        let sidecar = launch.sidecar(&update.task_id);
+        let before = self.reported.insert(update.task_id.clone(), update.state);
+        let returns = before.is_some_and(ObservedState::is_over) && !update.is_over();
+        let mut ends = Vec::new();
+        if self.is_broken() && returns {
+            ends.push(update.task_id.clone());
+        }
+        if !self.is_broken() && update.is_over() && sidecar.is_none_or(|beside| !beside.optional) {
+            let message = match sidecar {
+                Some(beside) => format!("sidecar {} terminated: {}", beside.name, update.message),
+                None => update.message.clone(),
+            };
+            self.broken = Some((update.state, message));
+            ends.extend(launch.task_ids().filter(|task_id| !self.is_over(task_id)));
+        }
+        GroupUpdate {
+            update: Some(self.instance_update(launch, update)),
+            ends,
+        }
+    }
+
+    /// Converts one task's update into an update of the instance.
+    fn instance_update(&self, launch: &Launch, update: TaskUpdate) -> TaskUpdate {
+        let (state, message) = match &self.broken {
+            Some((state, message)) if launch.task_ids().all(|task_id| self.is_over(&task_id)) => {
+                (*state, message.clone())
+            }
+            _ => (self.state(launch), String::new()),
+        };
+        let is_main = update.task_id == launch.task_id;
+        TaskUpdate {
+            image: update.image.filter(|_| is_main),
+            addresses: update.addresses,
+            checks: match is_main {
+                true => update.checks,
+                false => CheckResults::default(),
+            },
+            task_id: launch.task_id.clone(),
+            agent_id: update.agent_id,
+            state,
+            message,
+        }
+    }
+
+    /// The state of an instance that still has a live task.
+    fn state(&self, launch: &Launch) -> ObservedState {
+        let left: Vec<String> = launch.task_ids().filter(|task_id| !self.is_over(task_id)).collect();
+        if left
+            .iter()
+            .any(|task_id| self.reported(task_id) == Some(ObservedState::Unreachable))
+        {
+            return ObservedState::Unreachable;
+        }
+        let needed = |task_id: &&String| launch.sidecar(task_id).is_none_or(|beside| !beside.optional);
+        let runs = |task_id: &String| self.reported(task_id) == Some(ObservedState::Running);
+        match left.iter().filter(needed).all(runs) {
+            true => ObservedState::Running,
+            false => ObservedState::Starting,
+        }
+    }
+
+    /// Returns true if the task has terminated.
+    pub(super) fn is_over(&self, task_id: &str) -> bool {
+        self.reported(task_id).is_some_and(ObservedState::is_over)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{InstanceId, LaunchedSidecar};
+    use super::*;
+
+    fn launch() -> Launch {
+        let instance = InstanceId::from_task_id("web.0.a").unwrap();
+        let beside = |name: &str, optional| LaunchedSidecar {
+            name: name.to_owned(),
+            optional,
+        };
+        Launch {
+            sidecars: vec![beside("tail", false), beside("push", true)],
+            ..Launch::unknown("web.0.a", instance, 1, None)
+        }
+    }
+
+    /// Returns the instance's state and the tasks to kill after each update.
+    fn heard(reported: &[(&str, ObservedState)]) -> Vec<(ObservedState, String)> {
+        let (launch, mut members) = (launch(), TaskGroup::default());
+        let all = reported.iter().map(|(name, state)| {
+            let task_id = match *name {
+                "" => launch.task_id.clone(),
+                name => format!("{}.{name}", launch.task_id),
+            };
+            let update = TaskUpdate {
+                task_id,
+                agent_id: None,
+                state: *state,
+                checks: CheckResults::default(),
+                message: "m".to_owned(),
+                image: None,
+                addresses: Vec::new(),
+            };
+            let heard = members.hear(&launch, update);
+            let update = heard.update.unwrap();
+            assert_eq!(update.task_id, launch.task_id);
+            let says = update.message + &heard.ends.join(" ");
+            (update.state, says)
+        });
+        all.collect()
+    }
+
+    #[test]
+    fn an_instance_runs_when_all_do_without_which_it_cannot_be() {
+        use ObservedState::*;
+        let quiet = |state| (state, String::new());
+        let reported = [
+            ("", Running),
+            ("push", Running),
+            ("tail", Running),
+            ("push", Ended),
+            ("", Running),
+        ];
+        let states = [Starting, Starting, Running, Running, Running];
+        assert_eq!(heard(&reported), states.map(quiet));
+        let reported = [
+            ("", Running),
+            ("tail", Running),
+            ("tail", Unreachable),
+            ("", Unreachable),
+            ("", Running),
+            ("tail", Running),
+        ];
+        let states = [Starting, Running, Unreachable, Unreachable, Unreachable, Running];
+        assert_eq!(heard(&reported), states.map(quiet));
+    }
+
+    #[test]
+    fn the_first_end_ends_the_others_and_the_last_one_ends_the_instance() {
+        use ObservedState::*;
+        let is = |state, text: &str| (state, text.to_owned());
+        let reported = [
+            ("", Running),
+            ("tail", Running),
+            ("tail", Ended),
+            ("push", Vanished),
+            ("", Ended),
+        ];
+        assert_eq!(
+            heard(&reported)[2..],
+            [
+                is(Running, "web.0.a web.0.a.push"),
+                is(Running, ""),
+                is(Ended, "its sidecar tail ended: m"),
+            ]
+        );
+        let reported = [("", Vanished), ("tail", Ended), ("push", Ended)];
+        let expected = [
+            is(Starting, "web.0.a.tail web.0.a.push"),
+            is(Running, ""),
+            is(Vanished, "m"),
+        ];
+        assert_eq!(heard(&reported), expected);
+    }
+
+    #[test]
+    fn what_comes_back_to_a_broken_instance_has_to_end_too() {
+        use ObservedState::*;
+        let reported = [("tail", Vanished), ("", Ended), ("tail", Running)];
+        let last = heard(&reported).pop().unwrap();
+        assert_eq!(last, (Running, "web.0.a.tail".to_owned()));
+    }
+}
