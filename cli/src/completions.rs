@@ -8,13 +8,13 @@ use std::time::Duration;
 use clap::{ArgMatches, FromArgMatches as _};
 use clap_complete::Shell;
 
+use crate::cluster_selection::GLOBAL_CONTEXT;
 #[cfg(any(feature = "services", feature = "streaming"))]
 use crate::commands::workload::{SchedulerArgs, client::SchedulerClient};
 use crate::commands::{ClusterArgs, agents, all_tasks, is_active};
 use crate::credentials::Contexts;
 use crate::exit::Failure;
 use crate::output;
-use crate::target::GLOBAL_CONTEXT;
 
 /// Short, because the shell blocks during completion.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,7 +100,7 @@ fn at_cursor(command: clap::Command, before: &[String]) -> Option<(NameKind, Arg
         }
     }
     let matches = command.ignore_errors(true).try_get_matches_from(words).ok()?;
-    match crate::settings::global_context(&matches) {
+    match crate::command_line::global_context(&matches) {
         Some(name) if name == CURSOR => return Some((NameKind::Context, matches)),
         Some(name) => drop(GLOBAL_CONTEXT.set(name.clone())),
         None => {}
@@ -195,7 +195,7 @@ mod tests {
 
     fn parse(line: &str) -> Option<(NameKind, ArgMatches)> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        at_cursor(crate::settings::command(), &words)
+        at_cursor(crate::command_line::command(), &words)
     }
 
     #[test]

@@ -20,9 +20,10 @@ use proffer_proto::masters::MastersList;
 use proffer_proto::permissions::shell_word;
 use proffer_sdk::Masters;
 
-use crate::commands::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
 
+/// Default address of a master on this machine.
+pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 /// The built-in context for the master on this machine. It has no token, so the administrator's token file is used.
 pub(crate) const LOCAL: &str = "local";
 const ABSENT: &str = "-";

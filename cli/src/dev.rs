@@ -12,8 +12,7 @@ use proffer_files::modes;
 use proffer_master::access::administrator;
 use proffer_proto::permissions::shell_word;
 
-use crate::commands::DEFAULT_MASTER;
-use crate::credentials::{Contexts, LOCAL};
+use crate::credentials::{Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::{Failure, FailureKind};
 use crate::local::{AgentOptions, ClusterOptions, LocalCluster, program_for_all};
 use crate::preflight;
@@ -79,7 +78,7 @@ pub(crate) async fn run(args: &DevArgs) -> Result<(), Failure> {
         agents: (0..args.agents).map(|index| agent(args, index)).collect(),
         environment: Vec::new(),
         has_key: true,
-        is_apart: true,
+        own_process_group: true,
     };
     let mut cluster = LocalCluster::start(options).await?;
     let mut schedulers = match args.no_schedulers {

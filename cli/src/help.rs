@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn every_command_is_in_the_group_that_the_docs_give_it() {
         let page = include_str!("../../docs/commands.md");
-        let mut command = crate::settings::command();
+        let mut command = crate::command_line::command();
         let mut grouped = Vec::new();
         for (title, names) in GROUPS {
             let section = page.split("\n## ").find(|section| section.starts_with(title));

@@ -10,6 +10,8 @@ macro_rules! eprintln {
     };
 }
 
+mod cluster_selection;
+mod command_line;
 mod commands;
 mod completions;
 mod credentials;
@@ -26,12 +28,10 @@ mod imports;
 pub mod local;
 mod multicall;
 mod output;
-mod pages;
 pub mod preflight;
-mod settings;
 mod suggestion;
-mod target;
 mod times;
+mod ui_url;
 mod watch;
 
 use std::process::ExitCode;
@@ -230,9 +230,9 @@ enum Command {
     #[command(subcommand)]
     Masters(commands::masters::MastersCommand),
     /// Log in to a cluster: read a token from standard input, and store it with the masters in a context.
-    Login(target::Selection),
+    Login(cluster_selection::ClusterSelection),
     /// Delete the stored token of a context.
-    Logout(target::Selection),
+    Logout(cluster_selection::ClusterSelection),
     /// Show your name and permissions.
     Whoami {
         #[command(flatten)]
@@ -299,7 +299,7 @@ enum Daemon {
 
 /// Returns the tree of commands and their flags.
 pub fn command() -> clap::Command {
-    settings::command()
+    command_line::command()
 }
 
 /// Parses the process's arguments and runs the command.
@@ -311,7 +311,7 @@ pub fn main() -> ExitCode {
     if is_stream_worker(std::env::args_os()) {
         return proffer_streaming::worker::main(proffer_streaming::worker::WorkerArgs {});
     }
-    let settings::Parsed { cli, origins, watch } = settings::parse(multicall::arguments(std::env::args_os()));
+    let command_line::Parsed { cli, origins, watch } = command_line::parse(multicall::arguments(std::env::args_os()));
     if let Some((seconds, format)) = watch {
         return exit(watch::run(std::time::Duration::from_secs(seconds), format));
     }
@@ -361,7 +361,7 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
         .worker_threads(2)
         .enable_all()
         .build()?;
-    target::warn_of_expiry();
+    cluster_selection::warn_of_expiry();
     let running = async {
         let asked = match command {
             // These commands choose their own exit code.
@@ -415,13 +415,13 @@ fn run_async(command: Command) -> Result<ExitCode, Failure> {
             Command::State(command) => commands::state::run(command).await,
             #[cfg(feature = "streaming")]
             Command::Stream(command) => commands::stream::run(command).await,
-            Command::Completions(args) => completions::run(settings::command(), &args).await,
+            Command::Completions(args) => completions::run(command_line::command(), &args).await,
             _ => unreachable!("`main` handles the other commands"),
         };
         asked.map(|()| ExitCode::SUCCESS)
     };
     runtime.block_on(async {
-        let refresh = target::Refresh::start();
+        let refresh = cluster_selection::AddressRefresh::start();
         let result = running.await;
         if let Some(refresh) = refresh {
             refresh.finish().await;
@@ -436,7 +436,7 @@ mod tests {
 
     #[test]
     fn no_command_names_two_arguments_alike() {
-        settings::command().debug_assert();
+        command_line::command().debug_assert();
     }
 
     /// The commands without `--output`, grouped by what they print. A new command must have the option or be listed
@@ -479,6 +479,6 @@ mod tests {
 
     #[test]
     fn every_command_that_prints_data_has_all_formats() {
-        check_formats("", &settings::command());
+        check_formats("", &command_line::command());
     }
 }

@@ -1,7 +1,7 @@
 //! The `proffer` command.
 
-/// A master moves many small messages: with this allocator it launches a fifth more tasks a second than with the system's
-/// (`cargo bench -p proffer-tests --bench cluster-scale`).
+/// A master allocates many small messages. With mimalloc it launches a fifth more tasks a second than with the system
+/// allocator (`cargo bench -p proffer-tests --bench cluster-scale`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,4 @@
-//! The other names of the program: `proffer-master` is `proffer master`.
+//! Multi-call dispatch: a link named `proffer-master` runs `proffer master`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -13,7 +13,7 @@ pub(crate) const PROGRAMS: &[&str] = &[
     "streaming",
 ];
 
-/// The arguments of a process, with the command in its place where the program's name says it.
+/// Inserts the subcommand that the executable's name implies into the arguments.
 pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<_> = given.into_iter().collect();
     let name = arguments.first().and_then(|path| Path::new(path).file_name()?.to_str());

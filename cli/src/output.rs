@@ -1,7 +1,7 @@
 //! Standard output of commands: tables, JSON, JSON Lines and YAML.
 //!
-//! A closed pipe is no error; any other failed write is. Control characters in data never reach a terminal: tables and
-//! [`lines`] show symbols for them, and the other formats escape them.
+//! A closed pipe is not an error; any other failed write is. Control characters in data never reach a terminal: tables
+//! and [`lines`] show symbols for them, and the other formats escape them.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use serde_yaml_ng::{Mapping, Value};
 /// How a command prints its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Text for people.
+    /// Human-readable text.
     #[default]
     Table,
     /// One JSON document. Some fields, such as resources, are strings as in the table.
@@ -77,7 +77,7 @@ pub(crate) fn optional(text: impl Into<String>) -> OptionalText {
 /// Prints rows.
 pub(crate) fn print<R: Row>(format: Format, rows: &[R]) -> io::Result<()> {
     match format {
-        Format::Table => text(&Growing::default().table(rows)),
+        Format::Table => text(&RowPrinter::default().table(rows)),
         _ => document(format, &rows),
     }
 }
@@ -97,7 +97,7 @@ pub(crate) fn record(format: Format, value: &impl Serialize) -> io::Result<bool>
     bytes(escape(&text).as_bytes())
 }
 
-/// Prints lines that contain users' text. Returns false if the pipe is closed.
+/// Prints lines of untrusted text, with control characters replaced. Returns false if the pipe is closed.
 pub(crate) fn lines(lines: impl IntoIterator<Item = String>) -> io::Result<bool> {
     let text: String = lines.into_iter().map(|line| plain(&line) + "\n").collect();
     bytes(text.as_bytes())
@@ -140,14 +140,14 @@ pub(crate) fn printable(text: &str) -> String {
     shown.collect()
 }
 
-/// A listing to which rows are added: a table, or a [`record`] for each row.
+/// Prints rows as they arrive: as one table, or as a [`record`] each.
 #[derive(Debug, Default)]
-pub(crate) struct Growing {
-    /// Of the table's columns so far; empty before the titles.
+pub(crate) struct RowPrinter {
+    /// The column widths so far; empty before the titles are printed.
     widths: Vec<usize>,
 }
 
-impl Growing {
+impl RowPrinter {
     /// Prints more rows. Returns false if the pipe is closed.
     pub(crate) fn print<R: Row>(&mut self, format: Format, rows: &[R]) -> io::Result<bool> {
         match format {
@@ -198,7 +198,7 @@ fn json_line(tree: &Value) -> io::Result<String> {
     Ok(serde_json::to_string(tree)? + "\n")
 }
 
-/// A value as a format has it. Unlike `serde_json::Value`, this tree keeps the order of fields.
+/// Converts a value to a tree for a format. Unlike `serde_json::Value`, this tree keeps the order of fields.
 fn tree(format: Format, value: &impl Serialize) -> io::Result<Value> {
     let tree = serde_yaml_ng::to_value(value).map_err(io::Error::other)?;
     Ok(resolve(tree, matches!(format, Format::Jsonl | Format::Yaml)))

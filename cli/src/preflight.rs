@@ -1,20 +1,20 @@
-//! Whether this machine can isolate containers, and if not, exactly what is missing and how to get it.
+//! Preflight checks: reports what this machine lacks to isolate containers, and how to fix it.
 
 use std::path::{Path, PathBuf};
 
-/// One thing that is missing.
+/// An unmet requirement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
-    /// What.
+    /// The requirement.
     pub what: String,
-    /// How to get it.
+    /// How to meet it.
     pub remedy: String,
 }
 
 /// The controllers without which an agent cannot isolate.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// Looks at the user, the cgroup mounts and the kernel.
+/// Checks the user id and the cgroup mounts.
 pub fn check() -> Vec<Missing> {
     let mut missing = Vec::new();
     if !rustix::process::geteuid().is_root() {
@@ -72,7 +72,7 @@ fn check_cgroups(mounts: &str, controllers_of: impl Fn(&Path) -> String) -> Vec<
     missing
 }
 
-/// One line a missing thing.
+/// Formats unmet requirements with their remedies.
 pub fn describe(missing: &[Missing]) -> String {
     missing
         .iter()

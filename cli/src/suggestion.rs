@@ -1,4 +1,5 @@
-//! Suggested commands in messages, adapted so that they reach the same cluster and scheduler as the command that was run.
+//! Rewrites commands that messages suggest, so that they reach the same cluster and scheduler as the command that was
+//! run.
 
 use std::sync::OnceLock;
 
@@ -6,7 +7,10 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use proffer_proto::permissions::shell_word;
 
-use crate::target::GLOBAL_CONTEXT;
+use crate::cluster_selection::GLOBAL_CONTEXT;
+
+/// Precedes a command that is meant for an administrator. Released masters and agents send this wording in their rejections.
+const FOR_ADMINISTRATOR: &str = "administrator can run ";
 
 /// The flags of this process. Variables need no repeating, because the shell still has them.
 static FLAGS: OnceLock<Flags> = OnceLock::new();
@@ -19,11 +23,13 @@ struct Flags {
     family: String,
     /// `--framework` and `--control` of `service` or `stream`.
     scheduler: String,
+    /// Builds the tree of all commands, which is needed only if there is a suggestion to rewrite.
+    command_tree: fn() -> clap::Command,
 }
 
 /// Records the flags of this process.
-pub(crate) fn remember(matches: &ArgMatches) {
-    FLAGS.get_or_init(|| Flags::of(matches));
+pub(crate) fn remember(matches: &ArgMatches, command_tree: fn() -> clap::Command) {
+    FLAGS.get_or_init(|| Flags::of(matches, command_tree));
 }
 
 /// Adapts one command, such as `proffer tasks --all`.
@@ -39,7 +45,7 @@ pub(crate) fn text(message: &str) -> String {
 }
 
 impl Flags {
-    fn of(matches: &ArgMatches) -> Self {
+    fn of(matches: &ArgMatches, command_tree: fn() -> clap::Command) -> Self {
         let mut deepest = matches;
         while let Some((_, below)) = deepest.subcommand() {
             deepest = below;
@@ -58,6 +64,7 @@ impl Flags {
             cluster: flag("master").into_iter().chain(flag("context").or(global)).collect(),
             scheduler: scheduler.filter(|_| matches!(family, "service" | "stream")).collect(),
             family: family.to_owned(),
+            command_tree,
         }
     }
 
@@ -69,7 +76,7 @@ impl Flags {
         if is_complete || self.cluster.is_empty() && self.scheduler.is_empty() {
             return line.to_owned();
         }
-        let all = crate::settings::command();
+        let all = (self.command_tree)();
         let mut words = head.split(' ').skip(1);
         let is_of_family = words.clone().next() == Some(&self.family);
         let mut command = &all;
@@ -98,8 +105,8 @@ impl Flags {
             let Some((line, after)) = quoted.split_once(&before[start..]) else {
                 break;
             };
-            // An administrator has other contexts.
-            let is_for_other = before[..start].ends_with("administrator can run ");
+            // A command for an administrator stays unchanged, because an administrator has other contexts.
+            let is_for_other = before[..start].ends_with(FOR_ADMINISTRATOR);
             adapted += before;
             adapted += &if is_for_other {
                 line.to_owned()
@@ -118,7 +125,10 @@ mod tests {
     use super::*;
 
     fn flags(line: &str) -> Flags {
-        Flags::of(&crate::settings::command().get_matches_from(line.split(' ')))
+        Flags::of(
+            &crate::command_line::command().get_matches_from(line.split(' ')),
+            crate::command,
+        )
     }
 
     #[test]

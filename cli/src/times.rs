@@ -1,4 +1,4 @@
-//! Formatting of the API's timestamps and durations.
+//! Formatting of the API's timestamps.
 
 use proffer_proto::v1::TimeInfo;
 use proffer_units::format_timestamp;

@@ -1,6 +1,6 @@
-//! `--watch`: shows a listing again and again.
+//! `--watch`: repeats a listing at an interval.
 //!
-//! Each time the command runs anew, in a process of its own, so that every listing can be watched and none has to know.
+//! Each refresh runs the command in a new process, so that every listing supports the flag without code of its own.
 
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Write as _};
@@ -11,10 +11,10 @@ use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 
 const FLAG: &str = "--watch";
-/// Moves to the first line, and removes what is below.
+/// The escape sequence that clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// The arguments of this process without the flag.
+/// Returns the process's arguments without `--watch`.
 fn arguments(all: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let is_other = |argument: &OsString| {
         let text = argument.to_string_lossy();
@@ -23,7 +23,7 @@ fn arguments(all: impl Iterator<Item = OsString>) -> Vec<OsString> {
     all.skip(1).filter(is_other).collect()
 }
 
-/// Runs the command of this process every so often, until it is interrupted or nobody reads any more.
+/// Reruns the command until it is interrupted or standard output is closed.
 pub(crate) fn run(every: Duration, format: Format) -> Result<(), Failure> {
     let program = std::env::current_exe()?;
     let arguments = arguments(std::env::args_os());

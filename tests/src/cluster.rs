@@ -187,7 +187,7 @@ impl Builder {
             agents,
             environment,
             has_key: self.has_key,
-            is_apart: false,
+            own_process_group: false,
         };
         let local = LocalCluster::start(options).await?;
         let mut cluster = Cluster {

@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde_json::{Number, Value};
 
 use super::OutputArgs;
+use crate::command_line;
 use crate::exit::{Failure, FailureKind};
 use crate::multicall::PROGRAMS;
 use crate::output::{self, Dual, Row};
-use crate::settings;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -51,7 +51,7 @@ fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
         Some(program) => program,
         None => detect_program(file)?.to_owned(),
     };
-    let settings = proffer_settings::check(&settings::program(&program), file).map_err(failure)?;
+    let settings = proffer_settings::check(&command_line::program(&program), file).map_err(failure)?;
     let text = format!(
         "{}: {} settings for {program}, all valid\n",
         file.display(),
@@ -62,7 +62,7 @@ fn check(file: &Path, program: Option<String>) -> Result<(), Failure> {
 
 /// Returns the program that recognizes the most settings in the file. The file name breaks a tie.
 fn detect_program(file: &Path) -> Result<&'static str, Failure> {
-    let count = |name: &&'static str| (proffer_settings::known(&settings::program(name), file), *name);
+    let count = |name: &&'static str| (proffer_settings::known(&command_line::program(name), file), *name);
     let known: Vec<_> = PROGRAMS.iter().map(count).collect();
     let most = known.iter().map(|(count, _)| *count).max();
     let best = known
@@ -148,7 +148,7 @@ impl Row for SettingRow {
 fn show(output: &OutputArgs, program: &str, flags: Vec<OsString>) -> Result<(), Failure> {
     let arguments: Vec<OsString> = std::iter::once(program.into()).chain(flags).collect();
     let (command, mut origins) =
-        proffer_settings::with_file(settings::program(program), &arguments).map_err(failure)?;
+        proffer_settings::with_file(command_line::program(program), &arguments).map_err(failure)?;
     // A setting that is missing is shown as empty.
     let mut command = command.mut_args(|flag| flag.required(false));
     let matches = command.try_get_matches_from_mut(arguments);

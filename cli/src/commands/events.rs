@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
 use crate::exit::{Failure, FailureKind};
-use crate::output::{self, Growing, Row};
+use crate::output::{self, Row, RowPrinter};
 use crate::times::format_time;
 
 /// Timeout of one long poll for new events.
@@ -77,7 +77,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, output: &OutputArgs, args: &Event
     if !args.follow {
         return Ok(output::print(output.output, &rows)?);
     }
-    let mut listing = Growing::default();
+    let mut listing = RowPrinter::default();
     let mut operator = operator.timeout(LEADER_TIMEOUT);
     let (mut rows, mut last) = (rows, known.last);
     while listing.print(output.output, &rows)? {

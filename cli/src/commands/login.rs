@@ -10,18 +10,18 @@ use proffer_units::format_timestamp;
 use serde::Serialize;
 
 use super::context::warn_about_overrides;
-use super::{ClusterArgs, DEFAULT_MASTER, FormatArgs, access};
-use crate::credentials::{self, Context, Contexts, LOCAL};
+use super::{ClusterArgs, FormatArgs, access};
+use crate::cluster_selection::{AddressRefresh, ClusterSelection};
+use crate::credentials::{self, Context, Contexts, DEFAULT_MASTER, LOCAL};
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format, Row};
-use crate::target::{Refresh, Selection};
 
 /// Input limit, far above the size of any token.
 const TOKEN_BYTES_MAX: u64 = 4096;
 
 /// Reads a token from standard input, verifies it, and stores it in a context, which becomes the current one. An argument would stay in
 /// the shell's history.
-pub(crate) async fn login(selection: &Selection) -> Result<(), Failure> {
+pub(crate) async fn login(selection: &ClusterSelection) -> Result<(), Failure> {
     selection.context.as_deref().map(credentials::check_name).transpose()?;
     let masters = selection.addresses(&Contexts::load()?)?;
     let token = read()?;
@@ -99,7 +99,7 @@ fn read() -> Result<String, Failure> {
 }
 
 /// Deletes the token of a context. The context keeps its masters for the next login.
-pub(crate) fn logout(selection: &Selection) -> Result<(), Failure> {
+pub(crate) fn logout(selection: &ClusterSelection) -> Result<(), Failure> {
     let Some(name) = selection
         .stored(&Contexts::load()?)?
         .map(|context| context.name.clone())
@@ -158,7 +158,7 @@ pub(crate) async fn whoami(cluster: &ClusterArgs, format: &FormatArgs) -> Result
         Format::Table => output::print(Format::Table, &[row])?,
         format => output::document(format, &row)?,
     }
-    Refresh::now().await;
+    AddressRefresh::now().await;
     Ok(())
 }
 

@@ -10,9 +10,9 @@ use proffer_sdk::operator::{GroupClient, GroupError};
 use serde::Serialize;
 
 use super::{ClusterArgs, OutputArgs};
+use crate::cluster_selection::AddressRefresh;
 use crate::exit::Failure;
 use crate::output::{self, Row};
-use crate::target::Refresh;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum MastersCommand {
@@ -190,7 +190,7 @@ pub(crate) async fn run(command: MastersCommand) -> Result<(), Failure> {
         }
     };
     let list = result.map_err(|error| failure(&cluster, error))?;
-    Refresh::now().await;
+    AddressRefresh::now().await;
     if list.leader.is_none() {
         eprintln!("no master leads at the moment; this list is from a follower");
     }

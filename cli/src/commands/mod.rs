@@ -47,12 +47,10 @@ use proffer_proto::v1::{Resource, Task, TaskState, master};
 use proffer_sdk::operator::{AccessClient, GroupError, OperatorClient};
 use proffer_sdk::{CallError, Masters};
 
+use crate::cluster_selection::ClusterSelection;
+use crate::credentials::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
 use crate::output::{Format, printable};
-use crate::target::Selection;
-
-/// Default address of a master on this machine.
-pub(crate) const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 
 /// The resolved target cluster of a command.
 #[derive(Debug, Clone)]
@@ -69,17 +67,17 @@ pub(crate) struct ClusterArgs {
 
 impl clap::Args for ClusterArgs {
     fn augment_args(command: clap::Command) -> clap::Command {
-        Selection::augment_args(command)
+        ClusterSelection::augment_args(command)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        Selection::augment_args(command)
+        ClusterSelection::augment_args(command)
     }
 }
 
 impl clap::FromArgMatches for ClusterArgs {
     fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
-        let selection = Selection::from_arg_matches(matches)?;
+        let selection = ClusterSelection::from_arg_matches(matches)?;
         let invalid = |failure: Failure| clap::Error::raw(ErrorKind::ValueValidation, printable(&failure.message));
         let (master, context) = selection.resolve().map_err(invalid)?;
         Ok(Self {

@@ -6,7 +6,7 @@ use proffer_sdk::CallError;
 
 use super::ClusterArgs;
 use crate::exit::{Failure, FailureKind};
-use crate::{output, pages};
+use crate::{output, ui_url};
 
 /// The program that opens a URL on a desktop.
 const OPENER: &str = "xdg-open";
@@ -30,7 +30,7 @@ pub(crate) async fn run(cluster: &ClusterArgs, args: &OpenArgs) -> Result<(), Fa
         Err(CallError::Rejected(_)) => None,
         code => code.map_err(|error| cluster.failure(error))?,
     };
-    let address = pages::address(access.leader().unwrap_or(leader), code.as_deref());
+    let address = ui_url::address(access.leader().unwrap_or(leader), code.as_deref());
     output::text(&format!("{address}\n"))?;
     if args.print {
         return Ok(());

@@ -63,7 +63,7 @@ impl DemoCluster {
             agents,
             environment: Vec::new(),
             has_key: true,
-            is_apart: true,
+            own_process_group: true,
         })
         .await?;
         announce(format!(

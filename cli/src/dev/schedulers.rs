@@ -50,7 +50,7 @@ impl Schedulers {
         for (name, token) in NAMES.iter().copied().zip(tokens) {
             let mut args = vec![name.to_owned(), format!("--master={masters}")];
             args.extend(user.map(|user| format!("--user={user}")));
-            let process = LocalProcess::start_apart(ProcessSpec {
+            let process = LocalProcess::start_in_own_group(ProcessSpec {
                 name: name.to_owned(),
                 program: program.to_owned(),
                 args,

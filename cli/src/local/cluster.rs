@@ -1,4 +1,4 @@
-//! Masters and agents on this machine.
+//! A local cluster: master and agent processes on this machine.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -14,25 +14,26 @@ use rustix::process::Signal;
 
 use super::ports::ReservedPort;
 use super::process::{LocalError, LocalProcess, ProcessSpec};
-use crate::pages;
+use crate::ui_url;
 
-/// How long a process may take to serve before starting the cluster is given up.
+/// How long a process may take to start serving.
 const READY_DEADLINE: Duration = Duration::from_secs(30);
-/// How long a process may take to end in order before it is killed.
+/// How long a process may take to shut down before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
-/// Tells masters with which code browsers are logged in.
+/// The variable that passes the browser login code to the masters.
 const PAGE_CODE: &str = "PROFFER_MASTER_PAGE_CODE";
 
-/// What a local cluster consists of.
+/// The configuration of a local cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
     /// The multi-call `proffer` binary.
     pub program: PathBuf,
-    /// The state of all processes lives here.
+    /// The directory for the state of all processes.
     pub directory: PathBuf,
-    /// How many masters form its group, at least one.
+    /// Number of masters, at least one.
     pub masters: usize,
-    /// Where the first master listens; the others take the ports after it. With port 0 the kernel chooses all of them.
+    /// Listen address of the first master; the others use the following ports. With port 0 the kernel chooses all
+    /// ports.
     pub master_listen: String,
     /// More arguments for every master.
     pub master_args: Vec<String>,
@@ -40,16 +41,17 @@ pub struct ClusterOptions {
     pub agents: Vec<AgentOptions>,
     /// Environment variables of all processes.
     pub environment: Vec<(String, String)>,
-    /// Whether several masters are given a key in common. Those of older versions need none.
+    /// If true, several masters get a shared cluster key. Older versions need none.
     pub has_key: bool,
-    /// Whether Ctrl-C in a terminal reaches only this process, which then ends the others in order.
-    pub is_apart: bool,
+    /// If true, each process has its own process group, so that Ctrl-C reaches only this process, which then stops them
+    /// in order.
+    pub own_process_group: bool,
 }
 
 impl ClusterOptions {
     fn start(&self, spec: ProcessSpec) -> Result<LocalProcess, LocalError> {
-        match self.is_apart {
-            true => LocalProcess::start_apart(spec),
+        match self.own_process_group {
+            true => LocalProcess::start_in_own_group(spec),
             false => LocalProcess::start(spec),
         }
     }
@@ -71,11 +73,11 @@ pub struct AgentOptions {
 pub struct LocalCluster {
     options: ClusterOptions,
     masters: Vec<LocalProcess>,
-    /// With which agents join; none where the masters have no key, as those of older versions.
+    /// The agents' join token; `None` for older masters, which have no cluster key.
     join_token: Option<String>,
-    /// Browsers that show it to a master are logged in.
+    /// The code that logs a browser in.
     page_code: String,
-    /// Held as long as the cluster is there, so that a master or an agent that was killed finds its port free.
+    /// Held for the cluster's lifetime, so that a restarted master or agent finds its port free.
     ports: Vec<ReservedPort>,
     master_addresses: Vec<String>,
     agents: Vec<LocalProcess>,
@@ -86,8 +88,8 @@ impl LocalCluster {
     /// Starts the masters, waits until one leads, starts the agents, and waits until all serve.
     ///
     /// # Errors
-    /// A port is taken, a process could not be started, ended early, or did not serve in time (the error holds the end of its
-    /// log), or the directory is that of a cluster with another number of masters.
+    /// A port is in use; a process failed to start, exited early or timed out (the error has the end of its log); or
+    /// the directory holds a cluster with another number of masters.
     pub async fn start(options: ClusterOptions) -> Result<Self, LocalError> {
         check_masters(&options)?;
         let ports = ReservedPort::consecutive(&options.master_listen, options.masters)?;
@@ -119,7 +121,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Agents find a leader at their first attempt, so they are started when there is one.
+    /// Agents start after the election, so that their first attempt finds a leader.
     async fn start_agents(&mut self) -> Result<(), LocalError> {
         for index in 0..self.options.agents.len() {
             let spec = self.agent_spec(index)?;
@@ -131,25 +133,25 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Where the masters listen, `host:port`.
+    /// The masters' addresses, as `host:port`.
     pub fn master_addresses(&self) -> &[String] {
         &self.master_addresses
     }
 
-    /// Where the first master listens, `host:port`.
+    /// The first master's address, as `host:port`.
     pub fn master_address(&self) -> &str {
         &self.master_addresses[0]
     }
 
-    /// The address of the web pages at a master. A browser that opens it is logged in; it works as long as the master runs.
+    /// Returns a URL that opens a master's web UI and logs the browser in. It is valid while that master runs.
     pub fn pages(&self, index: usize) -> String {
-        pages::address(&self.master_addresses[index], Some(&self.page_code))
+        ui_url::address(&self.master_addresses[index], Some(&self.page_code))
     }
 
-    /// All its masters, as frameworks and operators name them.
+    /// Returns the address list for clients.
     pub fn masters(&self) -> Masters {
         let list = self.master_addresses.join(",");
-        list.parse().expect("addresses of sockets are addresses of masters")
+        list.parse().expect("socket addresses are valid master addresses")
     }
 
     /// The process of the first master.
@@ -160,7 +162,7 @@ impl LocalCluster {
     /// A master's process.
     ///
     /// # Panics
-    /// When there is no master of that index.
+    /// If there is no master with that index.
     pub fn master_at(&mut self, index: usize) -> &mut LocalProcess {
         &mut self.masters[index]
     }
@@ -168,7 +170,7 @@ impl LocalCluster {
     /// Waits until a master leads and answers calls; returns its index.
     ///
     /// # Errors
-    /// None did in time; the error holds the end of the first master's log.
+    /// No master led in time. The error has the end of the first master's log.
     pub async fn leader(&mut self, deadline: Duration) -> Result<usize, LocalError> {
         let mut operator = OperatorClient::new(self.masters()).timeout(deadline);
         let answered = operator.get_master().await;
@@ -186,7 +188,7 @@ impl LocalCluster {
         self.masters[index].kill();
     }
 
-    /// Starts a master that has ended again, at the same address, and waits until it serves (perhaps as a follower).
+    /// Restarts a stopped master at the same address, and waits until it serves, possibly as a follower.
     ///
     /// # Errors
     /// As [`LocalCluster::start`].
@@ -195,7 +197,7 @@ impl LocalCluster {
         self.masters[index].address(READY_DEADLINE).await.map(drop)
     }
 
-    /// Where the agents listen, `host:port`.
+    /// The agents' addresses, as `host:port`.
     pub fn agent_addresses(&self) -> &[String] {
         &self.agent_addresses
     }
@@ -203,7 +205,7 @@ impl LocalCluster {
     /// An agent's process.
     ///
     /// # Panics
-    /// When there is no agent of that index.
+    /// If there is no agent with that index.
     pub fn agent(&mut self, index: usize) -> &mut LocalProcess {
         &mut self.agents[index]
     }
@@ -223,12 +225,12 @@ impl LocalCluster {
     }
 
     fn agent_spec(&mut self, index: usize) -> Result<ProcessSpec, LocalError> {
-        // An agent that comes back must be found where the others know it.
+        // A restarted agent must keep its address.
         let port = ReservedPort::consecutive("127.0.0.1:0", 1)?.remove(0);
         let address = port.address().to_string();
         self.ports.push(port);
         let mut environment = self.options.environment.clone();
-        // Also where there is none: what this process has in its environment is for somebody else.
+        // Set it even if empty, so that the agent does not inherit this process's credential.
         environment.push((
             CREDENTIAL_VARIABLE.to_owned(),
             self.join_token.clone().unwrap_or_default(),
@@ -252,7 +254,7 @@ impl LocalCluster {
         agent_directory(&self.options.directory, index).join("work")
     }
 
-    /// What the names of the agents' control groups begin with.
+    /// The name prefix of the agents' cgroups.
     pub fn cgroup_prefix(&self) -> String {
         cgroup_prefix(&self.options.directory)
     }
@@ -262,7 +264,7 @@ impl LocalCluster {
         &self.options.directory
     }
 
-    /// Ends the agents with their tasks, then the masters, in order; what does not end in time is killed.
+    /// Stops the agents with their tasks, then the masters. A process that does not exit in time is killed.
     pub async fn stop(mut self) {
         for agent in &mut self.agents {
             agent.signal(Signal::USR1);
@@ -280,7 +282,7 @@ impl LocalCluster {
     }
 }
 
-/// A group is formed once: another number of masters in the same directory would be another cluster, or none.
+/// Rejects a directory with another number of masters, because a Raft group is bootstrapped only once.
 fn check_masters(options: &ClusterOptions) -> Result<(), LocalError> {
     let there = (0..)
         .take_while(|&index| master_directory(&options.directory, index).exists())
@@ -301,7 +303,7 @@ fn key_file(options: &ClusterOptions, index: usize) -> PathBuf {
         .join(keys::FILE)
 }
 
-/// Masters that form a new group together need the same key.
+/// Gives all masters of a new group the same cluster key.
 fn share_key(options: &ClusterOptions) -> Result<(), LocalError> {
     if options.masters == 1 || !options.has_key || master_directory(&options.directory, 0).exists() {
         return Ok(());
@@ -316,7 +318,7 @@ fn share_key(options: &ClusterOptions) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// The key of the cluster; none where its masters are of an older version.
+/// Reads the cluster key; `None` for older masters.
 fn authority(options: &ClusterOptions) -> Result<Option<Authority>, LocalError> {
     let path = key_file(options, 0);
     let text = match std::fs::read_to_string(&path) {
@@ -328,7 +330,7 @@ fn authority(options: &ClusterOptions) -> Result<Option<Authority>, LocalError> 
     authority.map(Some).map_err(LocalError::file("read", &path))
 }
 
-/// A token for the agents of this cluster.
+/// Issues a join token for the agents.
 fn join_token(options: &ClusterOptions) -> Result<Option<String>, LocalError> {
     let Some(authority) = authority(options)? else {
         return Ok(None);
@@ -373,7 +375,7 @@ fn agent_directory(directory: &Path, index: usize) -> PathBuf {
     directory.join(format!("agent-{index}"))
 }
 
-/// The same for every cluster in that directory, so that a cluster that is started again finds its containers.
+/// Derives the prefix from the directory, so that a restarted cluster finds its containers.
 fn cgroup_prefix(directory: &Path) -> String {
     let bytes = directory.as_os_str().as_encoded_bytes();
     // FNV-1a.
@@ -394,7 +396,7 @@ fn agent_args(options: &ClusterOptions, index: usize, masters: &[String], listen
         format!("--work-dir={}", directory.join("work").display()),
         format!("--runtime-dir={}", directory.join("run").display()),
         format!("--cgroup-root={}-{index}", cgroup_prefix(&options.directory)),
-        // What tasks of one machine share lies there.
+        // Tasks keep shared files in the cluster's directory.
         format!("--writable={}", shared.display()),
     ];
     if let Some(resources) = &agent.resources {

@@ -1,5 +1,5 @@
-//! An image with one program of this machine, made without a registry and without other programs: an OCI layout with one layer
-//! (image-spec, `image-layout.md`).
+//! Builds a single-layer OCI image layout from a local executable, without a registry or external tools (image-spec,
+//! `image-layout.md`).
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,9 +12,10 @@ use proffer_files::modes;
 use proffer_images::checksum::{self, Hasher};
 use serde_json::{Value, json};
 
-/// Makes an image whose command is that program, and returns its size in bytes. An agent finds it if `layout` lies in its `--image-dir`.
+/// Builds an image whose entry point is `program`, and returns its size in bytes. An agent finds it if `layout` is in
+/// its `--image-dir`.
 ///
-/// The program has the same path in the image as here. The libraries that it is linked with lie beside it.
+/// The program and its shared libraries have the same paths in the image as on this machine.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -30,7 +31,7 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     };
 
     let unnamed = blobs.join("layer");
-    let mut layer = tar::Builder::new(Hashed::create(&unnamed)?);
+    let mut layer = tar::Builder::new(HashingWriter::create(&unnamed)?);
     layer.mode(tar::HeaderMode::Deterministic);
     for file in libraries.iter().map(PathBuf::as_path).chain([program]) {
         layer.append_path_with_name(file, file.strip_prefix("/").unwrap_or(file))?;
@@ -58,9 +59,9 @@ pub fn pack(program: &Path, layout: &Path) -> io::Result<u64> {
     Ok(size)
 }
 
-/// The shared libraries of a program, and its loader; none of a static one.
+/// Returns a program's shared libraries and loader; none for a static program.
 fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    // The loader lists them and does not start the program. A static program has none, and says its version.
+    // The loader lists them without running the program. A static program just prints its version.
     let listed = Command::new(program)
         .arg("--version")
         .env("LD_TRACE_LOADED_OBJECTS", "1")
@@ -71,7 +72,7 @@ fn libraries(program: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(paths.map(PathBuf::from).collect())
 }
 
-/// Writes a document, and returns how others refer to it.
+/// Writes a JSON blob and returns its OCI descriptor.
 fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
     let text = document.to_string();
     let digest = checksum::of(text.as_bytes());
@@ -80,15 +81,15 @@ fn write(blobs: &Path, kind: &str, document: &Value) -> io::Result<Value> {
 }
 
 /// A file whose checksum is computed while it is written.
-struct Hashed {
+struct HashingWriter {
     file: BufWriter<File>,
     hasher: Hasher,
     size: u64,
 }
 
-impl Hashed {
+impl HashingWriter {
     fn create(path: &Path) -> io::Result<Self> {
-        Ok(Hashed {
+        Ok(HashingWriter {
             file: BufWriter::with_capacity(1 << 20, File::create(path)?),
             hasher: Hasher::new(),
             size: 0,
@@ -101,7 +102,7 @@ impl Hashed {
     }
 }
 
-impl Write for Hashed {
+impl Write for HashingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.hasher.update(&bytes[..written]);

@@ -1,4 +1,4 @@
-//! Ports that are taken before the process that will listen on them exists.
+//! Reservation of TCP ports for processes that have not started yet.
 
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
@@ -7,11 +7,10 @@ use tokio::net::TcpSocket;
 
 use super::process::LocalError;
 
-/// A port that is bound here without being listened on.
+/// A port that is bound but not listened on.
 ///
-/// Linux lets another socket bind and listen beside it, as both have SO_REUSEADDR (which every listener of the standard
-/// library sets), but gives it to nobody who asks for any free port, neither for listening nor for connecting. It stays
-/// reserved while the process that listens is killed and started again.
+/// With SO_REUSEADDR, which the standard library's listeners set, Linux lets another socket bind and listen on it, but
+/// never assigns it as an ephemeral port. So it stays reserved while the listening process restarts.
 #[derive(Debug)]
 pub(crate) struct ReservedPort {
     address: SocketAddr,
@@ -19,7 +18,7 @@ pub(crate) struct ReservedPort {
 }
 
 impl ReservedPort {
-    /// Takes so many ports, the first at `listen`; where that is port 0, any.
+    /// Reserves `count` consecutive ports from `listen`, or arbitrary ones for port 0.
     pub(crate) fn consecutive(listen: &str, count: usize) -> Result<Vec<Self>, LocalError> {
         let failed = |source| LocalError::Port {
             address: listen.to_owned(),
@@ -27,7 +26,7 @@ impl ReservedPort {
         };
         let first: SocketAddr = listen
             .parse()
-            .map_err(|_| failed(Error::new(ErrorKind::InvalidInput, "it is not IP:PORT")))?;
+            .map_err(|_| failed(Error::new(ErrorKind::InvalidInput, "expected IP:PORT")))?;
         if first.ip().is_unspecified() && count > 1 {
             let text = "several masters need a specific IP address, not 0.0.0.0";
             return Err(failed(Error::new(ErrorKind::InvalidInput, text)));
@@ -38,8 +37,12 @@ impl ReservedPort {
         };
         (0..count)
             .map(|offset| {
-                let port = port(offset)
-                    .ok_or_else(|| failed(Error::new(ErrorKind::InvalidInput, "there are too few ports after it")))?;
+                let port = port(offset).ok_or_else(|| {
+                    failed(Error::new(
+                        ErrorKind::InvalidInput,
+                        "the consecutive ports would exceed 65535",
+                    ))
+                })?;
                 let address = SocketAddr::new(first.ip(), port);
                 Self::take(address).map_err(|source| LocalError::Port {
                     address: address.to_string(),

@@ -1,4 +1,4 @@
-//! One process of a local cluster: started, awaited until it serves, signalled, restarted, ended.
+//! Lifecycle of one process of a local cluster: start, readiness, signals, restart and stop.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use proffer_files::modes;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// What can go wrong with a process of a local cluster.
+/// An error of a local cluster or one of its processes.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// The process could not be started.
@@ -20,28 +20,28 @@ pub enum LocalError {
         name: String,
         /// The path of its binary.
         program: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The process ended before it served.
-    #[error("{name} ended ({status}) before it was ready; the end of its log {log}:\n{tail}")]
+    /// The process exited before it was ready.
+    #[error("{name} exited ({status}) before it was ready; the end of its log {log}:\n{tail}")]
     EndedEarly {
         /// The process's name in the cluster.
         name: String,
-        /// How it ended.
+        /// Its exit status.
         status: ExitStatus,
         /// The path of its log.
         log: String,
         /// The last lines of its log.
         tail: String,
     },
-    /// The process did not serve in time.
+    /// The process was not ready in time.
     #[error("{name} is not ready after {waited:?}; the end of its log {log}:\n{tail}")]
     NotReady {
         /// The process's name in the cluster.
         name: String,
-        /// How long was waited.
+        /// The timeout.
         waited: Duration,
         /// The path of its log.
         log: String,
@@ -51,42 +51,42 @@ pub enum LocalError {
     /// No master leads.
     #[error("no master leads after {waited:?}; the end of the first one's log {log}:\n{tail}")]
     NoLeader {
-        /// How long was waited.
+        /// The timeout.
         waited: Duration,
         /// The path of its log.
         log: String,
         /// The last lines of its log.
         tail: String,
     },
-    /// The directory is that of a cluster with another number of masters.
+    /// The directory holds a cluster with another number of masters.
     #[error(
         "{directory} contains a cluster with {there} masters, not {wanted}; start {there}, or use another directory"
     )]
     OtherMasters {
         /// The directory of the cluster.
         directory: String,
-        /// How many masters it has.
+        /// The existing number of masters.
         there: usize,
-        /// How many were asked for.
+        /// The requested number of masters.
         wanted: usize,
     },
-    /// Masters cannot listen there.
-    #[error("cannot take the address {address} for a master")]
+    /// A port could not be reserved.
+    #[error("cannot reserve the address {address} for a master")]
     Port {
         /// The address.
         address: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// A file or directory of the cluster could not be made or read.
+    /// A file operation failed.
     #[error("cannot {action} {path}")]
     File {
-        /// What was tried.
+        /// The operation.
         action: &'static str,
-        /// On what.
+        /// The file or directory.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -99,7 +99,7 @@ impl LocalError {
     }
 }
 
-/// How a process is started, so that it can be started again the same way.
+/// The command line and environment of a process, kept for restarts.
 #[derive(Debug, Clone)]
 pub struct ProcessSpec {
     /// The process's name in the cluster, for example `agent-1`.
@@ -110,16 +110,16 @@ pub struct ProcessSpec {
     pub args: Vec<String>,
     /// Environment variables set for it.
     pub environment: Vec<(String, String)>,
-    /// Its state, log and address file live here.
+    /// The directory for its state, log and address file.
     pub directory: PathBuf,
 }
 
-/// A running (or ended) process of a local cluster.
+/// A running or exited process of a local cluster.
 #[derive(Debug)]
 pub struct LocalProcess {
     spec: ProcessSpec,
-    /// Whether it has a process group of its own, so that Ctrl-C in a terminal does not reach it.
-    is_apart: bool,
+    /// True if it has its own process group, so that Ctrl-C in a terminal does not reach it.
+    own_process_group: bool,
     child: Option<Child>,
 }
 
@@ -127,41 +127,41 @@ impl LocalProcess {
     /// Starts the process; it appends to `log` in its directory.
     ///
     /// # Errors
-    /// The directory cannot be made or the binary cannot be started.
+    /// The directory cannot be created or the binary cannot be started.
     pub fn start(spec: ProcessSpec) -> Result<Self, LocalError> {
         Self::start_in(spec, false)
     }
 
-    /// Starts the process so that Ctrl-C in a terminal reaches only its parent, which then ends it in order.
+    /// Starts the process in its own process group, so that Ctrl-C in a terminal reaches only its parent.
     ///
     /// # Errors
     /// As [`LocalProcess::start`].
-    pub fn start_apart(spec: ProcessSpec) -> Result<Self, LocalError> {
+    pub fn start_in_own_group(spec: ProcessSpec) -> Result<Self, LocalError> {
         Self::start_in(spec, true)
     }
 
-    fn start_in(spec: ProcessSpec, is_apart: bool) -> Result<Self, LocalError> {
+    fn start_in(spec: ProcessSpec, own_process_group: bool) -> Result<Self, LocalError> {
         // Tasks pass through it to their sandboxes.
         modes::create_directory(&spec.directory, modes::PUBLIC_DIRECTORY)
             .map_err(LocalError::file("create", &spec.directory))?;
         let mut process = LocalProcess {
             spec,
-            is_apart,
+            own_process_group,
             child: None,
         };
         process.restart()?;
         Ok(process)
     }
 
-    /// Starts the process again after it ended.
+    /// Restarts the process after it has exited.
     ///
     /// # Errors
     /// As [`LocalProcess::start`].
     ///
     /// # Panics
-    /// When it has not ended.
+    /// If it is still running.
     pub fn restart(&mut self) -> Result<(), LocalError> {
-        assert!(!self.is_running(), "{} still runs", self.spec.name);
+        assert!(!self.is_running(), "{} is still running", self.spec.name);
         let address_file = self.address_file();
         if let Err(source) = std::fs::remove_file(&address_file)
             && source.kind() != std::io::ErrorKind::NotFound
@@ -171,7 +171,7 @@ impl LocalProcess {
         let log = self.open_log()?;
         let errors = log.try_clone().map_err(LocalError::file("open", &self.log_file()))?;
         let mut command = Command::new(&self.spec.program);
-        if self.is_apart {
+        if self.own_process_group {
             command.process_group(0);
         }
         let child = command
@@ -192,10 +192,10 @@ impl LocalProcess {
         Ok(())
     }
 
-    /// Waits until the process has told its address, `host:port`.
+    /// Waits until the process has written its address file, and returns the `host:port`.
     ///
     /// # Errors
-    /// It ended first, or `deadline` passed.
+    /// It exited first, or `deadline` passed.
     pub async fn address(&mut self, deadline: Duration) -> Result<String, LocalError> {
         let started = Instant::now();
         loop {
@@ -229,37 +229,37 @@ impl LocalProcess {
         self.child.as_ref().map(Child::id)
     }
 
-    /// How it was started.
+    /// The specification that it was started with.
     pub fn spec(&self) -> &ProcessSpec {
         &self.spec
     }
 
-    /// How it is started the next time.
+    /// The specification for its next start.
     pub fn spec_mut(&mut self) -> &mut ProcessSpec {
         &mut self.spec
     }
 
-    /// Where its output goes.
+    /// The path of its log.
     pub fn log_file(&self) -> PathBuf {
         self.spec.directory.join("log")
     }
 
-    /// Whether it has not ended.
+    /// Returns true if it has not exited.
     pub fn is_running(&mut self) -> bool {
         self.child.is_some() && self.try_wait().is_none()
     }
 
-    /// Sends a signal; no error when it has ended.
+    /// Sends a signal, unless the process has exited.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running()
             && let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()))
         {
-            // It may end between the check and the signal; as our own unreaped child its pid cannot be reused.
+            // It may exit between the check and the signal, but the pid of an unreaped child cannot be reused.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Waits until it has ended, at most until `deadline`; then it is killed.
+    /// Waits for the process to exit, and kills it after `deadline`.
     pub async fn wait(&mut self, deadline: Duration) -> Option<ExitStatus> {
         let started = Instant::now();
         while started.elapsed() < deadline {
@@ -272,7 +272,7 @@ impl LocalProcess {
         self.kill()
     }
 
-    /// Ends it at once, as `kill -9` does.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) -> Option<ExitStatus> {
         self.signal(Signal::KILL);
         self.child.take().and_then(|mut child| child.wait().ok())

@@ -25,7 +25,7 @@ fn pair(name: &'static str, count: Option<u32>) -> Pair {
 
 #[test]
 fn columns_are_as_wide_as_their_widest_cell_and_later_rows_have_no_titles() {
-    let mut listing = Growing::default();
+    let mut listing = RowPrinter::default();
     let first = listing.table(&[pair("a", Some(1)), pair("münster", Some(22))]);
     assert_eq!(first, "NAME     N\na        1\nmünster  22\n");
     assert_eq!(listing.table(&[pair("b", Some(2))]), "b        2\n");
@@ -75,7 +75,7 @@ fn json_is_that_of_serde_json() {
 #[test]
 fn no_format_passes_control_characters() {
     let rows = [pair("a\x1b[2J\nrow\u{9b}\u{7f}\u{202e}", None)];
-    let table = Growing::default().table(&rows);
+    let table = RowPrinter::default().table(&rows);
     assert_eq!(table.lines().count(), 2);
     let encoded = [Format::Json, Format::Jsonl, Format::Yaml].map(|format| encode(format, &rows).unwrap());
     for text in encoded.iter().chain([&table]) {

@@ -64,7 +64,7 @@ fn scalar(value: &Value) -> String {
     }
 }
 
-/// Whether every reader takes a text without quotes for that text.
+/// Returns true if every YAML parser reads the unquoted text as that string.
 fn is_plain(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')
         && text.chars().all(|c| c.is_ascii_alphanumeric() || " _-./".contains(c))

@@ -11,7 +11,8 @@ use proffer_settings::OrNever;
 use proffer_units::{format_timestamp, unix_time};
 use serde::Serialize;
 
-use crate::commands::{DEFAULT_MASTER, OutputArgs};
+use crate::commands::OutputArgs;
+use crate::credentials::DEFAULT_MASTER;
 use crate::exit::{Failure, FailureKind};
 use crate::output::{self, Format};
 

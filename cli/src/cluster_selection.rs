@@ -1,30 +1,30 @@
-//! Selection of the cluster and the token of a command.
+//! Selection of the cluster and the token for a command.
 //!
-//! Flags precede variables, and variables precede the current context. Where the address does not decide which token applies, a TLS
-//! handshake does: a token names the key of its cluster, and is never sent to a server with another key.
+//! Flags override variables, which override the current context. If the address does not determine the token, a TLS
+//! handshake does: a token identifies its cluster's key, and is never sent to a server with another key.
 
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
+use parking_lot::Mutex;
 use proffer_sdk::operator::GroupClient;
 use proffer_sdk::{Credential, Masters};
 use proffer_units::{format_timestamp, unix_time};
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::commands::DEFAULT_MASTER;
-use crate::credentials::{self, Context, Contexts};
+use crate::credentials::{self, Context, Contexts, DEFAULT_MASTER};
 use crate::exit::{Failure, FailureKind};
 
 /// Users are warned this long before their token expires.
 const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// For the handshakes with one token's key.
+/// Timeout of the handshakes that test one token's key.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this time a command waits for the list of masters, even if one of them is slow.
+/// If the stored list of masters is older than this, a command waits for its refresh, up to `REFRESH_TIMEOUT`.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long any other command waits for it at its end.
+/// How long other commands wait for the refresh when they exit.
 const REFRESH_GRACE: Duration = Duration::from_millis(100);
 
 /// The value of `--context` before the subcommand.
@@ -34,16 +34,16 @@ static IN_USE: Mutex<Option<(Context, Masters)>> = Mutex::new(None);
 
 /// The flags and variables that select a cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Selection {
+pub(crate) struct ClusterSelection {
     master: Option<Masters>,
     pub(crate) context: Option<String>,
-    /// The context is named by a flag, and not by the variable.
+    /// True if a flag selected the context, rather than the variable.
     is_flag: bool,
     /// Seconds to wait for a leading master.
     pub(crate) timeout: u64,
 }
 
-impl clap::Args for Selection {
+impl clap::Args for ClusterSelection {
     fn augment_args(command: Command) -> Command {
         let flag = |id: &'static str, value_name: &'static str| Arg::new(id).long(id).value_name(value_name);
         command.args([
@@ -67,7 +67,7 @@ impl clap::Args for Selection {
     }
 }
 
-impl clap::FromArgMatches for Selection {
+impl clap::FromArgMatches for ClusterSelection {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let named = matches.get_one::<String>("context");
@@ -89,8 +89,8 @@ impl clap::FromArgMatches for Selection {
     }
 }
 
-impl Selection {
-    /// The masters with their credential, and the name of the context whose token that is.
+impl ClusterSelection {
+    /// Returns the masters with their credential, and the name of the context that supplied it.
     pub(crate) fn resolve(&self) -> Result<(Masters, Option<String>), Failure> {
         let of_environment = Credential::of_environment().map_err(usage)?;
         let contexts = match Contexts::load() {
@@ -108,16 +108,16 @@ impl Selection {
             Some(context) => masters.with_credential(credential(context)?),
             None => masters,
         };
-        *IN_USE.lock().unwrap_or_else(PoisonError::into_inner) = context.map(|used| (used.clone(), masters.clone()));
+        *IN_USE.lock() = context.map(|used| (used.clone(), masters.clone()));
         Ok((masters, context.map(|context| context.name.clone())))
     }
 
-    /// Returns whether a flag or a variable names the cluster.
+    /// Returns true if a flag or a variable selects the cluster.
     pub(crate) fn is_explicit(&self) -> bool {
         self.master.is_some() || self.context.is_some()
     }
 
-    /// The masters for `proffer login`, whose context may be a new one.
+    /// Returns the masters for `proffer login`, whose context may not exist yet.
     pub(crate) fn addresses(&self, contexts: &Contexts) -> Result<Masters, Failure> {
         let named = self.context.as_ref().and_then(|name| contexts.get(name).ok());
         self.masters(named.or(contexts.current()))
@@ -138,7 +138,7 @@ impl Selection {
         }
     }
 
-    /// The masters, and the contexts whose token may be for them, the preferred one first.
+    /// Returns the masters, and the contexts whose token may be valid for them, in order of preference.
     fn candidates<'a>(
         &self,
         contexts: &'a Contexts,
@@ -186,12 +186,12 @@ fn choose<'a>(masters: &Masters, contexts: &[&'a Context]) -> Option<&'a Context
         runtime.shutdown_background();
         found.map(|(context, _)| *context)
     };
-    // Completions get here inside a runtime.
+    // Probe on a new thread, because completions call this inside a runtime.
     let found = std::thread::scope(|scope| scope.spawn(probe).join().ok().flatten());
     found.unwrap_or(known.first().copied())
 }
 
-/// Returns whether one of the masters has the key that the credential names. The token is not sent.
+/// Returns true if one of the masters has the credential's cluster key. The token is not sent.
 async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
     let mut probes = JoinSet::new();
     for master in masters.addresses().iter().filter_map(|one| one.parse::<Masters>().ok()) {
@@ -211,7 +211,7 @@ async fn has_key_of(masters: &Masters, credential: &Credential) -> bool {
 
 fn credential(context: &Context) -> Result<Option<Credential>, Failure> {
     let read = context.token.as_deref().map(Credential::read).transpose();
-    read.map_err(|error| usage(format!("the token of the context `{}`: {error}", context.name)))
+    read.map_err(|error| usage(format!("invalid token in the context `{}`: {error}", context.name)))
 }
 
 fn usage(error: impl std::fmt::Display) -> Failure {
@@ -219,7 +219,7 @@ fn usage(error: impl std::fmt::Display) -> Failure {
 }
 
 fn in_use() -> Option<(Context, Masters)> {
-    IN_USE.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    IN_USE.lock().clone()
 }
 
 /// Warns if the token in use expires soon. The masters report one that has expired.
@@ -233,10 +233,11 @@ pub(crate) fn warn_of_expiry() {
     }
 }
 
-/// Updates the masters of the context in use, beside the command. A failure is ignored: the next command tries again.
-pub(crate) struct Refresh(JoinHandle<Option<()>>, Duration);
+/// A background refresh of the master addresses in the active context. A failure is ignored, because the next command
+/// tries again.
+pub(crate) struct AddressRefresh(JoinHandle<Option<()>>, Duration);
 
-impl Refresh {
+impl AddressRefresh {
     pub(crate) fn start() -> Option<Self> {
         let (context, masters) = in_use()?;
         let is_due = credentials::age().is_none_or(|age| age > REFRESH_INTERVAL);
@@ -301,7 +302,7 @@ mod tests {
             (None, Some("staging"), false, Some(&prod), "s:1"),
             (None, Some("staging"), true, Some(&prod), "s:1 staging"),
         ] {
-            let selection = Selection {
+            let selection = ClusterSelection {
                 master: master.map(|text| text.parse().unwrap()),
                 context: context.map(str::to_owned),
                 is_flag,

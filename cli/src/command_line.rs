@@ -1,4 +1,4 @@
-//! The command line of `proffer`, with the files of settings of the programs in it.
+//! Parsing of the `proffer` command line, including the settings files of the daemons.
 
 use std::ffi::OsString;
 
@@ -6,13 +6,13 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand as _};
 use proffer_settings::Origins;
 
+use crate::cluster_selection::GLOBAL_CONTEXT;
 use crate::exit::{Failure, FailureKind};
 use crate::multicall::PROGRAMS;
 use crate::output::{self, Format};
-use crate::target::GLOBAL_CONTEXT;
 use crate::{Cli, Daemon, help, suggestion};
 
-/// The command with all that it takes.
+/// Builds the full command tree.
 pub(crate) fn command() -> Command {
     let programs = PROGRAMS.iter().copied();
     programs.fold(help::grouped(Cli::command()), |command, name| {
@@ -20,7 +20,7 @@ pub(crate) fn command() -> Command {
     })
 }
 
-/// The command, as far as it is needed for a subcommand.
+/// Builds only as much of the tree as the subcommand needs.
 fn command_for(name: Option<&str>) -> Command {
     let Some(name) = name.filter(|name| Daemon::has_subcommand(name)) else {
         return command();
@@ -31,18 +31,18 @@ fn command_for(name: Option<&str>) -> Command {
     Daemon::augment_subcommands(command).mut_subcommand(name, proffer_settings::with_config)
 }
 
-/// The command of a program.
+/// Returns the subcommand of one of the [`PROGRAMS`].
 pub(crate) fn program(name: &str) -> Command {
     let command = command();
     command.find_subcommand(name).cloned().unwrap_or_default()
 }
 
-/// What the arguments of the process say.
+/// The parsed command line.
 pub(crate) struct Parsed {
     pub(crate) cli: Cli,
-    /// Where each setting of a program is from.
+    /// The source of each of a program's settings.
     pub(crate) origins: Origins,
-    /// After how many seconds the command is to run again, and the format that it prints.
+    /// The `--watch` interval in seconds, and the output format.
     pub(crate) watch: Option<(u64, Format)>,
 }
 
@@ -73,7 +73,7 @@ fn exit(error: &clap::Error) -> ! {
     std::process::exit(error.exit_code())
 }
 
-/// Parses the arguments of the process. Ends it if something is wrong.
+/// Parses the process's arguments, and exits on a usage error.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let mut origins = Origins::default();
@@ -94,14 +94,14 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Parsed {
     }
     let parsed = command.try_get_matches_from_mut(arguments).and_then(|matches| {
         if let Some(context) = global_context(&matches) {
-            // These read their file of settings only as the first word.
+            // These programs read their settings file only if the subcommand is the first argument.
             if let Some(program) = matches.subcommand_name().filter(|name| PROGRAMS.contains(name)) {
                 let text = format!("`proffer {program}` does not use contexts");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
             }
             GLOBAL_CONTEXT.get_or_init(|| context.clone());
         }
-        suggestion::remember(&matches);
+        suggestion::remember(&matches, self::command);
         Ok((Cli::from_arg_matches(&matches)?, watch(&matches)))
     });
     let (cli, watch) = parsed.unwrap_or_else(|error| exit(&error.format(&mut command)));
@@ -116,14 +116,14 @@ mod tests {
 
     use super::*;
 
-    /// Writes `docs/settings.md` anew if it is set.
+    /// If this variable is set, the test regenerates `docs/settings.md`.
     const WRITE: &str = "PROFFER_WRITE_DOCS";
 
     fn cell(text: &str) -> String {
         text.replace('|', "\\|")
     }
 
-    /// The name of the variable that a flag has by the rule.
+    /// Returns the conventional environment variable of a flag.
     fn usual_variable(program: &str, flag: &str) -> String {
         format!("PROFFER_{program}_{flag}").replace('-', "_").to_uppercase()
     }
@@ -169,7 +169,7 @@ mod tests {
         row.replace("|  |", "| |")
     }
 
-    /// The page with the tables as they should be.
+    /// Returns the page with regenerated tables.
     fn page(text: &str) -> String {
         PROGRAMS.iter().copied().fold(text.to_owned(), |text, name| {
             let begin = format!("<!-- table: {name} -->\n");
@@ -208,7 +208,7 @@ mod tests {
         } else {
             assert!(
                 text == expected,
-                "write docs/settings.md anew: {WRITE}=1 cargo test -p proffer --lib settings"
+                "regenerate docs/settings.md: {WRITE}=1 cargo test -p proffer --lib settings"
             );
         }
     }

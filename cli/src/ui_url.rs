@@ -1,8 +1,8 @@
-//! Addresses of the web pages.
+//! URLs of the web UI.
 
 use std::net::IpAddr;
 
-/// Where a master has its pages. With a code, a browser that opens the address is logged in.
+/// Returns the URL of a master's web UI. With a code, opening it logs the browser in.
 pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     let Some(code) = code else {
         return format!("http://{master}/ui/");
@@ -10,7 +10,7 @@ pub(crate) fn address(master: &str, code: Option<&str>) -> String {
     let host = master.rsplit_once(':').map_or(master, |(host, _)| host);
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     let is_near = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
-    // On the way to another host others could read the code.
+    // Use TLS for remote hosts, where the code could be intercepted.
     let scheme = if is_near { "http" } else { "https" };
     format!("{scheme}://{master}/ui/login?code={code}")
 }

@@ -1,4 +1,4 @@
-//! The program that a local cluster runs, where tasks of other users can start it as well.
+//! Makes the `proffer` executable accessible to tasks that run as other users.
 
 use std::fs::Permissions;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use proffer_files::modes;
 
-/// Where this program is, if every user gets to it; else where a copy of it is, below `directory`.
+/// Returns the path of this executable if every user can run it, or else that of a copy below `directory`.
 ///
 /// # Errors
 /// It cannot be copied.
@@ -21,20 +21,20 @@ pub fn program_for_all(directory: &Path) -> io::Result<PathBuf> {
     Ok(copy)
 }
 
-/// Whether every user may enter the directories of a program and execute it.
+/// Returns true if every user may traverse a program's directories and execute it.
 pub fn is_open_to_all(program: &Path) -> bool {
     let open = |path: &Path| std::fs::metadata(path).is_ok_and(|status| status.permissions().mode() & 1 != 0);
     program.ancestors().all(open)
 }
 
-/// Copies a program, and opens the copy, its directory and the one above to every user.
+/// Copies a program, and makes the copy and its two parent directories accessible to every user.
 ///
 /// # Errors
 /// It cannot be copied.
 pub fn copy_for_all(program: &Path, copy: &Path) -> io::Result<()> {
     let directory = copy.parent().unwrap_or(Path::new("/"));
     modes::create_directory(directory, modes::PUBLIC_DIRECTORY)?;
-    // A former copy may still run, and cannot be written to then.
+    // Replace the file by a rename, because a running copy cannot be written to.
     let new = tempfile::Builder::new().prefix(".new-").tempfile_in(directory)?;
     let new = new.into_temp_path();
     std::fs::copy(program, &new)?;

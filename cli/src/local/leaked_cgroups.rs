@@ -1,4 +1,4 @@
-//! What a cluster should not have left behind.
+//! Detection of cgroups that a stopped cluster has leaked.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
