@@ -16,7 +16,7 @@ use proffer_proto::domain;
 use proffer_proto::v1::DomainInfo;
 use proffer_settings::{Effective, OrNever, Origins};
 
-use crate::stream_queue::Bounds;
+use crate::stream_queue::QueueLimits;
 
 /// A shorter login code could be guessed.
 const PAGE_CODE_MIN: usize = 20;
@@ -432,7 +432,7 @@ pub struct Config {
     /// The effective settings, for display.
     pub settings: Vec<Effective>,
     /// The queue limits beyond which a stream's slow reader is disconnected.
-    pub stream_bounds: Bounds,
+    pub stream_bounds: QueueLimits,
 }
 
 /// An invalid setting.
@@ -486,7 +486,7 @@ impl Config {
             pages: Pages::default(),
             page_code: None,
             settings: Vec::new(),
-            stream_bounds: Bounds::default(),
+            stream_bounds: QueueLimits::default(),
         }
     }
 
@@ -531,7 +531,7 @@ impl Config {
             pages: args.pages,
             page_code: args.page_code,
             settings: args.origins.settings().to_vec(),
-            stream_bounds: Bounds::default(),
+            stream_bounds: QueueLimits::default(),
         })
     }
 }

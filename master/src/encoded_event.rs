@@ -3,7 +3,7 @@
 
 use proffer_proto::compiled::Compiled;
 
-use crate::stream_queue::Weigh;
+use crate::stream_queue::QueuedSize;
 
 /// The queue limit. With the event being written and the connection's buffers, a stalled reader costs 16 MiB.
 pub const WAITING_BYTES_MAX: usize = 15 << 20;
@@ -22,7 +22,7 @@ impl EncodedEvent {
     }
 }
 
-impl Weigh for EncodedEvent {
+impl QueuedSize for EncodedEvent {
     fn weight(&self) -> usize {
         self.0.len() + EVENT_BYTES
     }

@@ -1,4 +1,4 @@
-//! The master as a process: its settings, its log, its signals, and its start with a new key.
+//! The master's process: settings, logging, signals and the restart after key rotation.
 
 use anyhow::Context as _;
 use proffer_settings::Effective;
@@ -11,9 +11,9 @@ use crate::server::Server;
 /// Runs a master until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// A setting is wrong, the master cannot start, or it cannot go on.
+/// A setting is invalid, or the master fails to start or to keep running.
 pub fn main_with(args: Args) -> anyhow::Result<()> {
-    // sled has no setting for the modes of its files.
+    // sled has no option for the modes of its files.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let origins = args.origins.clone();
     let result = run(args);
@@ -26,12 +26,12 @@ pub fn main_with(args: Args) -> anyhow::Result<()> {
     })
 }
 
-/// Each agent takes an open file, and shells allow 1,024 unless a program asks for more.
-fn allow_open_files() {
+/// Raises the open file limit. Each agent needs a descriptor, and the default soft limit is 1,024.
+fn raise_open_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
 }
 
@@ -42,14 +42,14 @@ fn run(args: Args) -> anyhow::Result<()> {
     for Effective { name, value, from } in origins.settings().iter().filter(|setting| setting.from != "default") {
         tracing::info!(name, value, from, "setting");
     }
-    allow_open_files();
+    raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
-        .context("cannot start the runtime")?;
+        .context("failed to start the runtime")?;
     runtime.block_on(async {
-        let mut signals = Signals::listen().context("cannot listen for signals")?;
+        let mut signals = Signals::listen().context("failed to install signal handlers")?;
         loop {
             let mut server = Server::start(config.clone()).await?;
             let restart = server.restart_wanted();

@@ -1,4 +1,5 @@
-//! Secrets of tasks: encrypted with the key of the cluster as they come in, and decrypted for the agent that launches a task.
+//! Encryption of task secrets with the cluster key: encrypted when stored, and decrypted for the agent that launches a
+//! task.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use proffer_proto::secrets::{NAMESPACE, SEALED, in_executor, in_task, name_of, o
 use proffer_proto::state::{Call, call};
 use proffer_proto::v1::Secret;
 
-/// Encrypts what a call puts among the secrets. What is not encrypted is refused there.
+/// Encrypts the value of a write to the secrets namespace. The core rejects unencrypted values there.
 pub fn seal(authority: Option<&Authority>, call: &mut Call) {
     if call.namespace == NAMESPACE
         && let Some(call::Body::Put(put)) = &mut call.body
@@ -21,8 +22,8 @@ pub fn seal(authority: Option<&Authority>, call: &mut Call) {
     }
 }
 
-/// Fills in the secrets that the tasks of a launch name. Where one cannot be read, the agent refuses the task.
-pub fn fill_in(authorities: &[Arc<Authority>], master: &Master, message: &mut MasterMessage) {
+/// Resolves the secret references in a launch. The agent rejects a task with an unresolved reference.
+pub fn resolve_references(authorities: &[Arc<Authority>], master: &Master, message: &mut MasterMessage) {
     let Some(Body::Launch(launch)) = &mut message.body else {
         return;
     };
@@ -34,7 +35,7 @@ pub fn fill_in(authorities: &[Arc<Authority>], master: &Master, message: &mut Ma
         });
         match value {
             Some(value) => *secret = of(&value),
-            None => tracing::warn!(name, "a secret that a task names cannot be read"),
+            None => tracing::warn!(name, "failed to read a secret that a task references"),
         }
     });
 }

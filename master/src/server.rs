@@ -1,7 +1,8 @@
-//! A whole master: listener, work directory, group, driver; started and stopped in order.
+//! Startup and shutdown of a master: listener, work directory, bootstrap and driver.
 //!
-//! The listener serves from the start. A master that is of a cluster, or makes one of its own, has its driver by then; one that
-//! waits for others serves only what they need ([`crate::formation`]), until its group is formed.
+//! The listener serves from the start. A master that has a cluster, or creates one alone, already has its driver by
+//! then. A master that waits for peers serves only the bootstrap calls ([`crate::formation`]) until its group is
+//! formed.
 
 use std::io::IsTerminal as _;
 use std::net::SocketAddr;
@@ -37,58 +38,58 @@ use crate::transport;
 use crate::work_directory::{CLOSED_FROM_LEVEL, Home, Standing, Way, WorkDirectory, begins_closed, new_cluster_id};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// How many masters that introduce themselves wait to be heard.
-const ASKED_LENGTH: usize = 64;
+/// The capacity of the queue of peer calls during formation.
+const PEER_CALL_QUEUE_LENGTH: usize = 64;
 
-/// A master that serves.
+/// A running master.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    /// Formation and driver; none once it was heard how they ended.
-    life: Option<JoinHandle<anyhow::Result<()>>>,
-    end_life: watch::Sender<bool>,
+    /// The task that bootstraps and then supervises the driver. `None` once its result was taken.
+    main_task: Option<JoinHandle<anyhow::Result<()>>>,
+    stop_main_task: watch::Sender<bool>,
     accepting: JoinHandle<()>,
-    end_accepting: watch::Sender<bool>,
+    stop_accepting: watch::Sender<bool>,
     restart: watch::Sender<bool>,
 }
 
-/// What a master is made of before it is of a cluster.
-struct Plan {
+/// The parts of a master before it belongs to a cluster.
+struct Startup {
     config: Config,
     address: SocketAddr,
     advertise: String,
     dial: Dial,
-    /// The file `cluster.key`, and what it holds.
+    /// The path of `cluster.key`.
     key_file: PathBuf,
     authority: Option<Arc<Authority>>,
-    /// When the token of the administrator was written.
+    /// When the administrator token was issued.
     administrator_issued: Option<SystemTime>,
     restart: watch::Sender<bool>,
     certificates: watch::Sender<Option<Arc<tls::Server>>>,
     leads: watch::Sender<bool>,
-    /// What browsers get, if it is none of the cluster's authority.
+    /// The certificate for browsers, if it is not from the cluster's CA.
     host_certificate: Option<Arc<HostCertificate>>,
     audit: Audit,
     routers: watch::Sender<Router>,
-    /// In seconds since 1970.
+    /// The start time, in seconds since the Unix epoch.
     started: f64,
 }
 
 impl Server {
-    /// Starts a master. It serves when this returns, and leads if it is alone.
+    /// Starts a master. On return it is serving, and a single master is the leader.
     ///
     /// # Errors
     /// The work directory or the address cannot be used.
     pub async fn start(config: Config) -> anyhow::Result<Self> {
         let listener =
-            proffer_http::listen(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
-        let address = listener.local_addr().context("cannot tell the listening address")?;
+            proffer_http::listen(config.listen).with_context(|| format!("failed to listen on {}", config.listen))?;
+        let address = listener.local_addr().context("failed to get the listen address")?;
         let advertise = config.advertise.clone().unwrap_or_else(|| advertised(address));
-        check_begin(&config.begin, &advertise)?;
+        check_bootstrap(&config.begin, &advertise)?;
         let path = config.work_dir.clone();
         let directory = blocking(move || WorkDirectory::open(&path)).await??;
-        let (end_life, ended) = watch::channel(false);
-        let (end_accepting, accepting_ended) = watch::channel(false);
+        let (stop_main_task, ended) = watch::channel(false);
+        let (stop_accepting, accepting_ended) = watch::channel(false);
         let (routers, current) = watch::channel(Router::new());
         let address_file = config.address_file.clone();
         let known_hosts = [advertise.clone(), machine_name()];
@@ -103,7 +104,7 @@ impl Server {
         let host_certificate = host_certificate.transpose().context("--tls-cert and --tls-key")?;
         let audit = Audit::open(config.audit_file.as_deref()).context("--audit-file")?;
         let restart = watch::Sender::new(false);
-        let plan = Plan {
+        let startup = Startup {
             restart: restart.clone(),
             host_certificate,
             audit,
@@ -119,7 +120,7 @@ impl Server {
             routers,
             started: unix_time::now().as_secs_f64(),
         };
-        let life = plan.begin(directory, ended).await?;
+        let main_task = startup.begin(directory, ended).await?;
         let port = transport::Port {
             routers: current,
             hosts,
@@ -130,56 +131,58 @@ impl Server {
         if let Some(path) = &address_file {
             write_atomically(path, &advertise)
                 .and_then(|()| modes::set(path, modes::PUBLIC_FILE))
-                .with_context(|| format!("cannot write the address file {}", path.display()))?;
+                .with_context(|| format!("failed to write the address file {}", path.display()))?;
         }
-        tracing::info!(%address, advertise, "the master serves");
+        tracing::info!(%address, advertise, "master is serving");
         Ok(Self {
             address,
-            life: Some(life),
-            end_life,
+            main_task: Some(main_task),
+            stop_main_task,
             accepting,
-            end_accepting,
+            stop_accepting,
             restart,
         })
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits until the master ends by itself, which it does only when it cannot go on.
+    /// Waits until the master exits on its own, which happens only on a fatal error.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// The fatal error.
     pub async fn failed(&mut self) -> anyhow::Result<()> {
-        let Some(life) = &mut self.life else { return Ok(()) };
-        let ended = life.await;
-        self.life = None;
+        let Some(main_task) = &mut self.main_task else {
+            return Ok(());
+        };
+        let ended = main_task.await;
+        self.main_task = None;
         ended.context("the master panicked")?
     }
 
-    /// Waits until the cluster has another key, which this master takes when it is stopped and started again.
+    /// Waits until a key rotation requires a restart.
     pub fn restart_wanted(&self) -> impl Future<Output = ()> + use<> {
         let mut restart = self.restart.subscribe();
-        async move { told(&mut restart).await }
+        async move { signalled(&mut restart).await }
     }
 
-    /// Stops in order: the leadership is handed over, streams are closed, the applied registry is written back.
+    /// Shuts down gracefully: transfers leadership, closes streams and flushes the registry cache.
     ///
     /// # Errors
     /// The driver failed.
     pub async fn stop(mut self) -> anyhow::Result<()> {
-        self.end_life.send_replace(true);
+        self.stop_main_task.send_replace(true);
         let ended = self.failed().await;
-        self.end_accepting.send_replace(true);
+        self.stop_accepting.send_replace(true);
         self.accepting.await.context("the listener panicked")?;
         ended
     }
 }
 
-impl Plan {
-    /// Begins what goes on until the master ends. Where it waits for nobody, it has its driver when this returns.
+impl Startup {
+    /// Spawns the main task. If the master need not wait for peers, its driver is running on return.
     async fn begin(
         mut self,
         directory: WorkDirectory,
@@ -192,7 +195,7 @@ impl Plan {
                     let cluster_id = &identity.cluster_id;
                     tracing::info!(
                         cluster_id,
-                        "this master is of a cluster already; --peers and --join are not used"
+                        "this master already belongs to a cluster; not bootstrapping from --peers or --join"
                     );
                 }
                 None
@@ -200,18 +203,18 @@ impl Plan {
             (_, Bootstrap::Peers(peers)) if peers.len() > 1 => Some(Way::Peers),
             (_, Bootstrap::Join(_)) => Some(Way::Join),
             (Some(Standing::Apart(_)), Bootstrap::Alone) => anyhow::bail!(
-                "the master in {} has not joined its group yet: start it with the same --peers or --join as before, or with \
-                 another --work-dir",
+                "the master in {} has not joined its group yet: start it with the same --peers or --join as \
+                 before, or with a different --work-dir",
                 self.config.work_dir.display()
             ),
             (_, Bootstrap::Alone | Bootstrap::Peers(_)) => {
-                directory = self.found_alone(directory).await?;
+                directory = self.create_single_master_cluster(directory).await?;
                 None
             }
         };
         let Some(way) = way else {
             let running = self.open(directory, None).await?;
-            return Ok(tokio::spawn(live(running, ended)));
+            return Ok(tokio::spawn(supervise(running, ended)));
         };
         let (mut directory, member) = blocking(move || {
             let member = directory.member(way);
@@ -219,19 +222,20 @@ impl Plan {
         })
         .await??;
         if let Some(authority) = self.authority.clone() {
-            self.identify(authority, member).await?;
+            self.enable_tls(authority, member).await?;
         } else if way == Way::Peers {
             let problem = format!(
-                "there is no {}, which the masters of a new group share. Make it once with `(umask 077; proffer access key > cluster.key)`, and copy \
-                 this file there on each of them before they start",
+                "{} is missing, and the masters of a new group must share this key. Generate it once with \
+                 `(umask 077; proffer access key > cluster.key)`, and copy it to each master before starting \
+                 them",
                 self.key_file.display()
             );
             anyhow::ensure!(!begins_closed(self.config.level), problem);
-            tracing::warn!("{problem}. Without it this group will speak no TLS");
+            tracing::warn!("{problem}. Without it, this group will not use TLS");
         }
         let me = self.member(member);
-        let (asked, to_hear) = mpsc::channel(ASKED_LENGTH);
-        let (waits_for, waits_of_page) = watch::channel(Vec::new());
+        let (asked, peer_calls) = mpsc::channel(PEER_CALL_QUEUE_LENGTH);
+        let (waits_for, blockers) = watch::channel(Vec::new());
         let peers = match &self.config.begin {
             Bootstrap::Peers(peers) => peers.clone(),
             _ => Vec::new(),
@@ -241,10 +245,10 @@ impl Plan {
         let forming = Forming {
             introduction: exchange.introduction(),
             asked: (way == Way::Peers).then_some(asked),
-            waits_for: waits_of_page,
+            waits_for: blockers,
         };
         drop(self.routers.send_replace(transport::forming(forming, self.about())));
-        tracing::info!(member, "this master belongs to no cluster yet");
+        tracing::info!(member, "this master has no cluster yet");
         let waiting = async move {
             let mut founded = None;
             match self.config.begin.clone() {
@@ -255,7 +259,7 @@ impl Plan {
                     directory = join.await?;
                 }
                 _ => {
-                    let forming = formation::form(directory, exchange, self.dial.clone(), to_hear, waits_for);
+                    let forming = formation::form(directory, exchange, self.dial.clone(), peer_calls, waits_for);
                     let (formed, founding, founder) = forming.await?;
                     directory = formed;
                     founded = founder.then_some(founding);
@@ -267,13 +271,13 @@ impl Plan {
             let mut stopped = ended.clone();
             let running = tokio::select! {
                 running = waiting => running?,
-                () = told(&mut stopped) => return Ok(()),
+                () = signalled(&mut stopped) => return Ok(()),
             };
-            live(running, ended).await
+            supervise(running, ended).await
         }))
     }
 
-    /// Reads the cluster's key, where there is one. A master that had one before does not start without it.
+    /// Reads the cluster key, if there is one. A master that used a key before does not start without it.
     async fn read_key(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
         let path = self.key_file.clone();
         let new_key = self.config.new_key;
@@ -295,7 +299,7 @@ impl Plan {
                 keys::check(&path, authority.as_deref(), identity.pin)?;
             }
             if let Some(authority) = &authority {
-                // Whoever had the key that a person has replaced may have a staged one, too.
+                // If an operator replaced a compromised key, a staged key may be compromised too.
                 if matches!(directory.standing(), Some(Standing::Formed(identity)) if identity.pin != Some(authority.pin())) {
                     files.finish_rotation()?;
                 }
@@ -305,14 +309,14 @@ impl Plan {
         })
         .await??;
         if let (Some(Standing::Formed(identity)), Some(authority)) = (directory.standing(), &authority) {
-            self.identify(authority.clone(), identity.member).await?;
+            self.enable_tls(authority.clone(), identity.member).await?;
         }
         self.authority = authority;
         Ok(directory)
     }
 
-    /// From now on this master speaks TLS, as this member, and whoever can read its work directory is an administrator.
-    async fn identify(&mut self, authority: Arc<Authority>, member: u64) -> anyhow::Result<()> {
+    /// Enables TLS with this member's certificate, and writes the administrator token.
+    async fn enable_tls(&mut self, authority: Arc<Authority>, member: u64) -> anyhow::Result<()> {
         let credential = authority.equip(&Machine::Master { member });
         self.dial = self.dial.over_tls(client::settings(authority.pin(), Some(&credential)));
         let mut server = tls::Server::new(authority.clone(), member, self.hosts());
@@ -332,12 +336,12 @@ impl Plan {
         Ok(())
     }
 
-    /// The file with the administrator's token.
+    /// Returns the path of the administrator token.
     fn administrator(&self) -> PathBuf {
         self.config.work_dir.join(administrator::FILE)
     }
 
-    /// Where commands on this machine reach this master.
+    /// Returns the addresses at which local commands reach this master.
     fn local_addresses(&self) -> Vec<String> {
         let (ip, port) = (self.address.ip(), self.address.port());
         let mut addresses = vec![self.advertise.clone(), self.address.to_string()];
@@ -349,7 +353,7 @@ impl Plan {
         addresses
     }
 
-    /// The names and addresses under which browsers and foreign programs may know this master.
+    /// Returns the host names and addresses for the certificate that browsers and third-party clients see.
     fn hosts(&self) -> Vec<String> {
         let named = self.config.page_hosts.iter().chain([&self.advertise]);
         let named = named.map(|name| name.rsplit_once(':').map_or(&**name, |(host, _)| host));
@@ -362,7 +366,7 @@ impl Plan {
         hosts
     }
 
-    /// Gets the cluster's key for a token, where this master has a token and no key.
+    /// Fetches the cluster key, if this master has a join token and no key.
     async fn fetch_key(
         &mut self,
         mut directory: WorkDirectory,
@@ -374,7 +378,7 @@ impl Plan {
             Some(token) if self.authority.is_none() && !token.trim().is_empty() => token,
             _ => return Ok(directory),
         };
-        let token = Token::of_setting(token).context("the token to join with cannot be used")?;
+        let token = Token::of_setting(token).context("invalid join token")?;
         if token.kind != Kind::Master {
             let (is, wanted) = (token.kind, Kind::Master);
             return Err(JoinRefusal::Kind { is, wanted }.into());
@@ -390,17 +394,17 @@ impl Plan {
             Ok::<_, anyhow::Error>(directory)
         })
         .await??;
-        tracing::info!("this master has got the key of the cluster");
-        self.identify(authority, member).await?;
+        tracing::info!("fetched the cluster key");
+        self.enable_tls(authority, member).await?;
         Ok(directory)
     }
 
-    /// Makes a cluster of one.
-    async fn found_alone(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
+    /// Creates a single-master cluster.
+    async fn create_single_master_cluster(&mut self, mut directory: WorkDirectory) -> anyhow::Result<WorkDirectory> {
         let cluster = self.config.cluster.clone();
         let level = self.config.level;
         let unnamed = Member {
-            // It has a key when it begins.
+            // The key is generated below, so the level is not capped.
             level,
             ..self.member(0)
         };
@@ -432,11 +436,11 @@ impl Plan {
             };
             eprint!("{}", welcome::text(&authority, &new, SystemTime::now()));
         }
-        self.identify(authority, member).await?;
+        self.enable_tls(authority, member).await?;
         Ok(directory)
     }
 
-    /// Starts the driver, and serves everything. Where this master founded its group just now, the others are told.
+    /// Starts the driver and serves all routes. A founder also announces the new group.
     async fn open(self, directory: WorkDirectory, founded: Option<Founding>) -> anyhow::Result<driver::Running> {
         let about = self.about();
         let administrator = self.administrator();
@@ -507,7 +511,7 @@ impl Plan {
         Ok(running)
     }
 
-    /// The key of this master, if it has one, with those before and after it.
+    /// Loads the current, previous and staged keys, if this master has a key.
     async fn keys(&self) -> anyhow::Result<Option<Keys>> {
         let Some(present) = self.authority.clone() else {
             return Ok(None);
@@ -516,7 +520,7 @@ impl Plan {
         let beside = files.clone();
         let (earlier, next) = blocking(move || (beside.old(), beside.next())).await?;
         let earlier = earlier.unwrap_or_else(|error| {
-            tracing::error!(%error, "the earlier key cannot be read");
+            tracing::error!(%error, "failed to read the previous cluster key");
             None
         });
         Ok(Some(Keys {
@@ -529,7 +533,7 @@ impl Plan {
         }))
     }
 
-    /// The newest level in which this master takes part. Without a key it cannot keep what closed groups have.
+    /// Returns the highest level that this master supports. Levels with authentication need a key.
     fn level(&self) -> u32 {
         match self.authority {
             Some(_) => self.config.level,
@@ -553,7 +557,7 @@ impl Plan {
             advertise: self.advertise.clone(),
             settings: self.config.settings.iter().map(flag).collect(),
             page_links: self.config.page_links.0.clone().into(),
-            pages_only_show: self.config.pages == config::Pages::ReadOnly,
+            ui_read_only: self.config.pages == config::Pages::ReadOnly,
             started: self.started,
         }
     }
@@ -566,35 +570,35 @@ fn flag(setting: &Effective) -> Flag {
     }
 }
 
-/// From the start of the driver to its end.
-async fn live(running: driver::Running, mut stopped: watch::Receiver<bool>) -> anyhow::Result<()> {
+/// Waits for the driver to exit, and stops it on request.
+async fn supervise(running: driver::Running, mut stopped: watch::Receiver<bool>) -> anyhow::Result<()> {
     let driver::Running { handle, mut ended, .. } = running;
     let result = tokio::select! {
         result = &mut ended => result,
-        () = told(&mut stopped) => {
-            // It may have ended just now.
+        () = signalled(&mut stopped) => {
+            // The driver may have just exited.
             let _ = handle.send(Request::Stop).await;
             ended.await
         }
     };
     match result {
-        Ok(result) => result.context("the master cannot go on"),
+        Ok(result) => result.context("the master stopped on a fatal error"),
         Err(_) => anyhow::bail!("the driver's thread panicked"),
     }
 }
 
-async fn told(stopped: &mut watch::Receiver<bool>) {
-    // A server that is dropped without a word leaves its master running.
+async fn signalled(stopped: &mut watch::Receiver<bool>) {
+    // Dropping the server without calling `stop` leaves the master running.
     if stopped.wait_for(|stopped| *stopped).await.is_err() {
         std::future::pending().await
     }
 }
 
-/// Runs what waits for the disk where it holds nothing else up.
+/// Runs blocking disk I/O off the runtime's threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .context("the master could not be opened")
+        .context("failed to open the master's work directory")
 }
 
 fn start(
@@ -625,8 +629,9 @@ fn start(
     driver::start(home, core, settings)
 }
 
-/// A list of initial members has this master in it, and one to join has another; only here is its own address known for sure.
-fn check_begin(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> {
+/// Checks that `--peers` includes this master, and that `--join` names another one. The advertised address is not known
+/// earlier.
+fn check_bootstrap(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> {
     let peers = match begin {
         Bootstrap::Alone => return Ok(()),
         Bootstrap::Peers(peers) => peers,
@@ -635,7 +640,7 @@ fn check_begin(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> 
             return Err(config::Error {
                 setting: "join",
                 value: others.join(","),
-                problem: format!("a list with another master than this one, {advertise}, is accepted"),
+                problem: format!("expected at least one master other than this one, {advertise}"),
             });
         }
     };
@@ -644,8 +649,8 @@ fn check_begin(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> 
             setting: "peers",
             value: peers.join(","),
             problem: format!(
-                "a list with this master's own address {advertise} is accepted; --advertise says what that is, and all masters \
-                 must use the same list"
+                "expected a list that includes this master's advertised address {advertise} (see --advertise); \
+                 all masters must use the same list"
             ),
         });
     }
@@ -653,13 +658,13 @@ fn check_begin(begin: &Bootstrap, advertise: &str) -> Result<(), config::Error> 
         let (count, fewer) = (peers.len(), peers.len() - 1);
         tracing::warn!(
             count,
-            "an even number of masters survives no more losses than {fewer} would"
+            "an even number of masters tolerates no more failures than {fewer} would"
         );
     }
     Ok(())
 }
 
-/// Where others reach a master that listens on `address`: on every interface means under the machine's name.
+/// Returns the default advertised address: the listen address, or the host name if that is unspecified.
 fn advertised(address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         return format!("{}:{}", machine_name(), address.port());

@@ -1,5 +1,5 @@
-//! A bounded queue from the driver to one stream. The driver never waits: a reader that lets the bound be reached is cut off,
-//! and what was queued for it is freed at once, even where its connection is never read again.
+//! A bounded queue from the driver to one stream. The driver never blocks: a reader that lets the queue fill up is
+//! disconnected, and its messages are freed immediately, even if its connection is never read again.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,79 +11,79 @@ use prost::Message;
 use tokio_stream::Stream;
 use tonic::Status;
 
-/// How much may wait for a reader.
+/// The limits of a queue.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
-    /// Messages.
+pub struct QueueLimits {
+    /// The number of messages.
     pub messages: usize,
-    /// Encoded bytes; one message may be larger.
+    /// The total encoded size. A single message may exceed it.
     pub bytes: usize,
 }
 
-impl Default for Bounds {
+impl Default for QueueLimits {
     fn default() -> Self {
         Self {
-            // A framework may ask for the state of all its tasks at once.
+            // A framework may reconcile all its tasks at once.
             messages: 1 << 18,
             bytes: 64 << 20,
         }
     }
 }
 
-/// What may wait for a reader.
-pub trait Weigh {
-    /// How many bytes it counts for.
+/// A message whose size counts against the byte limit.
+pub trait QueuedSize {
+    /// Returns the size in bytes.
     fn weight(&self) -> usize;
 }
 
-impl<T: Message> Weigh for T {
+impl<T: Message> QueuedSize for T {
     fn weight(&self) -> usize {
         self.encoded_len()
     }
 }
 
-/// What became of a message that was sent.
+/// The result of queueing a message.
 #[derive(Debug)]
 pub struct Sent {
-    /// Of whoever sleeps until there is a message, to be woken when no more come for now: so they leave together.
+    /// The waker of an idle reader. The caller wakes it after a batch, so that messages are sent together.
     pub waker: Option<Waker>,
-    /// How many messages wait, with this one.
+    /// The queue length, including this message.
     pub waiting: usize,
 }
 
-/// Nothing more can be sent to this reader.
+/// The reason why a message was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Gone {
-    /// It had left.
+pub enum SendError {
+    /// The reader had disconnected.
     Left,
-    /// It was too slow, and is cut off now.
+    /// The queue overflowed, and the reader is now disconnected.
     TooSlow,
 }
 
-/// The driver's end.
+/// The sending end.
 #[derive(Debug)]
 pub struct Outbox<T>(Arc<Mutex<State<T>>>);
 
-/// The stream's end.
+/// The receiving end.
 pub struct Reader<T> {
     state: Arc<Mutex<State<T>>>,
     on_drop: Option<Box<dyn FnOnce() + Send>>,
 }
 
 struct State<T> {
-    /// With the size of each; boxed, because events are large and a queue may be long.
+    /// The messages with their sizes. Boxed, because events are large and a queue may be long.
     queue: VecDeque<(usize, Box<T>)>,
     bytes: usize,
-    bounds: Bounds,
+    bounds: QueueLimits,
     end: Option<End>,
     reader_left: bool,
     waker: Option<Waker>,
-    /// To be called when no more messages wait than so many.
-    when_low: Option<(usize, Then)>,
-    when_cut_off: Option<Then>,
+    /// A callback for when the queue length drops to the given value.
+    when_low: Option<(usize, Callback)>,
+    on_overflow: Option<Callback>,
 }
 
-type Then = Box<dyn FnOnce() + Send>;
+type Callback = Box<dyn FnOnce() + Send>;
 
 impl<T> std::fmt::Debug for State<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -99,8 +99,8 @@ enum End {
     Failed(Status),
 }
 
-/// A new queue. `on_drop` runs when the reader is dropped.
-pub fn outbox<T>(bounds: Bounds, on_drop: impl FnOnce() + Send + 'static) -> (Outbox<T>, Reader<T>) {
+/// Creates a queue. `on_drop` runs when the reader is dropped.
+pub fn outbox<T>(bounds: QueueLimits, on_drop: impl FnOnce() + Send + 'static) -> (Outbox<T>, Reader<T>) {
     let state = Arc::new(Mutex::new(State {
         queue: VecDeque::new(),
         bytes: 0,
@@ -109,7 +109,7 @@ pub fn outbox<T>(bounds: Bounds, on_drop: impl FnOnce() + Send + 'static) -> (Ou
         reader_left: false,
         waker: None,
         when_low: None,
-        when_cut_off: None,
+        on_overflow: None,
     }));
     let reader = Reader {
         state: state.clone(),
@@ -118,31 +118,31 @@ pub fn outbox<T>(bounds: Bounds, on_drop: impl FnOnce() + Send + 'static) -> (Ou
     (Outbox(state), reader)
 }
 
-impl<T: Weigh + Send + 'static> Outbox<T> {
+impl<T: QueuedSize + Send + 'static> Outbox<T> {
     /// Queues a message.
     ///
     /// # Errors
-    /// The reader left or was too slow.
-    pub fn send(&self, message: impl Into<Box<T>>) -> Result<Sent, Gone> {
+    /// The reader disconnected or was too slow.
+    pub fn send(&self, message: impl Into<Box<T>>) -> Result<Sent, SendError> {
         let message = message.into();
         let mut state = self.0.lock();
         if state.reader_left || state.end.is_some() {
-            return Err(Gone::Left);
+            return Err(SendError::Left);
         }
         let size = message.weight();
         let full = state.queue.len() >= state.bounds.messages
             || (!state.queue.is_empty() && state.bytes + size > state.bounds.bytes);
         if full {
-            drop_apart(std::mem::take(&mut state.queue));
+            drop_in_background(std::mem::take(&mut state.queue));
             state.bytes = 0;
-            let message = "the stream was read too slowly, and what waited for it is dropped; open it again";
+            let message = "the stream was read too slowly and its queued messages were dropped; reconnect";
             finish(&mut state, End::Failed(Status::resource_exhausted(message)));
-            let then = state.when_cut_off.take();
+            let then = state.on_overflow.take();
             drop(state);
             if let Some(then) = then {
                 then();
             }
-            return Err(Gone::TooSlow);
+            return Err(SendError::TooSlow);
         }
         state.bytes += size;
         state.queue.push_back((size, message));
@@ -154,7 +154,7 @@ impl<T: Weigh + Send + 'static> Outbox<T> {
 }
 
 impl<T> Outbox<T> {
-    /// Ends the stream after what was sent.
+    /// Ends the stream after the queued messages.
     pub fn close(&self) {
         let mut state = self.0.lock();
         if state.end.is_none() {
@@ -162,7 +162,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Ends the stream with an error after what was sent.
+    /// Ends the stream with an error after the queued messages.
     pub fn fail(&self, status: Status) {
         let mut state = self.0.lock();
         if state.end.is_none() {
@@ -170,7 +170,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Calls `then` once no more than `low` messages wait for the reader; never where the stream ends before.
+    /// Calls `then` once at most `low` messages are queued, unless the stream ends first.
     pub fn when_low(&self, low: usize, then: impl FnOnce() + Send + 'static) {
         {
             let mut state = self.0.lock();
@@ -182,17 +182,17 @@ impl<T> Outbox<T> {
         then();
     }
 
-    /// Calls `then` if the reader is cut off because it is too slow: it may never ask for the end of its stream.
-    pub fn when_cut_off(&self, then: impl FnOnce() + Send + 'static) {
-        self.0.lock().when_cut_off = Some(Box::new(then));
+    /// Calls `then` on overflow, because a stalled reader may never poll the stream's end.
+    pub fn on_overflow(&self, then: impl FnOnce() + Send + 'static) {
+        self.0.lock().on_overflow = Some(Box::new(then));
     }
 
-    /// How many messages wait for the reader.
+    /// Returns the queue length.
     pub fn waiting(&self) -> usize {
         self.0.lock().queue.len()
     }
 
-    /// True once the reader has been dropped.
+    /// Returns true if the reader was dropped.
     pub fn reader_left(&self) -> bool {
         self.0.lock().reader_left
     }
@@ -212,7 +212,7 @@ impl<T> Stream for Reader<T> {
         if let Some((size, message)) = state.queue.pop_front() {
             state.bytes -= size;
             if state.queue.is_empty() {
-                // A burst should not hold its memory for ever.
+                // Release the memory of a burst.
                 state.queue.shrink_to(64);
             }
             let waiting = state.queue.len();
@@ -259,10 +259,10 @@ impl<T> std::fmt::Debug for Reader<T> {
     }
 }
 
-/// Frees a long queue where it holds nobody up: that of a cut-off scheduler takes a quarter of a second.
-fn drop_apart<T: Send + 'static>(queue: VecDeque<(usize, Box<T>)>) {
+/// Frees a long queue on another thread. A full scheduler queue takes a quarter of a second to drop.
+fn drop_in_background<T: Send + 'static>(queue: VecDeque<(usize, Box<T>)>) {
     if queue.len() > 1000 {
-        // Where there is no thread to be had it is freed here.
+        // If spawning fails, the queue is dropped here.
         let _ = std::thread::Builder::new().spawn(move || drop(queue));
     }
 }
@@ -288,7 +288,7 @@ mod tests {
 
     fn small(messages: usize, bytes: usize) -> (Outbox<String>, Reader<String>, mpsc::Receiver<()>) {
         let (left, has_left) = mpsc::channel();
-        let (outbox, reader) = outbox(Bounds { messages, bytes }, move || {
+        let (outbox, reader) = outbox(QueueLimits { messages, bytes }, move || {
             let _ = left.send(());
         });
         (outbox, reader, has_left)
@@ -300,7 +300,7 @@ mod tests {
         outbox.send("a".to_owned()).unwrap();
         outbox.send("b".to_owned()).unwrap();
         outbox.close();
-        assert_eq!(outbox.send("c".to_owned()).unwrap_err(), Gone::Left);
+        assert_eq!(outbox.send("c".to_owned()).unwrap_err(), SendError::Left);
         let read: Vec<String> = reader.map(Result::unwrap).collect().await;
         assert_eq!(read, ["a", "b"]);
     }
@@ -312,7 +312,7 @@ mod tests {
             let message = "x".repeat(100);
             outbox.send(message.clone()).unwrap();
             outbox.send(message.clone()).unwrap();
-            assert_eq!(outbox.send(message).unwrap_err(), Gone::TooSlow);
+            assert_eq!(outbox.send(message).unwrap_err(), SendError::TooSlow);
             assert_eq!(outbox.0.lock().queue.capacity(), 0);
             let first = reader.next().await.unwrap();
             assert_eq!(first.unwrap_err().code(), tonic::Code::ResourceExhausted);
@@ -349,6 +349,6 @@ mod tests {
         drop(reader);
         assert!(outbox.reader_left());
         has_left.recv().unwrap();
-        assert_eq!(outbox.send("a".to_owned()).unwrap_err(), Gone::Left);
+        assert_eq!(outbox.send("a".to_owned()).unwrap_err(), SendError::Left);
     }
 }

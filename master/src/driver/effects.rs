@@ -9,7 +9,7 @@ use super::{Driver, PendingReply, Stream, log_entry};
 use crate::encoded_event::EncodedEvent;
 use crate::faults;
 use crate::secrets;
-use crate::stream_queue::{Gone, Sent};
+use crate::stream_queue::{SendError, Sent};
 
 /// The approximate size of a batch of proposals. Raft accepts or drops a batch as a whole.
 const PROPOSAL_BATCH_BYTES: usize = 256 << 10;
@@ -95,7 +95,7 @@ impl Driver {
     }
 
     /// Defers waking the stream's reader until the driver is idle or has finished a batch. Returns the queue length.
-    fn wake_later(&mut self, sent: Result<Sent, Gone>) -> Result<usize, Gone> {
+    fn wake_later(&mut self, sent: Result<Sent, SendError>) -> Result<usize, SendError> {
         let Sent { waker, waiting } = sent?;
         self.readers.extend(waker);
         Ok(waiting)
@@ -120,10 +120,10 @@ impl Driver {
             return;
         };
         self.launches.note(&self.master, &message);
-        secrets::fill_in(&self.authorities, &self.master, &mut message);
+        secrets::resolve_references(&self.authorities, &self.master, &mut message);
         let sent = outbox.send(message);
         if let Err(gone) = self.wake_later(sent) {
-            if gone == Gone::TooSlow {
+            if gone == SendError::TooSlow {
                 tracing::warn!(%connection, "disconnecting an agent that reads its stream too slowly");
             }
             self.agents.remove(&connection);
@@ -139,7 +139,7 @@ impl Driver {
         match self.wake_later(sent) {
             Ok(waiting) => self.check_queue_length(stream, waiting),
             Err(gone) => {
-                if gone == Gone::TooSlow {
+                if gone == SendError::TooSlow {
                     tracing::warn!(%stream, "disconnecting a scheduler that reads its stream too slowly");
                 }
                 self.remove_stream(stream);
@@ -154,7 +154,7 @@ impl Driver {
         };
         let sent = outbox.send(event);
         if let Err(gone) = self.wake_later(sent) {
-            if gone == Gone::TooSlow {
+            if gone == SendError::TooSlow {
                 tracing::warn!(%stream, "disconnecting a state watch that reads its stream too slowly");
             }
             self.remove_stream(stream);
@@ -168,7 +168,7 @@ impl Driver {
         };
         let sent = outbox.send(EncodedEvent::new(&*event));
         if let Err(gone) = self.wake_later(sent) {
-            if gone == Gone::TooSlow {
+            if gone == SendError::TooSlow {
                 tracing::warn!(%stream, "disconnecting an operator that reads events too slowly");
             }
             self.remove_stream(stream);

@@ -111,7 +111,7 @@ pub enum Request {
         /// The message.
         message: Box<link::AgentMessage>,
         /// Counts against the agent's limit of queued messages until dropped.
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     },
     /// A call to the framework state store.
     State {

@@ -50,7 +50,7 @@ use join_tokens::PendingSpends;
 pub use join_tokens::SpendError;
 pub use launch_audit::AuditSink;
 use launch_audit::LaunchAudit;
-pub use metrics::{MasterMetrics, PendingReply as QueueLengths};
+pub use metrics::{MasterMetrics, QueueLengths};
 use overload::OverloadDetector;
 use probe::Prober;
 use raft_ticks::Ticks;

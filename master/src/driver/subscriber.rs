@@ -4,7 +4,7 @@ use std::fmt;
 
 use proffer_proto::v1::scheduler::Event;
 
-use crate::stream_queue::{Gone, Outbox, Sent};
+use crate::stream_queue::{Outbox, SendError, Sent};
 
 /// The sending end of a scheduler's stream. Dropping it closes the stream.
 pub trait Subscriber: fmt::Debug + Send {
@@ -12,7 +12,7 @@ pub trait Subscriber: fmt::Debug + Send {
     ///
     /// # Errors
     /// The reader disconnected or was too slow.
-    fn send(&self, event: Box<Event>) -> Result<Sent, Gone>;
+    fn send(&self, event: Box<Event>) -> Result<Sent, SendError>;
 
     /// Calls `then` once at most `low` events are queued, unless the stream closes first.
     fn when_low(&self, low: usize, then: Box<dyn FnOnce() + Send>);
@@ -25,7 +25,7 @@ pub trait Subscriber: fmt::Debug + Send {
 }
 
 impl Subscriber for Outbox<Event> {
-    fn send(&self, event: Box<Event>) -> Result<Sent, Gone> {
+    fn send(&self, event: Box<Event>) -> Result<Sent, SendError> {
         Outbox::send(self, event)
     }
 

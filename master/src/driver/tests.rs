@@ -15,7 +15,7 @@ use crate::applied::AppliedRegistry;
 use crate::log::snapshots::Snapshots;
 use crate::log::{self, Batch, LogStore, Position, WriteError};
 use crate::reply_queue::answers;
-use crate::stream_queue::{Bounds, outbox};
+use crate::stream_queue::{QueueLimits, outbox};
 use crate::work_directory::Home;
 
 fn subscribe() -> Call {
@@ -101,7 +101,7 @@ async fn an_applied_registry_that_fails_is_made_anew_and_the_master_goes_on() {
     let path = directory.path().join("registry");
 
     let stream = StreamId(1);
-    let (outbox, _reader) = outbox(Bounds::default(), || {});
+    let (outbox, _reader) = outbox(QueueLimits::default(), || {});
     let (reply, mut answer) = oneshot::channel();
     driver.accept(Request::Subscribe {
         caller: Caller::default(),
@@ -167,7 +167,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
         let snapshots = Snapshots::create(directory.path().join("other")).unwrap();
         let log = Box::new(Failing(kind));
         driver.writer = Writer::start(log, snapshots, Position::default(), driver.notify.clone()).unwrap();
-        let (outbox, _reader) = outbox(Bounds::default(), || {});
+        let (outbox, _reader) = outbox(QueueLimits::default(), || {});
         let (reply, mut answer) = oneshot::channel();
         driver.accept(Request::Subscribe {
             caller: Caller::default(),
@@ -180,7 +180,7 @@ async fn p13_an_error_of_the_disk_ends_the_master_and_nothing_is_acknowledged_af
         });
         let failure = settled(&mut driver).await.unwrap_err();
         assert!(matches!(failure, Error::Write(WriteError::Log(_))), "{failure:?}");
-        assert!(failure.to_string().contains("has room"), "{failure}");
+        assert!(failure.to_string().contains("has free space"), "{failure}");
         assert!(answer.try_recv().is_err());
         drop(driver);
         assert!(answer.try_recv().is_err());
@@ -500,7 +500,7 @@ async fn a_scheduler_that_does_not_keep_up_is_offered_nothing_until_it_has() {
     let directory = tempfile::tempdir().unwrap();
     let mut driver = driver(directory.path(), 2).await.unwrap();
     let stream = StreamId(1);
-    let (outbox, mut reader) = outbox(Bounds::default(), || {});
+    let (outbox, mut reader) = outbox(QueueLimits::default(), || {});
     driver
         .streams
         .insert(stream, Stream::Scheduler(Box::new(outbox), "text".to_owned()));

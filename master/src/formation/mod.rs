@@ -7,8 +7,8 @@
 //! ```text
 //! every master    generates and syncs its id, then keeps introducing itself to the others
 //! the first       once all are present and agree: creates the cluster, syncs it, announces it
-//! another         is told, syncs it, answers
-//! whoever formed  tells it again to every initial member that still introduces itself as one without a cluster
+//! the others      receive the announcement, sync it, acknowledge it
+//! every member    repeats the announcement to any initial member that still has no cluster
 //! ```
 
 mod blocker;

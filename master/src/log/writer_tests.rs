@@ -115,7 +115,7 @@ fn after_a_failure_nothing_more_is_said_to_be_durable() {
     bench.results.send(Err(full)).unwrap();
     bench.writer.write(write(1, true));
     let failure = wait_for(&bench.writer, 1).unwrap_err();
-    assert!(failure.to_string().contains("has room"), "{failure}");
+    assert!(failure.to_string().contains("has free space"), "{failure}");
     bench.writer.write(write(2, true));
     bench.writer.stop().unwrap();
     assert_eq!(bench.writer.written().number().unwrap(), 0);

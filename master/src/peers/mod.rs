@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use addresses::AddressBook;
-use send_queue::{Bounds, Queue};
+use send_queue::{Queue, QueueLimits};
 
 pub(crate) use backoff::Backoff;
 pub use dial::Dial;
@@ -238,7 +238,7 @@ impl Peers {
     fn open(&self, peers: &mut BTreeMap<u64, Peer>, id: u64) {
         let Some(runtime) = &self.runtime else { return };
         peers.entry(id).or_insert_with(|| {
-            let queue = Arc::new(Queue::new(Bounds::default()));
+            let queue = Arc::new(Queue::new(QueueLimits::default()));
             // Accept messages while the first connection is being opened.
             queue.open();
             let (snapshots, to_send) = mpsc::unbounded_channel();

@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 
 /// The limits of a queue.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bounds {
+pub(super) struct QueueLimits {
     pub(super) messages: usize,
     pub(super) bytes: usize,
 }
 
-impl Default for Bounds {
+impl Default for QueueLimits {
     fn default() -> Self {
         Self {
             messages: 8192,
@@ -35,13 +35,13 @@ struct State {
 /// The send queue of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    bounds: Bounds,
+    bounds: QueueLimits,
     state: Mutex<State>,
     overflowed: Notify,
 }
 
 impl Queue {
-    pub(super) fn new(bounds: Bounds) -> Self {
+    pub(super) fn new(bounds: QueueLimits) -> Self {
         Self {
             bounds,
             ..Self::default()
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn messages_come_out_in_order_and_in_batches() {
-        let queue = Queue::new(Bounds::default());
+        let queue = Queue::new(QueueLimits::default());
         queue.push(message(1, 10));
         assert_eq!(take(&queue, 1000), [0; 0], "nothing is kept before it is open");
         queue.open();
@@ -167,11 +167,11 @@ mod tests {
     #[test]
     fn a_full_queue_drops_everything_and_tells_once() {
         for bounds in [
-            Bounds {
+            QueueLimits {
                 messages: 3,
                 bytes: 1 << 20,
             },
-            Bounds {
+            QueueLimits {
                 messages: 100,
                 bytes: 3500,
             },
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_closed_queue_keeps_nothing() {
-        let queue = Queue::new(Bounds::default());
+        let queue = Queue::new(QueueLimits::default());
         queue.open();
         queue.push(message(1, 10));
         queue.close();

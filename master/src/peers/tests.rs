@@ -296,7 +296,7 @@ async fn what_is_not_of_the_group_is_refused_and_the_refusal_says_why() {
     let refusals = [
         (
             refusal(&two, |envelope| envelope.protocol = 2).await,
-            "the protocol is 2, and this master speaks 1",
+            "protocol version is 2, but this master uses 1",
         ),
         (
             refusal(&two, |envelope| envelope.cluster_id = "red".to_owned()).await,
@@ -334,7 +334,7 @@ async fn what_is_not_of_the_group_is_refused_and_the_refusal_says_why() {
                 envelope.messages = vec![proffer_replication::encode(&message)];
             })
             .await,
-            "a snapshot is sent by SendSnapshot",
+            "snapshots must be sent with SendSnapshot",
         ),
     ];
     for (refusal, expected) in refusals {
@@ -487,10 +487,16 @@ async fn damaged_snapshots_are_refused() {
     let whole = || Body::Data(data.clone());
     let mut client = Dial::default().connect(&two.address).await.unwrap();
     for (bodies, expected) in [
-        (vec![whole()], "the first piece must be the head"),
-        (vec![Body::Head(wrong_crc), whole()], "its checksum is wrong"),
-        (vec![Body::Head(longer), whole()], "it ends after 12 of 13 bytes"),
-        (vec![Body::Head(shorter), whole()], "it has more than the 11 bytes"),
+        (vec![whole()], "the first piece of a snapshot must be its head"),
+        (vec![Body::Head(wrong_crc), whole()], "snapshot checksum mismatch"),
+        (
+            vec![Body::Head(longer), whole()],
+            "the snapshot ends after 12 of 13 bytes",
+        ),
+        (
+            vec![Body::Head(shorter), whole()],
+            "the snapshot is longer than the 11 bytes",
+        ),
         (vec![Body::Head(other_kind), whole()], "must be a MsgSnapshot"),
         (
             vec![Body::Head(head.clone()), Body::Head(head.clone())],

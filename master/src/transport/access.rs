@@ -1,4 +1,4 @@
-//! Calls about who may call, at the leading master.
+//! The gRPC `Access` service: principals, permissions and tokens.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,42 +10,43 @@ use proffer_proto::api::access_server::Access;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::agents::Agents;
-use super::{identify, status};
+use super::agent_tokens::AgentTokens;
+use super::{authentication, status};
 use crate::access::login_codes::{LoginCodes, LoginUser};
 use crate::access::task_tokens::issue;
 use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::driver::{self, Handle};
 
-const TOO_LONG: &str = "keys: are too long for a token, or the cluster has no key; accepted: up to 255 bytes with the id of the framework and the namespace";
+const TOO_LONG: &str = "keys: too long for a token, or the cluster has no key; accepted: up to 255 bytes, including the framework id \
+ and the namespace";
 
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    strangers: UnauthenticatedCallers,
-    /// Without the key of the cluster there are no tokens.
+    unauthenticated_callers: UnauthenticatedCallers,
+    /// `None` without a cluster key, in which case no tokens are issued.
     authority: Option<Arc<Authority>>,
-    agents: Agents,
+    agents: AgentTokens,
     codes: LoginCodes,
 }
 
 impl Service {
     pub(super) fn new(
         handle: Handle,
-        strangers: UnauthenticatedCallers,
+        unauthenticated_callers: UnauthenticatedCallers,
         authority: Option<Arc<Authority>>,
         codes: LoginCodes,
     ) -> Self {
         Self {
-            agents: Agents::new(handle.clone(), authority.clone()),
+            agents: AgentTokens::new(handle.clone(), authority.clone()),
             handle,
-            strangers,
+            unauthenticated_callers,
             authority,
             codes,
         }
     }
 
-    /// The agents whose certificates an earlier key has signed.
+    /// Lists the agents whose certificates were signed by a previous key.
     async fn outdated(&self) -> Vec<OutdatedAgent> {
         let (Some(authority), Ok(Some(view))) = (&self.authority, self.handle.view().await) else {
             return Vec::new();
@@ -68,8 +69,8 @@ impl Service {
 #[tonic::async_trait]
 impl Access for Service {
     async fn submit(&self, request: Request<Call>) -> Result<Response<access::Answer>, Status> {
-        let owner = identify::owner(request.extensions());
-        let token = identify::token(&request.metadata().clone().into_headers());
+        let owner = authentication::owner(request.extensions());
+        let token = authentication::token(&request.metadata().clone().into_headers());
         let mut call = Box::new(request.into_inner());
         if let Some(call::Body::Pass(asked)) = call.body {
             let name = owner.caller.name().to_owned();
@@ -78,8 +79,8 @@ impl Access for Service {
             return Ok(Response::new(access::Answer { body }));
         }
         match &mut call.body {
-            Some(call::Body::Show(show)) => show.seen = self.strangers.list(),
-            Some(call::Body::Switch(switch)) => switch.seen = self.strangers.list(),
+            Some(call::Body::Show(show)) => show.seen = self.unauthenticated_callers.list(),
+            Some(call::Body::Switch(switch)) => switch.seen = self.unauthenticated_callers.list(),
             _ => {}
         }
         let (reply, answered) = oneshot::channel();
@@ -89,10 +90,10 @@ impl Access for Service {
             reply,
         };
         let Answer::Access(mut answer) = status::ask(&self.handle, answered, call).await? else {
-            return Err(Status::internal("the master has no answer to this call"));
+            return Err(Status::internal("internal error: unexpected response to this call"));
         };
         match &mut answer.body {
-            Some(answer::Body::LocalMember(me)) => {
+            Some(answer::Body::Me(me)) => {
                 me.ends_ms = owner.ends_ms;
                 me.pin = self.authority.as_deref().map(|authority| authority.pin().to_string());
             }

@@ -1,4 +1,4 @@
-//! Backups of a running group.
+//! The gRPC `Backups` service.
 
 use bytes::Bytes;
 use proffer_proto::api::backups_server::Backups;
@@ -12,7 +12,7 @@ use crate::backup;
 use crate::driver::{self, Handle};
 use crate::peers::LocalMember;
 
-/// Of a backup in one message.
+/// The size of one message of a backup.
 const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Service {
     }
 }
 
-/// The pieces of a file, cut as they are taken.
+/// An iterator over the chunks of a backup file.
 #[derive(Debug)]
 pub(super) struct Pieces(Bytes);
 

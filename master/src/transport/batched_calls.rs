@@ -1,4 +1,4 @@
-//! Streams of calls: what is the same whatever the calls are about.
+//! The request loop that all batched call streams share.
 
 use proffer_proto::metadata::LEADER;
 use proffer_proto::state::Refusal;
@@ -7,19 +7,19 @@ use tonic::{Status, Streaming};
 use crate::driver::{Handle, Request};
 use crate::reply_queue::{CALLS_MAX, CallAdmission, Ticket};
 
-/// What the messages of such a stream hold.
+/// A message of a batched call stream.
 pub(super) trait Message: Send + 'static {
-    /// One of the calls.
+    /// A single call.
     type Call: Send;
 
-    /// The calls with their numbers.
+    /// Returns the calls with their numbers.
     ///
     /// # Errors
-    /// A call that is not taken on a stream.
+    /// A call is not allowed on a stream.
     fn calls(self) -> Result<Vec<(u64, Self::Call)>, Status>;
 }
 
-/// Hands calls over until the caller ends the stream or reads no answers any more.
+/// Forwards calls to the driver until the client closes the stream or stops reading replies.
 pub(super) async fn take<M: Message>(
     handle: Handle,
     mut incoming: Streaming<M>,
@@ -52,18 +52,18 @@ pub(super) async fn take<M: Message>(
     }
 }
 
-/// A message is one step of the master: a large one would keep all others waiting.
+/// Limits the batch size, because the driver handles a message without interruption.
 fn check<C>(calls: Vec<(u64, C)>) -> Result<Vec<(u64, C)>, Status> {
     if calls.len() > CALLS_MAX as usize {
         return Err(Status::invalid_argument(format!(
-            "calls: it has {}, and at most {CALLS_MAX} are accepted in a message",
+            "calls: {} in one message; accepted: at most {CALLS_MAX}",
             calls.len()
         )));
     }
     Ok(calls)
 }
 
-/// What a call alone would have been answered with.
+/// Converts the status of a single call to its batched form.
 pub(super) fn refusal(status: &Status) -> Refusal {
     let leader = status.metadata().get(LEADER).and_then(|leader| leader.to_str().ok());
     Refusal {

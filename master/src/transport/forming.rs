@@ -1,4 +1,4 @@
-//! What is served while a master waits for its group: the formation itself, and that it waits.
+//! The routes of a master that is waiting for its group: the formation calls and health checks.
 
 use axum::Router;
 use axum::extract::Extension;
@@ -16,11 +16,11 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::operator_http::health;
-use super::{About, caller, raft};
+use super::{About, client_certificate, raft};
 use crate::driver::Handle;
 use crate::formation::{Forming, PeerCall};
 
-const WAITS: &str = "this master waits for its group to form, or to be taken into one; try again";
+const NOT_FORMED: &str = "this master is waiting to form or join its group; try again";
 
 #[derive(Debug)]
 struct Service(Forming);
@@ -31,7 +31,7 @@ struct Context {
     about: About,
 }
 
-/// Every service and page of a master that waits.
+/// Returns the router of a master that has no group yet.
 pub fn forming(forming: Forming, about: About) -> Router {
     let context = Context {
         forming: forming.clone(),
@@ -45,7 +45,10 @@ pub fn forming(forming: Forming, about: About) -> Router {
         .route("/version", get(version))
         .fallback(unavailable)
         .layer(axum::Extension(context))
-        .layer(axum::middleware::from_fn_with_state(None::<Handle>, caller::guard))
+        .layer(axum::middleware::from_fn_with_state(
+            None::<Handle>,
+            client_certificate::guard,
+        ))
 }
 
 async fn health(Extension(context): Extension<Context>) -> Page {
@@ -68,24 +71,24 @@ async fn version(Extension(context): Extension<Context>) -> Page {
 }
 
 async fn ready() -> Page {
-    health::not_ready(WAITS)
+    health::not_ready(NOT_FORMED)
 }
 
 async fn unavailable(headers: HeaderMap) -> Page {
     if is_grpc(&headers) {
-        return Status::unavailable(WAITS).into_http();
+        return Status::unavailable(NOT_FORMED).into_http();
     }
-    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": WAITS }))).into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": NOT_FORMED }))).into_response()
 }
 
 #[tonic::async_trait]
 impl Raft for Service {
     async fn deliver(&self, _: Request<Streaming<Envelope>>) -> Result<Response<StreamEnd>, Status> {
-        Err(Status::unavailable(WAITS))
+        Err(Status::unavailable(NOT_FORMED))
     }
 
     async fn send_snapshot(&self, _: Request<Streaming<SnapshotPiece>>) -> Result<Response<StreamEnd>, Status> {
-        Err(Status::unavailable(WAITS))
+        Err(Status::unavailable(NOT_FORMED))
     }
 
     async fn introduce(&self, request: Request<Introduction>) -> Result<Response<Introduction>, Status> {
@@ -93,22 +96,22 @@ impl Raft for Service {
         raft::check(&who)?;
         let Some(asked) = &self.0.asked else {
             return Err(Status::failed_precondition(
-                "this master was started with --join, and forms no group with --peers",
+                "this master was started with --join, and does not form a group with --peers",
             ));
         };
-        // Whether it is heard does not change the answer.
+        // The response does not depend on whether the call is queued.
         let _ = asked.try_send(PeerCall::Introduced(who));
         Ok(Response::new(self.0.introduction.clone()))
     }
 
     async fn found(&self, request: Request<Founding>) -> Result<Response<Founded>, Status> {
         let Some(asked) = &self.0.asked else {
-            let refusal = "this master was started with --join, and is founded with nobody".to_owned();
+            let refusal = "this master was started with --join, and cannot be an initial member".to_owned();
             return Ok(Response::new(Founded { refusal: Some(refusal) }));
         };
         let (reply, answered) = oneshot::channel();
         let founding = request.into_inner();
-        let unavailable = |()| Status::unavailable(WAITS);
+        let unavailable = |()| Status::unavailable(NOT_FORMED);
         let founded = asked.send(PeerCall::Founded { founding, reply }).await;
         founded.map_err(|_| unavailable(()))?;
         let answer = answered.await.map_err(|_| unavailable(()))?;
@@ -116,6 +119,6 @@ impl Raft for Service {
     }
 
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<JoinAnswer>, Status> {
-        Err(Status::unavailable(WAITS))
+        Err(Status::unavailable(NOT_FORMED))
     }
 }

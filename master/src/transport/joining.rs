@@ -1,4 +1,4 @@
-//! Machines that join the cluster with a token.
+//! The gRPC `Joining` service, through which machines join with a token.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -9,7 +9,7 @@ use proffer_proto::api::joining_server::Joining;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::caller::Caller;
+use super::client_certificate::Caller;
 use super::status;
 use crate::access::join::{JoinError, admit};
 use crate::driver::{self, Handle, SpendError};
@@ -17,7 +17,7 @@ use crate::driver::{self, Handle, SpendError};
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    /// None where the cluster has no key: then nobody can have a token of it.
+    /// `None` without a cluster key, in which case no token is valid.
     authority: Option<Arc<Authority>>,
 }
 
@@ -33,16 +33,16 @@ impl Joining for Service {
         let caller = request.extensions().get::<Caller>().cloned();
         let Some(authority) = &self.authority else {
             return Err(Status::failed_precondition(
-                "this cluster has no key: machines join it without a token",
+                "this cluster has no key, so machines join without a token",
             ));
         };
         if !caller.as_ref().is_some_and(|caller| caller.is_encrypted) {
-            return Err(Status::failed_precondition("tokens are taken over TLS only"));
+            return Err(Status::failed_precondition("join tokens are accepted only over TLS"));
         }
         let address = caller.map(|caller| caller.address);
         let admission = admit(authority, request.get_ref(), SystemTime::now()).map_err(|refusal| refused(&refusal))?;
         let is_valid = match admission.spend {
-            // The registry decides, so that two masters do not let one machine in each.
+            // The registry decides, so that two masters cannot each admit a machine for the last use.
             Some(spend) => {
                 let (reply, answered) = oneshot::channel();
                 let spent = status::send(&self.handle, answered, driver::Request::SpendToken { spend, reply }).await?;
@@ -61,7 +61,7 @@ impl Joining for Service {
         } else {
             "agent"
         };
-        tracing::info!(?address, kind, "a machine has joined with a token");
+        tracing::info!(?address, kind, "machine joined with a token");
         Ok(Response::new(admission.answer))
     }
 }
@@ -69,8 +69,6 @@ impl Joining for Service {
 fn refused(refusal: &JoinError) -> Status {
     match refusal {
         JoinError::Unreadable(_) | JoinError::PublicKey(_) => Status::invalid_argument(refusal.to_string()),
-        JoinError::Token(_) | JoinError::ClosedStream(_) | JoinError::Spent => {
-            Status::unauthenticated(refusal.to_string())
-        }
+        JoinError::Token(_) | JoinError::Ended(_) | JoinError::Spent => Status::unauthenticated(refusal.to_string()),
     }
 }

@@ -1,4 +1,4 @@
-//! Calls by which the cluster gets another key.
+//! The gRPC `Keys` service for cluster key rotation.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use proffer_proto::access::{AwaitKey, Done, JoinAnswer, KeyRotated, NextKey, Ren
 use proffer_proto::api::keys_server::Keys;
 use tonic::{Request, Response, Status};
 
-use super::caller::Caller;
+use super::client_certificate::Caller;
 use super::status;
 use crate::access::key_rotation::{Rotation, RotationError};
 use crate::driver::{Handle, audit_events};
@@ -15,7 +15,7 @@ use crate::driver::{Handle, audit_events};
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    /// None where this master has no key.
+    /// `None` if this master has no key.
     rotation: Option<Arc<Rotation>>,
 }
 
@@ -25,7 +25,7 @@ impl Service {
     }
 
     fn rotation(&self) -> Result<&Arc<Rotation>, Status> {
-        let text = "this master has no key: `proffer access key` makes the first one";
+        let text = "this master has no cluster key: generate one with `proffer access key`";
         self.rotation.as_ref().ok_or_else(|| Status::failed_precondition(text))
     }
 
@@ -38,7 +38,7 @@ impl Service {
     }
 }
 
-/// The machine whose certificate a caller shows. Others are refused, also in an open cluster.
+/// Returns the machine of the client certificate. These calls require one even if authentication is optional.
 fn machine<T>(request: &Request<T>) -> Option<&Machine> {
     request.extensions().get::<Caller>()?.machine.as_ref()
 }
@@ -48,7 +48,7 @@ impl Keys for Service {
     async fn rotate(&self, _: Request<RotateKey>) -> Result<Response<KeyRotated>, Status> {
         audit_events::record_call_name("ROTATE_KEY");
         let rotation = Arc::clone(self.rotation()?);
-        // It goes on when the caller leaves.
+        // Spawned, so that the rotation continues if the caller disconnects.
         let led = tokio::spawn(async move { rotation.lead().await }).await;
         let led = led.map_err(|_| status::stopping())?;
         led.map(Response::new).map_err(|refusal| self.refused(&refusal))
@@ -65,9 +65,7 @@ impl Keys for Service {
 
     async fn stage(&self, request: Request<StageKey>) -> Result<Response<Done>, Status> {
         if !matches!(machine(&request), Some(Machine::Master { .. })) {
-            return Err(Status::permission_denied(
-                "only a master's certificate is accepted for this call",
-            ));
+            return Err(Status::permission_denied("this call requires a master certificate"));
         }
         let next = request.get_ref().cluster_key.as_deref().map(Authority::from_pem);
         let next = next.transpose();
@@ -79,9 +77,7 @@ impl Keys for Service {
 
     async fn renew(&self, request: Request<RenewCertificate>) -> Result<Response<JoinAnswer>, Status> {
         let Some(Machine::Agent { credential }) = machine(&request) else {
-            return Err(Status::permission_denied(
-                "only an agent's certificate is accepted for this call",
-            ));
+            return Err(Status::permission_denied("this call requires an agent certificate"));
         };
         let renewed = self.rotation()?.renew(credential, &request.get_ref().public_key);
         renewed.map(Response::new).map_err(|refusal| self.refused(&refusal))

@@ -24,11 +24,11 @@ use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tower::Service as _;
 
-use super::caller::Caller;
-use super::gathered_writes::Gathered;
-use super::http::Cut;
+use super::client_certificate::Caller;
+use super::http::ConnectionCloser;
 use super::pages;
 use super::tls::{self, Certificates};
+use super::write_coalescing::CoalescingStream;
 
 /// A peer that does not answer a ping of HTTP/2 for so long is disconnected; pings are as far apart.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -185,7 +185,7 @@ where
 {
     let address = caller.address;
     let Port { routers, hosts, .. } = port;
-    let cut = Cut::default();
+    let cut = ConnectionCloser::default();
     let cut_by_handler = cut.clone();
     let handler = move |mut request: Request| {
         request.extensions_mut().insert(caller.clone());
@@ -212,7 +212,7 @@ where
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX);
     let stop = told(&mut stopped);
     let result = tokio::select! {
-        result = proffer_http::connection::serve(&builder, Gathered::new(stream), place, handler, stop) => result,
+        result = proffer_http::connection::serve(&builder, CoalescingStream::new(stream), place, handler, stop) => result,
         () = cut.asked() => {
             tracing::debug!(%address, "a connection whose peer does not read is closed");
             return;

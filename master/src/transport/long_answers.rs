@@ -20,7 +20,7 @@ use tower::ServiceExt as _;
 
 use super::operator::Service;
 use super::operator_http::Context;
-use super::{CALL_BYTES_MAX, identify, status};
+use super::{CALL_BYTES_MAX, authentication, status};
 use crate::view::{SharedResponse, is_long};
 
 /// The path of `Operator.Submit`.
@@ -43,7 +43,7 @@ pub(super) struct Submit {
 pub(super) async fn submit(State(submit): State<Submit>, request: Request) -> Response {
     let Submit { context, operator } = submit;
     let (head, body) = request.into_parts();
-    let context = context.of(identify::caller(&head.extensions));
+    let context = context.of(authentication::caller(&head.extensions));
     let body = match to_bytes(body, CALL_BYTES_MAX + HEAD_BYTES).await {
         Ok(body) => body,
         Err(error) => {

@@ -2,18 +2,17 @@
 //! nothing.
 
 mod access;
-mod agents;
+mod agent_link;
+mod agent_tokens;
+mod authentication;
 mod backups;
 mod batched_calls;
-mod caller;
-mod cluster;
+mod client_certificate;
+mod cluster_id;
 mod forming;
-mod gathered_writes;
 mod http;
-mod identify;
 mod joining;
 mod keys;
-mod link;
 mod listener;
 mod long_answers;
 mod masters;
@@ -27,6 +26,7 @@ mod state;
 mod status;
 mod tls;
 mod ui;
+mod write_coalescing;
 
 use std::sync::Arc;
 
@@ -49,9 +49,9 @@ use tonic::service::Routes;
 
 pub use self::raft::Founders;
 pub use forming::forming;
-pub use gathered_writes::Gathered;
 pub use listener::{Port, serve};
 pub use tls::Certificates;
+pub use write_coalescing::CoalescingStream;
 
 use crate::access::audit::Audit;
 use crate::access::key_rotation::Rotation;
@@ -61,7 +61,7 @@ use crate::access::unauthenticated_warning;
 use crate::config::PlainHttp;
 use crate::driver::Handle;
 use crate::peers::{Dial, Incoming};
-use crate::stream_queue::Bounds;
+use crate::stream_queue::QueueLimits;
 
 /// The response metadata and call metadata that name a scheduler's event stream.
 pub const STREAM_ID: &str = "mesos-stream-id";
@@ -85,7 +85,7 @@ pub struct About {
     /// Its settings, for people.
     pub settings: Arc<[Flag]>,
     /// Whether nothing is changed from the pages.
-    pub pages_only_show: bool,
+    pub ui_read_only: bool,
     /// Links to pages of other programs.
     pub page_links: Arc<[PageLink]>,
     /// When it was started, in seconds since 1970.
@@ -121,7 +121,7 @@ pub fn router(
     incoming: Incoming,
     founders: Founders,
     about: About,
-    bounds: Bounds,
+    bounds: QueueLimits,
     dial: Dial,
     protection: Protection,
 ) -> Router {
@@ -143,22 +143,27 @@ pub fn router(
         operator: operator.clone(),
     };
     let submit = axum::routing::post(long_answers::submit).with_state(submit);
-    let cluster = cluster::Cluster::new(&me.cluster_id, &about.cluster);
-    let link = AgentLinkServer::new(link::Service::new(handle.clone(), me.address.clone(), bounds));
+    let cluster = cluster_id::Cluster::new(&me.cluster_id, &about.cluster);
+    let link = AgentLinkServer::new(agent_link::Service::new(handle.clone(), me.address.clone(), bounds));
     let state = StateServer::new(state::Service::new(handle.clone(), bounds, authority.clone()));
     let backups = BackupsServer::new(backups::Service::new(handle.clone(), me.clone()));
     let masters = MastersServer::new(masters::Service::new(handle.clone()));
-    let strangers = UnauthenticatedCallers::default();
+    let unauthenticated_callers = UnauthenticatedCallers::default();
     tokio::spawn(unauthenticated_warning::warn_periodically(
         handle.clone(),
-        strangers.clone(),
+        unauthenticated_callers.clone(),
     ));
-    let access = access::Service::new(handle.clone(), strangers.clone(), authority.clone(), codes.clone());
+    let access = access::Service::new(
+        handle.clone(),
+        unauthenticated_callers.clone(),
+        authority.clone(),
+        codes.clone(),
+    );
     let access = AccessServer::new(access);
-    let identification = identify::Identification {
+    let identification = authentication::Authentication {
         handle: handle.clone(),
         authority: authority.clone(),
-        strangers,
+        unauthenticated_callers,
         audit,
         plain: plain::Plain {
             setting: plain,
@@ -166,7 +171,7 @@ pub fn router(
         },
     };
     let login = ui::login::router(handle.clone(), authority.clone(), codes);
-    let agents = agents::Agents::new(handle.clone(), authority.clone());
+    let agents = agent_tokens::AgentTokens::new(handle.clone(), authority.clone());
     let joining = JoiningServer::new(joining::Service::new(handle.clone(), authority));
     let keys = KeysServer::new(keys::Service::new(handle.clone(), rotation));
     let raft = RaftServer::new(raft::Service::new(handle.clone(), incoming, founders));
@@ -187,8 +192,14 @@ pub fn router(
         .merge(ui::router(context, forwarding, agents))
         .merge(login)
         .fallback(pages::unknown)
-        .layer(axum::middleware::from_fn_with_state(Some(handle), caller::guard))
-        .layer(axum::middleware::from_fn_with_state(cluster, cluster::guard))
+        .layer(axum::middleware::from_fn_with_state(
+            Some(handle),
+            client_certificate::guard,
+        ))
+        .layer(axum::middleware::from_fn_with_state(cluster, cluster_id::guard))
         // Strangers of a closed cluster come no further.
-        .layer(axum::middleware::from_fn_with_state(identification, identify::identify))
+        .layer(axum::middleware::from_fn_with_state(
+            identification,
+            authentication::authenticate_request,
+        ))
 }

@@ -12,7 +12,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
 use super::operator_http::{Context, events, own};
-use super::{identify, status};
+use super::{authentication, status};
 use crate::driver;
 use crate::encoded_event::EncodedEvent;
 use crate::view::place;
@@ -28,7 +28,7 @@ impl Service {
     }
 
     async fn call(&self, request: Request<Call>) -> Result<CallResponse, Status> {
-        let context = self.context.of(identify::caller(request.extensions()));
+        let context = self.context.of(authentication::caller(request.extensions()));
         let call = request.into_inner();
         if !context.leads() {
             return Err(status::not_leader(context.handle.leader()));
@@ -73,7 +73,7 @@ impl Operator for Service {
         if !self.context.leads() {
             return Err(status::not_leader(self.context.handle.leader()));
         }
-        let context = self.context.of(identify::caller(request.extensions()));
+        let context = self.context.of(authentication::caller(request.extensions()));
         let events = events::subscribe(&context, |_| ()).await;
         let (view, events) = events.map_err(|refusal| status::of_refusal(&refusal))?;
         let begin = move || events::beginning(&view);

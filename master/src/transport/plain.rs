@@ -9,7 +9,7 @@ use proffer_http::Refusal;
 use proffer_http::guard::is_grpc;
 use tonic::Status;
 
-use super::caller::Caller as Peer;
+use super::client_certificate::Caller as Peer;
 use super::pages;
 use crate::config::PlainHttp;
 

@@ -13,7 +13,7 @@ use proffer_proto::registry::Member;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::caller::Caller;
+use super::client_certificate::Caller;
 use super::status;
 use crate::config::host_and_port;
 use crate::driver::{self, Handle};

@@ -11,19 +11,19 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{STREAM_ID, batched_calls, identify, status};
+use super::{STREAM_ID, authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{Answered, answers};
-use crate::stream_queue::{Bounds, Reader, outbox};
+use crate::stream_queue::{QueueLimits, Reader, outbox};
 
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    bounds: Bounds,
+    bounds: QueueLimits,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, bounds: Bounds) -> Self {
+    pub(super) fn new(handle: Handle, bounds: QueueLimits) -> Self {
         Self { handle, bounds }
     }
 }
@@ -42,7 +42,7 @@ impl Scheduler for Service {
             .map_err(|_| Status::internal("a stream id cannot be sent as metadata"))?;
         let (reply, answered) = oneshot::channel();
         let subscribe = driver::Request::Subscribe {
-            caller: identify::caller(request.extensions()),
+            caller: authentication::caller(request.extensions()),
             stream,
             text,
             dialect: Dialect::Proffer,
@@ -60,7 +60,7 @@ impl Scheduler for Service {
         let stream = stream_id(request.metadata());
         let (reply, answered) = oneshot::channel();
         let call = driver::Request::SchedulerCall {
-            caller: identify::caller(request.extensions()),
+            caller: authentication::caller(request.extensions()),
             stream,
             call: Box::new(request.into_inner()),
             reply,
@@ -74,7 +74,7 @@ impl Scheduler for Service {
         request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::SubmitManyStream>, Status> {
         let stream = stream_id(request.metadata());
-        let caller = identify::caller(request.extensions());
+        let caller = authentication::caller(request.extensions());
         let (intake, output) = answers();
         let take = batched_calls::take(self.handle.clone(), request.into_inner(), intake, move |calls| {
             let (caller, stream) = (caller.clone(), stream.clone());

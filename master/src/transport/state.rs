@@ -10,24 +10,24 @@ use tokio::sync::oneshot;
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{batched_calls, identify, status};
+use super::{authentication, batched_calls, status};
 use crate::driver::{self, ClosedStream, Handle};
 use crate::reply_queue::{Answered, answers};
 use crate::secrets;
-use crate::stream_queue::{Bounds, Reader, outbox};
+use crate::stream_queue::{QueueLimits, Reader, outbox};
 
 type Answers = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<state::Answers, Status>> + Send>>;
 
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    bounds: Bounds,
+    bounds: QueueLimits,
     /// With which secrets are encrypted.
     authority: Option<Arc<Authority>>,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, bounds: Bounds, authority: Option<Arc<Authority>>) -> Self {
+    pub(super) fn new(handle: Handle, bounds: QueueLimits, authority: Option<Arc<Authority>>) -> Self {
         Self {
             handle,
             bounds,
@@ -43,7 +43,7 @@ impl State for Service {
 
     async fn submit(&self, request: Request<Call>) -> Result<Response<state::Answer>, Status> {
         let (reply, answered) = oneshot::channel();
-        let caller = identify::caller(request.extensions());
+        let caller = authentication::caller(request.extensions());
         let mut call = Box::new(request.into_inner());
         secrets::seal(self.authority.as_deref(), &mut call);
         match status::ask(&self.handle, answered, driver::Request::State { caller, call, reply }).await? {
@@ -53,7 +53,7 @@ impl State for Service {
     }
 
     async fn submit_many(&self, request: Request<Streaming<Calls>>) -> Result<Response<Answers>, Status> {
-        let caller = identify::caller(request.extensions());
+        let caller = authentication::caller(request.extensions());
         let (intake, output) = answers();
         let authority = self.authority.clone();
         let take = batched_calls::take(self.handle.clone(), request.into_inner(), intake, move |mut calls| {
@@ -78,7 +78,7 @@ impl State for Service {
         let (outbox, reader) = outbox(self.bounds, move || handle.end(ClosedStream::Watch(stream)));
         let (reply, answered) = oneshot::channel();
         let watch = driver::Request::Watch {
-            caller: identify::caller(request.extensions()),
+            caller: authentication::caller(request.extensions()),
             stream,
             watch: Box::new(request.into_inner()),
             outbox,

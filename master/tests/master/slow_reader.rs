@@ -1,7 +1,7 @@
 //! A scheduler that does not read costs bounded memory and is disconnected; others notice nothing.
 
 use proffer_master::Server;
-use proffer_master::stream_queue::Bounds;
+use proffer_master::stream_queue::QueueLimits;
 use proffer_proto::v1;
 use proffer_proto::v1::scheduler::{Call, call};
 use tonic::Code;
@@ -52,7 +52,7 @@ fn launch(framework: &proffer_proto::v1::FrameworkId) -> Call {
 async fn a_slow_reader_is_disconnected_and_the_master_goes_on() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let mut config = config(directory.path())?;
-    config.stream_bounds = Bounds {
+    config.stream_bounds = QueueLimits {
         messages: 100_000,
         bytes: 2 << 20,
     };

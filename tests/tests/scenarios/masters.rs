@@ -228,7 +228,7 @@ async fn a_master_that_lost_its_disk_does_not_vote_before_somebody_says_so() -> 
     cluster.local().restart_master(killed).await?;
     cluster.expect_error("--join");
     // Until it is replaced, the others expect the old member at its address.
-    cluster.expect_error("which was here before");
+    cluster.expect_error("which had this address before");
     cluster.stop().await
 }
 
@@ -363,7 +363,7 @@ async fn a_torn_log_is_cut_and_a_damaged_one_is_refused() -> anyhow::Result<()> 
     let said = master.log_tail();
     ensure!(!status.success(), "{said}");
     ensure!(
-        said.contains("damaged") && said.contains("backup") && said.contains("join again"),
+        said.contains("damaged") && said.contains("backup") && said.contains("rejoin as a new member"),
         "{said}"
     );
     // The others continue, and it rejoins once its log is repaired.

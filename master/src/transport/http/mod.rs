@@ -1,11 +1,11 @@
-//! The scheduler API over HTTP, as frameworks of Mesos use it: JSON or protobuf, and streams of RecordIO.
+//! The Mesos-compatible scheduler API over HTTP: JSON or protobuf calls, and RecordIO event streams.
 //!
-//! These clients cannot be changed, so what comes in is read with tolerance, and what goes out is exactly what Mesos sends.
+//! Existing clients cannot be changed, so input is parsed leniently and output matches Mesos exactly.
 
-mod answers;
-mod cut;
-mod older;
-mod records;
+mod connection_closer;
+mod event_stream;
+mod legacy_resources;
+mod responses;
 mod scheduler;
 mod subscriptions;
 
@@ -14,27 +14,27 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::any;
 
-pub(super) use cut::Cut;
+pub(super) use connection_closer::ConnectionCloser;
 
 use crate::driver::Handle;
-use crate::stream_queue::Bounds;
+use crate::stream_queue::QueueLimits;
 use subscriptions::Subscriptions;
 
-/// Where libmesos looks for the API: below the name of the master's process.
+/// libmesos prefixes the path with the name of the master's process.
 const PATHS: [&str; 2] = ["/api/v1/scheduler", "/master/api/v1/scheduler"];
 
-/// What the handlers share.
+/// The handlers' shared state.
 #[derive(Debug, Clone)]
 struct Api {
     handle: Handle,
-    /// Where this master is reached.
+    /// This master's advertised address.
     address: Arc<str>,
-    bounds: Bounds,
+    bounds: QueueLimits,
     subscriptions: Subscriptions,
 }
 
-/// The routes of the scheduler API.
-pub(super) fn router(handle: Handle, address: String, bounds: Bounds) -> Router {
+/// Returns the routes of the scheduler API.
+pub(super) fn router(handle: Handle, address: String, bounds: QueueLimits) -> Router {
     let api = Api {
         handle,
         address: address.into(),

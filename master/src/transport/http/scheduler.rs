@@ -1,4 +1,4 @@
-//! The calls: SUBSCRIBE is answered by a stream of events, every other call by a status.
+//! The scheduler call handler. SUBSCRIBE returns an event stream, and every other call a status.
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -14,19 +14,19 @@ use proffer_proto::v1::scheduler::call::{Subscribe, Type};
 use proffer_proto::v1::scheduler::{Call, Event, event};
 use tokio::sync::oneshot;
 
-use super::answers::{refuse, refused, stopping};
-use super::older::Forms;
-use super::records::{self, Records};
+use super::event_stream::{self, Records};
+use super::legacy_resources::ResourceFormats;
+use super::responses::{refuse, refused, stopping};
 use super::subscriptions::Subscription;
-use super::{Api, Cut};
+use super::{Api, ConnectionCloser};
 use crate::driver::{self, ClosedStream};
 use crate::stream_queue::outbox;
-use crate::transport::{CALL_BYTES_MAX, STREAM_ID, identify};
+use crate::transport::{CALL_BYTES_MAX, STREAM_ID, authentication};
 
-/// Schedulers compare this text to learn that they must forget their id.
+/// Mesos schedulers compare this text to learn that they must discard their framework id.
 const REMOVED: &str = "Framework has been removed";
 
-/// Any request to the API.
+/// Handles a request to the scheduler API.
 pub(super) async fn call(State(api): State<Api>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     match api.take(&head, body).await {
@@ -36,19 +36,19 @@ pub(super) async fn call(State(api): State<Api>, request: Request) -> Response {
 
 impl Api {
     async fn take(&self, head: &Parts, body: Body) -> Result<Response, Response> {
-        // Many clients read no answer before they have written their call, so it is read in any case.
+        // Always read the body: many clients read no response until they have sent all of it.
         let body = body::read(body, CALL_BYTES_MAX).await;
-        if let Some(elsewhere) = self.elsewhere(&head.uri) {
-            return Err(elsewhere);
+        if let Some(redirect_if_follower) = self.redirect_if_follower(&head.uri) {
+            return Err(redirect_if_follower);
         }
         if head.method != Method::POST {
-            let text = "calls are sent with the method POST";
+            let text = "calls must use the POST method";
             let allow = [(header::ALLOW, "POST")];
             return Err((StatusCode::METHOD_NOT_ALLOWED, allow, text).into_response());
         }
-        identify::check(
+        authentication::check(
             &self.handle,
-            &identify::caller(&head.extensions),
+            &authentication::caller(&head.extensions),
             RequiredPermission::Run,
         )
         .map_err(refused)?;
@@ -70,7 +70,7 @@ impl Api {
             .map(|update| update.framework_info.clone());
         let (reply, answered) = oneshot::channel();
         let request = driver::Request::SchedulerCall {
-            caller: identify::caller(&head.extensions),
+            caller: authentication::caller(&head.extensions),
             stream: stream_id.clone(),
             call: Box::new(call),
             reply,
@@ -84,13 +84,13 @@ impl Api {
 
     async fn subscribe(&self, head: &Parts, call: Call) -> Result<Response, Response> {
         if head.headers.contains_key(STREAM_ID) {
-            let text = "SUBSCRIBE opens a stream of its own; send no `Mesos-Stream-Id` with it";
+            let text = "SUBSCRIBE opens a new stream and must not have a `Mesos-Stream-Id` header";
             return Err(refuse(StatusCode::BAD_REQUEST, text));
         }
         let encoding = Encoding::of_answer(&head.headers).map_err(refused)?;
         let subscribe =
             well_formed(&call).map_err(|rejection| refuse(StatusCode::BAD_REQUEST, rejection.to_string()))?;
-        let forms = Forms::of(&subscribe.framework_info);
+        let formats = ResourceFormats::of(&subscribe.framework_info);
         let stream = self.handle.new_stream();
         let text = uuid::Uuid::new_v4().to_string();
         let (handle, subscriptions, own) = (self.handle.clone(), self.subscriptions.clone(), text.clone());
@@ -98,12 +98,12 @@ impl Api {
             subscriptions.remove(&own);
             handle.end(ClosedStream::Scheduler(stream));
         });
-        self.subscriptions.put(&text, forms.clone());
-        Cut::with(head, &outbox);
-        let subscriber = Subscription { outbox, forms };
+        self.subscriptions.put(&text, formats.clone());
+        ConnectionCloser::with(head, &outbox);
+        let subscriber = Subscription { outbox, formats };
         let (reply, answered) = oneshot::channel();
         let request = driver::Request::Subscribe {
-            caller: identify::caller(&head.extensions),
+            caller: authentication::caller(&head.extensions),
             stream,
             text: text.clone(),
             dialect: Dialect::Mesos,
@@ -132,13 +132,13 @@ impl Api {
     }
 }
 
-/// The subscription that the caller says it has.
+/// Returns the stream id header.
 fn stream_id(headers: &HeaderMap) -> Option<String> {
     let text = headers.get(STREAM_ID)?.to_str().ok()?;
     Some(text.to_owned())
 }
 
-/// Checks what makes a SUBSCRIBE one at all. What is wrong beyond that is told in the stream.
+/// Checks the basic structure of a SUBSCRIBE. Other errors are reported in the stream.
 fn well_formed(call: &Call) -> Result<&Subscribe, Rejection> {
     let subscribe = call.subscribe.as_deref();
     let subscribe = subscribe.ok_or_else(|| Rejection::missing("subscribe"))?;
@@ -154,21 +154,21 @@ fn well_formed(call: &Call) -> Result<&Subscribe, Rejection> {
     Ok(subscribe)
 }
 
-/// A stream of one event.
+/// Returns a stream with a single event.
 fn only(
     event: Event,
     encoding: Encoding,
 ) -> impl futures_util::Stream<Item = Result<axum::body::Bytes, std::convert::Infallible>> {
-    futures_util::stream::iter([Ok(records::of(&event, encoding))])
+    futures_util::stream::iter([Ok(event_stream::of(&event, encoding))])
 }
 
-/// Why a SUBSCRIBE is refused.
+/// Returns the ERROR event for a rejected SUBSCRIBE.
 fn error(refusal: Answer) -> Event {
     let message = match refusal {
         Answer::Removed(_) => REMOVED.to_owned(),
         Answer::Rejected(rejection) => rejection.to_string(),
         Answer::NotSubscribed(reason) | Answer::WrongStream(reason) | Answer::Refused(reason) => reason,
-        _ => "the master cannot take this subscription".to_owned(),
+        _ => "the master cannot accept this subscription".to_owned(),
     };
     Event {
         r#type: Some(event::Type::Error as i32),

@@ -1,4 +1,4 @@
-//! Open subscriptions: what waits for their schedulers, and in which form.
+//! The open HTTP subscriptions, with their event queues and resource formats.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,50 +8,50 @@ use parking_lot::Mutex;
 use proffer_proto::v1::FrameworkInfo;
 use proffer_proto::v1::scheduler::{Event, event};
 
-use super::older::Forms;
+use super::legacy_resources::ResourceFormats;
 use crate::driver::Subscriber;
 use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
-use crate::stream_queue::{Bounds, Gone, Outbox, Sent};
+use crate::stream_queue::{Outbox, QueueLimits, SendError, Sent};
 
-/// How often a scheduler hears that the master is there. It does not depend on other events.
+/// The heartbeat interval, which is independent of other events.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(8);
 
-/// How much may wait for one scheduler.
-pub(super) fn bounds(general: Bounds) -> Bounds {
-    Bounds {
+/// Returns the queue limits of one scheduler.
+pub(super) fn bounds(general: QueueLimits) -> QueueLimits {
+    QueueLimits {
         bytes: general.bytes.min(WAITING_BYTES_MAX),
         ..general
     }
 }
 
-/// The open subscriptions, by their stream ids.
+/// The open subscriptions, by stream id.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Subscriptions(Arc<Mutex<HashMap<String, Forms>>>);
+pub(super) struct Subscriptions(Arc<Mutex<HashMap<String, ResourceFormats>>>);
 
 impl Subscriptions {
-    pub(super) fn put(&self, stream_id: &str, forms: Forms) {
-        self.with(|open| open.insert(stream_id.to_owned(), forms));
+    pub(super) fn put(&self, stream_id: &str, formats: ResourceFormats) {
+        self.with(|open| open.insert(stream_id.to_owned(), formats));
     }
 
     pub(super) fn remove(&self, stream_id: &str) {
         self.with(|open| open.remove(stream_id));
     }
 
-    /// A framework describes itself anew.
+    /// Applies a framework's changed capabilities.
     pub(super) fn update(&self, stream_id: &str, info: &FrameworkInfo) {
-        if let Some(forms) = self.with(|open| open.get(stream_id).cloned()) {
-            forms.update(info);
+        if let Some(formats) = self.with(|open| open.get(stream_id).cloned()) {
+            formats.update(info);
         }
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, Forms>) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut HashMap<String, ResourceFormats>) -> T) -> T {
         act(&mut self.0.lock())
     }
 }
 
-/// How an executor ended, in the form of wait(2), which Mesos hands on: from its exit code, or minus the signal that ended it. Nothing
-/// where it was never started.
-fn as_wait_tells(status: i32) -> Option<i32> {
+/// Converts an executor's exit code, or negated signal, to the wait(2) status that Mesos reports. Returns `None` if it
+/// never started.
+fn to_wait_status(status: i32) -> Option<i32> {
     match status {
         -1 => None,
         ..-1 => Some(-status),
@@ -59,17 +59,17 @@ fn as_wait_tells(status: i32) -> Option<i32> {
     }
 }
 
-/// The driver's end of a subscription.
+/// The sending end of a subscription.
 #[derive(Debug)]
 pub(super) struct Subscription {
     pub(super) outbox: Outbox<EncodedEvent>,
-    pub(super) forms: Forms,
+    pub(super) formats: ResourceFormats,
 }
 
 impl Subscriber for Subscription {
-    fn send(&self, mut event: Box<Event>) -> Result<Sent, Gone> {
+    fn send(&self, mut event: Box<Event>) -> Result<Sent, SendError> {
         match event.r#type() {
-            // This transport has its own.
+            // This transport sends its own heartbeats.
             event::Type::Heartbeat => {
                 return Ok(Sent {
                     waker: None,
@@ -83,10 +83,10 @@ impl Subscriber for Subscription {
             }
             event::Type::Failure => {
                 if let Some(failure) = &mut event.failure {
-                    failure.status = failure.status.and_then(as_wait_tells);
+                    failure.status = failure.status.and_then(to_wait_status);
                 }
             }
-            _ => self.forms.apply(&mut event),
+            _ => self.formats.apply(&mut event),
         }
         self.outbox.send(EncodedEvent::new(&*event))
     }
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn the_end_of_an_executor_is_told_as_by_wait() {
-        let told = [0, 1, 137, -9, -15, -1].map(as_wait_tells);
+        let told = [0, 1, 137, -9, -15, -1].map(to_wait_status);
         assert_eq!(told, [Some(0), Some(256), Some(137 << 8), Some(9), Some(15), None]);
     }
 }

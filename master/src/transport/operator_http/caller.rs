@@ -11,14 +11,14 @@ use proffer_master_core::view::{View, Visibility};
 use proffer_proto::v1::master::call::Type;
 
 use super::Context;
-use crate::transport::identify;
+use crate::transport::authentication;
 
 /// Handlers get the context with the caller of their request in it.
 impl FromRequestParts<Context> for Context {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, state: &Context) -> Result<Self, Infallible> {
-        Ok(state.of(identify::caller(&parts.extensions)))
+        Ok(state.of(authentication::caller(&parts.extensions)))
     }
 }
 
@@ -30,7 +30,7 @@ impl Context {
 
     /// Checks whether the caller may make such a call at all.
     pub(in crate::transport) fn permit(&self, kind: Type) -> Result<(), Refusal> {
-        identify::check(&self.handle, &self.caller, operator_need(kind))
+        authentication::check(&self.handle, &self.caller, operator_need(kind))
     }
 
     /// What the caller may see now.

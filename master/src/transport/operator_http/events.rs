@@ -27,14 +27,14 @@ use tonic::Status;
 use super::{Context, ask, rendering};
 use crate::driver::{ClosedStream, Request};
 use crate::encoded_event::{EncodedEvent, WAITING_BYTES_MAX};
-use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
-use crate::transport::http::Cut;
+use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
+use crate::transport::http::ConnectionCloser;
 use crate::view::{SharedResponse, place, subscribed};
 
 /// How often a stream has a record at least; the core tells readers the same.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// What may wait for a reader.
-const BOUNDS: Bounds = Bounds {
+const BOUNDS: QueueLimits = QueueLimits {
     messages: 1 << 16,
     bytes: WAITING_BYTES_MAX,
 };
@@ -119,7 +119,7 @@ impl Events {
 
 /// The answer to SUBSCRIBE over HTTP.
 pub(super) async fn stream(context: &Context, head: &Parts, encoding: Encoding) -> Result<Response, Refusal> {
-    let (view, events) = subscribe(context, |outbox| Cut::with(head, outbox)).await?;
+    let (view, events) = subscribe(context, |outbox| ConnectionCloser::with(head, outbox)).await?;
     let first = place().await.work(move || state(view, encoding)).await?;
     let records = events.into_stream().then(move |event| async move {
         match event {

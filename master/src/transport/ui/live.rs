@@ -27,7 +27,7 @@ use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 use super::page::{Wish, extras};
 use super::turn::Turn;
 use super::{Site, files, model};
-use crate::transport::identify;
+use crate::transport::authentication;
 use crate::view;
 
 /// More pages are not kept up to date: they say how old they are.
@@ -104,7 +104,7 @@ impl Admission {
         Self {
             site: site.clone(),
             reader: site.reader(),
-            ends_ms: identify::owner(extensions).ends_ms,
+            ends_ms: authentication::owner(extensions).ends_ms,
         }
     }
 

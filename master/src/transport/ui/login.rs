@@ -22,8 +22,8 @@ use crate::access::audit::RejectionReason;
 use crate::access::login_codes::{LoginCodes, LoginUser};
 use crate::access::{credentials, session};
 use crate::driver::Handle;
-use crate::transport::caller::Caller as Peer;
-use crate::transport::identify;
+use crate::transport::authentication;
+use crate::transport::client_certificate::Caller as Peer;
 
 /// Where people log in.
 pub(in crate::transport) const PAGE: &str = "/ui/login";
@@ -102,7 +102,7 @@ async fn page(State(login): State<Login>, request: Request) -> Response {
     match visitor.and_then(|visitor| login.begin(visitor, SystemTime::now())) {
         Some(cookie) => cookie.give(to, request.extensions()),
         // Browsers may have opened the address before they were told to. An open cluster asks nobody.
-        None if !identify::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
+        None if !authentication::caller(request.extensions()).is_unknown() || !login.handle.access().is_closed() => {
             Redirect::to(to).into_response()
         }
         None => refused(headers, back, CODE_REFUSED),

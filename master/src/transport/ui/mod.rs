@@ -29,7 +29,7 @@ use proffer_pages::reader::Reader;
 use proffer_pages::site::Theme;
 use proffer_proto::access::Grants;
 
-use super::agents::Agents;
+use super::agents::AgentTokens;
 use super::operator_http::Context;
 use super::operator_http::forward::{FORWARDED_BY, Forwarding};
 use super::{identify, pages};
@@ -39,7 +39,7 @@ use super::{identify, pages};
 pub(super) struct Site {
     context: Context,
     forwarding: Forwarding,
-    agents: Agents,
+    agents: AgentTokens,
     latest: Arc<model::Latest>,
     live: Arc<live::Streams>,
 }
@@ -57,7 +57,7 @@ impl FromRequestParts<Site> for Site {
 }
 
 /// The routes of the pages.
-pub(super) fn router(context: Context, forwarding: Forwarding, agents: Agents) -> Router {
+pub(super) fn router(context: Context, forwarding: Forwarding, agents: AgentTokens) -> Router {
     let site = Site {
         context,
         forwarding,
@@ -139,7 +139,7 @@ impl Site {
             } else {
                 caller.name().to_owned()
             },
-            only_reads: self.context.about.pages_only_show,
+            only_reads: self.context.about.ui_read_only,
             grants: match Permissions::of(&self.context.handle.access(), caller) {
                 Permissions::All => None,
                 Permissions::Of(principal) => Some(principal.grants.clone()),

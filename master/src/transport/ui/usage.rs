@@ -9,7 +9,7 @@ use proffer_pages::usage::Usage;
 use proffer_proto::access::{PassRequest, Right};
 
 use super::files::ANSWERS_WITHIN;
-use crate::transport::agents::Agents;
+use crate::transport::agent_tokens::Agents;
 
 /// What the containers of an agent use; of one task there is the whole half hour. None where the agent is away, or too old to know.
 pub(super) async fn look(agents: &Agents, agent: &Agent, task: Option<&Task>) -> Option<Result<Usage, String>> {

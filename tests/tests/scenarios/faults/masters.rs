@@ -94,7 +94,7 @@ async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::
         let status = process.wait(proffer_tests::DEADLINE).await.context("it has ended")?;
         let said = process.log_tail();
         anyhow::ensure!(
-            status.code() == Some(1) && said.contains("Start it again when its disk works and has room"),
+            status.code() == Some(1) && said.contains("Restart it once the disk works and has free space"),
             "{}: {status}\n{said}",
             place.0
         );
@@ -102,6 +102,6 @@ async fn a_master_whose_disk_fails_ends_with_advice_and_comes_back() -> anyhow::
         cluster.caught_up().await?;
         writes.are_there().await?;
     }
-    cluster.expect_error("when its disk works and has room");
+    cluster.expect_error("once the disk works and has free space");
     cluster.stop().await
 }

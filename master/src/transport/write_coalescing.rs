@@ -1,9 +1,8 @@
-//! A connection on which many small messages leave in one write.
+//! Write coalescing: many small messages on a connection share one system call.
 //!
-//! The HTTP/2 implementation hands every message above 256 bytes to the kernel by itself where several pieces can be written at once,
-//! and copies those of up to a kilobyte into one piece where they cannot. It also writes as soon as one stream has something to say,
-//! though others of the connection have their turn next. A master that sends thousands of launches and updates a second spends less on
-//! a copy and a further turn than on a write.
+//! With vectored writes, the HTTP/2 implementation writes each message above 256 bytes separately; without them, it
+//! copies messages of up to 1 KiB into one buffer. It also writes as soon as one stream has data, even if other streams
+//! are about to run. At thousands of messages a second, a copy and a yield are cheaper than a write.
 
 use std::io;
 use std::pin::Pin;
@@ -11,16 +10,16 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Takes one piece at a time, when all that are ready to run have had their turn.
+/// A stream that disables vectored writes, and yields to other ready tasks before each write.
 #[derive(Debug)]
-pub struct Gathered<S> {
+pub struct CoalescingStream<S> {
     stream: S,
-    /// Others had their turn since the last write.
+    /// True if it has yielded since the last write.
     has_waited: bool,
 }
 
-impl<S> Gathered<S> {
-    /// Gathers what is written to `stream`.
+impl<S> CoalescingStream<S> {
+    /// Wraps `stream`.
     pub fn new(stream: S) -> Self {
         Self {
             stream,
@@ -29,21 +28,21 @@ impl<S> Gathered<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(context, into)
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
-    fn in_turn(
+impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
+    fn write_after_yield(
         &mut self,
         context: &mut Context<'_>,
         write: impl FnOnce(Pin<&mut S>, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         if !self.has_waited {
             self.has_waited = true;
-            // A task that wakes itself goes behind all others that are ready.
+            // A task that wakes itself is queued behind all other ready tasks.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -53,18 +52,18 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.in_turn(context, |stream, context| stream.poll_write(context, bytes))
+        self.write_after_yield(context, |stream, context| stream.poll_write(context, bytes))
     }
 
-    /// For who insists: HTTP/1.1 would copy long answers otherwise.
+    /// Still supported, because HTTP/1.1 would otherwise copy large responses.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.in_turn(context, |stream, context| stream.poll_write_vectored(context, pieces))
+        self.write_after_yield(context, |stream, context| stream.poll_write_vectored(context, pieces))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -92,7 +91,7 @@ mod tests {
     #[tokio::test]
     async fn all_that_are_ready_have_their_turn_before_each_write() {
         let (near, mut far) = tokio::io::duplex(100);
-        let mut gathered = Gathered::new(near);
+        let mut gathered = CoalescingStream::new(near);
         for message in [b"one", b"two"] {
             let had_turn = Arc::new(AtomicBool::new(false));
             let other = had_turn.clone();

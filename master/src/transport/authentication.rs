@@ -1,6 +1,7 @@
-//! Finds out who makes a request, and refuses strangers of a closed cluster before anybody reads what they send.
+//! Authentication middleware. If the cluster requires authentication, it rejects unauthenticated requests before their
+//! body is read.
 //!
-//! What a known caller may do is decided where the call is: by the core, or with [`permit`] where a call does not reach it.
+//! Authorization happens where the call is handled: in the core, or through [`permit`] for calls that do not reach it.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -22,7 +23,7 @@ use proffer_proto::metadata::CLUSTER;
 use serde_json::json;
 use tonic::Status;
 
-use super::caller::Caller as Peer;
+use super::client_certificate::Caller as Peer;
 use super::operator_http::forward::FORWARDED_FOR;
 use super::plain::Plain;
 use super::ui::login;
@@ -33,20 +34,20 @@ use crate::access::session;
 use crate::access::unauthenticated::UnauthenticatedCallers;
 use crate::driver::Handle;
 
-/// How tokens begin. What begins otherwise is a password of another system, which open clusters overlook.
-const TOKENS_BEGIN: &str = "pfr_";
+/// The prefix of tokens. Any other credential belongs to another system, and is ignored if authentication is optional.
+const TOKEN_PREFIX: &str = "pfr_";
 
-/// What identification needs.
+/// The middleware's state.
 #[derive(Debug, Clone)]
-pub(super) struct Identification {
+pub(super) struct Authentication {
     pub(super) handle: Handle,
     pub(super) authority: Option<Arc<Authority>>,
-    pub(super) strangers: UnauthenticatedCallers,
+    pub(super) unauthenticated_callers: UnauthenticatedCallers,
     pub(super) audit: Audit,
     pub(super) plain: Plain,
 }
 
-/// Who makes a request.
+/// Returns the owner of a request's credential.
 pub(super) fn owner(extensions: &Extensions) -> Owner {
     extensions.get::<Owner>().cloned().unwrap_or(Owner {
         caller: Caller::default(),
@@ -54,12 +55,12 @@ pub(super) fn owner(extensions: &Extensions) -> Owner {
     })
 }
 
-/// Who makes a request, for the core.
+/// Returns the caller of a request.
 pub(super) fn caller(extensions: &Extensions) -> Caller {
     owner(extensions).caller
 }
 
-/// Checks a call that the core does not see.
+/// Authorizes a call that does not reach the core.
 pub(super) fn check(handle: &Handle, caller: &Caller, need: RequiredPermission) -> Result<(), Refusal> {
     permit(&handle.access(), caller, need).map_err(|refusal| match refusal {
         access::Refusal::Unidentified => Refusal::new(StatusCode::UNAUTHORIZED, WITHOUT_CREDENTIAL),
@@ -67,35 +68,39 @@ pub(super) fn check(handle: &Handle, caller: &Caller, need: RequiredPermission) 
     })
 }
 
-/// Lets those through who may call at all.
-pub(super) async fn identify(State(book): State<Identification>, mut request: Request, next: Next) -> Response {
+/// Authenticates a request, and rejects it if its caller may not use the path.
+pub(super) async fn authenticate_request(
+    State(state): State<Authentication>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let peer = request.extensions().get::<Peer>().cloned();
     let (address, is_machine) = match &peer {
         Some(peer) => (Some(peer.address.ip()), peer.machine.is_some()),
         None => (None, false),
     };
-    let known = book.handle.access();
+    let known = state.handle.access();
     if peer
         .as_ref()
-        .is_some_and(|peer| !book.plain.allows(peer, known.is_closed()))
-        && !is_of_load_balancers(request.uri().path())
+        .is_some_and(|peer| !state.plain.allows(peer, known.is_closed()))
+        && !is_health_check(request.uri().path())
     {
-        return book.plain.refuse(&request);
+        return state.plain.refuse(&request);
     }
-    let owner = match book.find(request.uri().path(), request.headers(), known.is_closed()) {
+    let owner = match state.find(request.uri().path(), request.headers(), known.is_closed()) {
         Ok(Some(owner)) => owner,
         Ok(None) => Owner {
             caller: Caller::Unknown(address),
             ends_ms: None,
         },
         Err(refusal) => {
-            book.audit.count_unauthenticated();
+            state.audit.count_unauthenticated();
             return unauthorized(request.headers(), &refusal.to_string());
         }
     };
     if owner.caller.is_unknown() && known.is_closed() && !is_machine {
         return match method(request.uri().path()) {
-            // The token to join with is in the call. Until it is looked at, nobody is told whose cluster this is.
+            // The join token is in the request body. The cluster id is not revealed before it is checked.
             Some(RequiredPermission::Nothing) => {
                 request.headers_mut().remove(CLUSTER);
                 let mut response = next.run(request).await;
@@ -107,30 +112,33 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
                 response.headers_mut().remove(CLUSTER);
                 response
             }
-            _ if is_of_load_balancers(request.uri().path()) => without_details(next.run(request).await),
+            _ if is_health_check(request.uri().path()) => without_details(next.run(request).await),
             _ => login::instead(request.uri(), request.headers()).unwrap_or_else(|| {
-                book.audit.count_unauthenticated();
+                state.audit.count_unauthenticated();
                 unauthorized(request.headers(), WITHOUT_CREDENTIAL)
             }),
         };
     }
     let path = request.uri().path();
     if let (Caller::Unknown(Some(address)), false) = (&owner.caller, is_machine)
-        && let Some(what) = called(path)
+        && let Some(what) = caller_label(path)
     {
-        book.strangers.note(what, *address);
+        state.unauthenticated_callers.note(what, *address);
     }
     let (address, caller) = (request.uri().clone(), owner.caller.clone());
-    // Another master that hands a request on says from where it came.
-    let told = request.headers().get(FORWARDED_FOR).filter(|_| is_machine).cloned();
-    let from = move || match told.as_ref().and_then(|told| told.to_str().ok()) {
-        Some(told) => told.to_owned(),
+    // A master that forwards a request reports the client's address.
+    let forwarded_for = request.headers().get(FORWARDED_FOR).filter(|_| is_machine).cloned();
+    let from = move || match forwarded_for
+        .as_ref()
+        .and_then(|forwarded_for| forwarded_for.to_str().ok())
+    {
+        Some(forwarded_for) => forwarded_for.to_owned(),
         None => peer.map_or_else(String::new, |peer| peer.address.ip().to_string()),
     };
     let answer = async {
-        // What a machine may call, its certificate says.
+        // A machine's certificate determines what it may call.
         let is_plain_machine = is_machine && owner.caller.is_unknown();
-        if !is_plain_machine && let Err(refusal) = check_path(&book.handle, &owner.caller, request.uri().path()) {
+        if !is_plain_machine && let Err(refusal) = check_path(&state.handle, &owner.caller, request.uri().path()) {
             return match is_grpc(request.headers()) {
                 true => status::of_refusal(&refusal).into_http(),
                 false if is_page(request.uri().path()) => login::forbidden(request.headers(), &refusal),
@@ -140,13 +148,13 @@ pub(super) async fn identify(State(book): State<Identification>, mut request: Re
         request.extensions_mut().insert(owner);
         next.run(request).await
     };
-    book.audit.watch(&caller, from, address.path(), answer).await
+    state.audit.watch(&caller, from, address.path(), answer).await
 }
 
-/// What `access status` calls a request of a stranger. Schedulers and agents are known to the core.
-fn called(path: &str) -> Option<&'static str> {
+/// Returns the label of an unauthenticated request in `access status`. The core tracks schedulers and agents itself.
+fn caller_label(path: &str) -> Option<&'static str> {
     let Some((name, need)) = METHODS.iter().find(|(known, _)| *known == path) else {
-        let is_known = is_of_load_balancers(path) || path.ends_with("/api/v1/scheduler");
+        let is_known = is_health_check(path) || path.ends_with("/api/v1/scheduler");
         return (!is_known).then_some("requests over HTTP");
     };
     match need {
@@ -159,15 +167,15 @@ fn called(path: &str) -> Option<&'static str> {
     }
 }
 
-/// Checks what can be said of a request by its path alone.
+/// Authorizes a request as far as its path allows.
 fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusal> {
     let below = path.strip_prefix("/master").unwrap_or(path);
     let need = match method(path) {
         Some(RequiredPermission::Master | RequiredPermission::Agent) => return check_no_machine(handle, caller),
-        // Only a caller who may run frameworks has a stream.
+        // Only a caller who may run frameworks can have a stream.
         Some(RequiredPermission::Stream) => RequiredPermission::Run,
         Some(need) => need,
-        None if is_of_load_balancers(path) || below.starts_with("/api/") => RequiredPermission::Nothing,
+        None if is_health_check(path) || below.starts_with("/api/") => RequiredPermission::Nothing,
         None if matches!(below, "/metrics" | "/metrics/snapshot") => RequiredPermission::Figures,
         None if matches!(below, "/version" | "/redirect" | "/openapi.json") => RequiredPermission::Known,
         None if login::is_open(path) => RequiredPermission::Nothing,
@@ -176,14 +184,14 @@ fn check_path(handle: &Handle, caller: &Caller, path: &str) -> Result<(), Refusa
     check(handle, caller, need)
 }
 
-/// Machines show certificates. Whoever may do everything could make one; others cannot speak as a machine.
+/// Authorizes a machine-only call without a certificate. Only a full administrator, who could issue one, may make it.
 fn check_no_machine(handle: &Handle, caller: &Caller) -> Result<(), Refusal> {
     let known = handle.access();
     match Permissions::of(&known, caller) {
         Permissions::All => Ok(()),
         _ => {
             let name = caller.name();
-            let why = format!("only machines of the cluster make this call, and {name} is none");
+            let why = format!("this call is only for masters and agents, and {name} is neither");
             Err(Refusal::new(StatusCode::FORBIDDEN, why))
         }
     }
@@ -193,8 +201,8 @@ fn is_page(path: &str) -> bool {
     path == "/ui" || path.starts_with("/ui/")
 }
 
-impl Identification {
-    /// Whose credential the request has; nothing where it has none.
+impl Authentication {
+    /// Authenticates the request's credential. Returns `None` if it has none.
     fn find(
         &self,
         path: &str,
@@ -202,16 +210,18 @@ impl Identification {
         is_closed: bool,
     ) -> Result<Option<Owner>, credentials::CredentialError> {
         let Some(header) = headers.get(AUTHORIZATION) else {
-            // Cookies are for pages alone: browsers send them unasked.
+            // Cookies are accepted only for the web UI, because browsers send them automatically.
             let authority = self.authority.as_deref().filter(|_| path.starts_with("/ui/"));
             let session = |authority| session::owner(authority, &self.handle.access(), headers, SystemTime::now());
             return Ok(authority.and_then(session));
         };
-        let shown = shown(header).unwrap_or_default();
-        if !shown.trim_start().starts_with(TOKENS_BEGIN) && !is_closed {
+        let presented_secret = presented_secret(header).unwrap_or_default();
+        if !presented_secret.trim_start().starts_with(TOKEN_PREFIX) && !is_closed {
             return Ok(None);
         }
-        let token: Token = shown.parse().map_err(|_| credentials::CredentialError::Unknown)?;
+        let token: Token = presented_secret
+            .parse()
+            .map_err(|_| credentials::CredentialError::Unknown)?;
         authenticate(
             &token,
             &self.handle.access(),
@@ -222,13 +232,13 @@ impl Identification {
     }
 }
 
-/// The token that a request shows.
+/// Returns the request's token.
 pub(super) fn token(headers: &HeaderMap) -> Option<Token> {
-    shown(headers.get(AUTHORIZATION)?)?.parse().ok()
+    presented_secret(headers.get(AUTHORIZATION)?)?.parse().ok()
 }
 
-/// The token of `Bearer`, or the password of `Basic`.
-fn shown(header: &HeaderValue) -> Option<String> {
+/// Returns the `Bearer` token, or the `Basic` password.
+fn presented_secret(header: &HeaderValue) -> Option<String> {
     let (scheme, rest) = header.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(rest.to_owned());
@@ -241,13 +251,13 @@ fn shown(header: &HeaderValue) -> Option<String> {
     Some(password.to_owned())
 }
 
-/// What load balancers and systemd ask, who have no credential.
-fn is_of_load_balancers(path: &str) -> bool {
+/// Returns true for the health checks of load balancers and systemd, which have no credential.
+fn is_health_check(path: &str) -> bool {
     let path = path.strip_prefix("/master").unwrap_or(path);
     matches!(path, "/health" | "/livez" | "/readyz")
 }
 
-/// An answer that says well or not, and nothing else.
+/// Reduces a health response to its status.
 fn without_details(response: Response) -> Response {
     let status = response.status();
     (status, Json(json!({ "healthy": status.is_success() }))).into_response()
@@ -271,11 +281,11 @@ mod tests {
     fn a_token_comes_as_bearer_or_as_a_password() {
         let header = |text: &str| HeaderValue::from_str(text).unwrap();
         let basic = |text: &str| header(&format!("Basic {}", STANDARD.encode(text)));
-        assert_eq!(shown(&header("Bearer pfr_a")).unwrap(), "pfr_a");
-        assert_eq!(shown(&header("bearer  pfr_a ")).unwrap().trim(), "pfr_a");
-        assert_eq!(shown(&basic("anna:pfr_a")).unwrap(), "pfr_a");
+        assert_eq!(presented_secret(&header("Bearer pfr_a")).unwrap(), "pfr_a");
+        assert_eq!(presented_secret(&header("bearer  pfr_a ")).unwrap().trim(), "pfr_a");
+        assert_eq!(presented_secret(&basic("anna:pfr_a")).unwrap(), "pfr_a");
         for other in [header("Digest a"), header("Basic ???"), basic("anna"), header("pfr_a")] {
-            assert_eq!(shown(&other), None);
+            assert_eq!(presented_secret(&other), None);
         }
     }
 
@@ -287,7 +297,7 @@ mod tests {
             ("/version", false),
             ("/healthz", false),
         ] {
-            assert_eq!(is_of_load_balancers(path), may, "{path}");
+            assert_eq!(is_health_check(path), may, "{path}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps callers of other clusters out: who knows its cluster says so, and every answer names this one.
+//! The cluster id check: a request may name its cluster, and every response names this one.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -9,7 +9,7 @@ use proffer_proto::metadata::CLUSTER;
 
 use super::pages;
 
-/// Which cluster this master is of.
+/// This master's cluster.
 #[derive(Debug, Clone)]
 pub(super) struct Cluster {
     id: HeaderValue,
@@ -17,7 +17,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Ids are made by masters, of hexadecimal digits and hyphens. One that no header could hold guards against nothing.
+    /// Cluster ids consist of hexadecimal digits and hyphens. An id that is not a valid header value disables the
+    /// check.
     pub(super) fn new(id: &str, name: &str) -> Self {
         Cluster {
             id: HeaderValue::from_str(id).unwrap_or(HeaderValue::from_static("")),
@@ -25,14 +26,14 @@ impl Cluster {
         }
     }
 
-    fn is_of(&self, theirs: Option<&HeaderValue>) -> bool {
+    fn matches(&self, theirs: Option<&HeaderValue>) -> bool {
         self.id.is_empty() || theirs.is_none_or(|theirs| *theirs == self.id)
     }
 
-    fn stranger(&self, theirs: &HeaderValue) -> String {
+    fn mismatch_message(&self, theirs: &HeaderValue) -> String {
         format!(
-            "this master belongs to cluster `{}` (id {}), and you belong to the cluster of id {}: is its address in the wrong list \
-             of masters? An agent comes to another cluster only with an empty work directory",
+            "this master belongs to cluster `{}` (id {}), but the caller belongs to the cluster with id {}: \
+             check its list of masters. An agent needs an empty work directory to move to another cluster",
             self.name,
             self.id.to_str().unwrap_or_default(),
             String::from_utf8_lossy(theirs.as_bytes()),
@@ -40,13 +41,13 @@ impl Cluster {
     }
 }
 
-/// Refuses a stranger's call as a master does that does not lead, so that it goes on to the next of its list.
+/// Middleware that rejects a caller from another cluster as a non-leader would, so that it tries its next master.
 pub(super) async fn guard(State(cluster): State<Cluster>, request: Request, next: Next) -> Response {
     let theirs = request.headers().get(CLUSTER);
     let mut response = match theirs {
-        Some(theirs) if !cluster.is_of(Some(theirs)) => {
+        Some(theirs) if !cluster.matches(Some(theirs)) => {
             let grpc = is_grpc(request.headers());
-            pages::misdirected(grpc, cluster.stranger(theirs))
+            pages::misdirected(grpc, cluster.mismatch_message(theirs))
         }
         _ => next.run(request).await,
     };
@@ -61,11 +62,11 @@ mod tests {
     #[test]
     fn strangers_are_told_both_clusters() {
         let cluster = Cluster::new("ab-1", "blue");
-        assert!(cluster.is_of(None));
-        assert!(cluster.is_of(Some(&HeaderValue::from_static("ab-1"))));
+        assert!(cluster.matches(None));
+        assert!(cluster.matches(Some(&HeaderValue::from_static("ab-1"))));
         let theirs = HeaderValue::from_static("cd-2");
-        assert!(!cluster.is_of(Some(&theirs)));
-        let text = cluster.stranger(&theirs);
+        assert!(!cluster.matches(Some(&theirs)));
+        let text = cluster.mismatch_message(&theirs);
         assert!(text.contains("`blue` (id ab-1)") && text.contains("id cd-2"), "{text}");
     }
 }

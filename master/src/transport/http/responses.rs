@@ -1,4 +1,4 @@
-//! What the core answers, as the statuses of HTTP.
+//! The mapping from the core's results to HTTP statuses.
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -9,7 +9,7 @@ use proffer_proto::v1::scheduler::call::Type;
 
 use super::Api;
 
-/// An answer that refuses, for people and for logs: most clients show its text.
+/// Returns an error response as plain text, which most clients display.
 pub(super) fn refused(refusal: Refusal) -> Response {
     (refusal.status, refusal.text).into_response()
 }
@@ -18,33 +18,33 @@ pub(super) fn refuse(status: StatusCode, text: impl Into<String>) -> Response {
     refused(Refusal::new(status, text))
 }
 
-/// Nothing is answered any more.
+/// Returns the response during shutdown.
 pub(super) fn stopping() -> Response {
     refuse(StatusCode::SERVICE_UNAVAILABLE, "the master is stopping")
 }
 
 impl Api {
-    /// The way to the leader, or 503 where there is none; nothing where this master leads.
-    pub(super) fn elsewhere(&self, uri: &Uri) -> Option<Response> {
+    /// Returns a redirect to the leader, or 503 if there is none. Returns `None` on the leader.
+    pub(super) fn redirect_if_follower(&self, uri: &Uri) -> Option<Response> {
         let leader = self.handle.leader();
         let is_own = leader.as_deref() == Some(&*self.address);
-        (!is_own).then(|| way_to(leader, uri))
+        (!is_own).then(|| redirect_to(leader, uri))
     }
 
-    /// The answer to a call that this master cannot take because it does not lead, or not yet.
+    /// Returns the response of a master that is not the leader, or not yet.
     pub(super) fn not_leader(&self, uri: &Uri) -> Response {
         let other = self.handle.leader().filter(|leader| **leader != *self.address);
-        way_to(other, uri)
+        redirect_to(other, uri)
     }
 
-    /// The answer to any call but SUBSCRIBE.
+    /// Returns the response to any call except SUBSCRIBE.
     pub(super) fn submitted(&self, answer: Answer, kind: Type, uri: &Uri) -> Response {
         match answer {
-            // The only call whose answer says that its effect has taken place.
+            // The only call that has taken effect by the time of its response.
             Answer::Accepted if kind == Type::UpdateFramework => StatusCode::OK.into_response(),
             Answer::Accepted => StatusCode::ACCEPTED.into_response(),
             Answer::NoEffect(rejection) => {
-                tracing::info!(call = kind.as_str_name(), reason = %rejection, "a scheduler's call has no effect");
+                tracing::info!(call = kind.as_str_name(), reason = %rejection, "scheduler call has no effect");
                 StatusCode::ACCEPTED.into_response()
             }
             Answer::Rejected(rejection) => refuse(StatusCode::BAD_REQUEST, rejection.to_string()),
@@ -58,19 +58,19 @@ impl Api {
             Answer::NotLeader => self.not_leader(uri),
             Answer::Response(_) | Answer::State(_) | Answer::Access(_) => refuse(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "the master has no answer to this call",
+                "internal error: unexpected response to this call",
             ),
         }
     }
 }
 
-fn way_to(leader: Option<String>, uri: &Uri) -> Response {
+fn redirect_to(leader: Option<String>, uri: &Uri) -> Response {
     let Some(leader) = leader else {
-        let text = "no master leads at the moment; try again";
+        let text = "there is no leader at the moment; try again";
         return refuse(StatusCode::SERVICE_UNAVAILABLE, text);
     };
     let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
-    let text = format!("this master does not lead; {leader} does");
+    let text = format!("this master is not the leader; the leader is {leader}");
     let location = [(header::LOCATION, format!("//{leader}{path}"))];
     (StatusCode::TEMPORARY_REDIRECT, location, text).into_response()
 }

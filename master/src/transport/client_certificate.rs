@@ -1,7 +1,7 @@
-//! Who sends a request, as the connection tells, and which services are for machines of that kind.
+//! The connection's peer, and the services that each kind of machine certificate may call.
 //!
-//! A certificate of the cluster proves that a machine is one of its masters or agents, and nothing else: an agent that was taken over
-//! cannot speak as a master, a framework or an operator.
+//! A cluster certificate proves only that a machine is a master or an agent. A compromised agent cannot act as a
+//! master, a framework or an operator.
 
 use std::net::SocketAddr;
 
@@ -14,19 +14,19 @@ use proffer_identity::Machine;
 use super::pages;
 use crate::driver::Handle;
 
-/// Who sends a request. Every request has one among its extensions.
+/// The peer of a connection, available as an extension of every request.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// Where the connection comes from.
+    /// The remote address.
     pub(crate) address: SocketAddr,
-    /// Whether others on the way can read what is said.
+    /// True if the connection uses TLS.
     pub(crate) is_encrypted: bool,
-    /// The machine whose certificate the connection has, if it has one.
+    /// The machine that the client certificate identifies, if any.
     pub(crate) machine: Option<Machine>,
 }
 
 impl Caller {
-    /// The id of the agent's certificate, where an agent calls that has one.
+    /// Returns the certificate id, if the peer is an agent with a certificate.
     pub(crate) fn credential(&self) -> Option<&str> {
         match &self.machine {
             Some(Machine::Agent { credential }) => Some(credential),
@@ -35,37 +35,34 @@ impl Caller {
     }
 }
 
-/// What machines call, by the paths of gRPC.
+/// The gRPC paths that machines call.
 const JOINING: &str = "/proffer.api.v1.Joining/";
 const AGENT_LINK: &str = "/proffer.api.v1.AgentLink/";
 const RENEW: &str = "/proffer.api.v1.Keys/Renew";
 
-/// Whether a service is for such a machine.
+/// Checks that this kind of machine may call the service.
 fn check_service(machine: &Machine, path: &str) -> Result<(), &'static str> {
     let of_agents = path.starts_with(AGENT_LINK) || path == RENEW;
     match machine {
         _ if path.starts_with(JOINING) => Ok(()),
-        Machine::Agent { .. } if !of_agents => {
-            Err("the certificate of an agent is accepted for the link of agents only")
-        }
-        Machine::Master { .. } if of_agents => {
-            Err("the certificate of a master is not accepted for the link of agents")
-        }
+        Machine::Agent { .. } if !of_agents => Err("an agent certificate is valid only for the agent link"),
+        Machine::Master { .. } if of_agents => Err("a master certificate is not valid for the agent link"),
         _ => Ok(()),
     }
 }
 
-/// Whether a machine still belongs to the cluster.
+/// Checks that the machine's certificate is not revoked.
 fn check_membership(machine: &Machine, handle: &Handle) -> Result<(), &'static str> {
     match machine {
         Machine::Agent { credential } if handle.access().is_revoked(credential) => Err(
-            "this machine's certificate was revoked; it can join as a new agent, with an empty work directory and a new token",
+            "this machine's certificate was revoked; it can join as a new agent with an empty work directory \
+             and a new token",
         ),
         _ => Ok(()),
     }
 }
 
-/// Refuses machines before anybody reads what they send. Without a driver there is nobody yet who knows who has left.
+/// Middleware that rejects a machine before its request body is read. Revocation is not checked until the driver runs.
 pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<Caller>();
     let Some(machine) = caller.and_then(|caller| caller.machine.as_ref()) else {
@@ -79,7 +76,12 @@ pub(super) async fn guard(State(handle): State<Option<Handle>>, request: Request
     match checked {
         Ok(()) => next.run(request).await,
         Err(reason) => {
-            tracing::debug!(?machine, path = request.uri().path(), reason, "a machine is refused");
+            tracing::debug!(
+                ?machine,
+                path = request.uri().path(),
+                reason,
+                "rejected a machine certificate"
+            );
             pages::forbidden(is_grpc(request.headers()), reason)
         }
     }
@@ -101,7 +103,7 @@ mod tests {
             ("/proffer.api.v1.Joining/Join", true, true),
             ("/proffer.api.v1.Operator/Submit", true, false),
             ("/proffer.api.v1.Scheduler/Subscribe", true, false),
-            // What a follower hands on.
+            // Forwarded by a follower.
             ("/api/v1", true, false),
             ("/metrics", true, false),
         ] {

@@ -1,33 +1,33 @@
-//! Agents' streams.
+//! The gRPC `AgentLink` service: one bidirectional stream for each agent.
 //!
-//! The messages of one direction are passed on in order. A stream whose reader is slow makes its agent wait (through
-//! HTTP/2's flow control), and no one else. An agent that floods the master waits too: only so many of its messages stand
-//! before the driver at a time.
+//! Messages in each direction are forwarded in order. HTTP/2 flow control confines backpressure to the affected agent.
+//! An agent that floods the master is throttled, because only a limited number of its messages can be queued for the
+//! driver.
 
 use std::sync::Arc;
 
 use proffer_master_core::ConnectionId;
+use proffer_proto::agent_link::agent_message::Body;
+use proffer_proto::agent_link::{AgentMessage, MasterMessage};
 use proffer_proto::api::agent_link_server::AgentLink;
-use proffer_proto::link::agent_message::Body;
-use proffer_proto::link::{AgentMessage, MasterMessage};
 use tokio::sync::{Semaphore, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::caller::Caller;
+use super::client_certificate::Caller;
 use super::status;
 use crate::driver::{self, ClosedStream, Handle};
-use crate::stream_queue::{Bounds, Outbox, Reader, outbox};
+use crate::stream_queue::{Outbox, QueueLimits, Reader, outbox};
 
 #[derive(Debug)]
 pub(super) struct Service {
     handle: Handle,
-    /// Where this master is reached.
+    /// This master's advertised address.
     address: String,
-    bounds: Bounds,
+    bounds: QueueLimits,
 }
 
 impl Service {
-    pub(super) fn new(handle: Handle, address: String, bounds: Bounds) -> Self {
+    pub(super) fn new(handle: Handle, address: String, bounds: QueueLimits) -> Self {
         Self {
             handle,
             address,
@@ -44,7 +44,7 @@ impl AgentLink for Service {
         &self,
         request: Request<Streaming<AgentMessage>>,
     ) -> Result<Response<Reader<MasterMessage>>, Status> {
-        // The core closes the stream of an agent that it does not want without a word; here is the word.
+        // The core would close the stream without a reason, so report the leader here.
         let leader = self.handle.leader();
         if leader.as_ref() != Some(&self.address) {
             return Err(status::not_leader(leader));
@@ -64,9 +64,9 @@ impl AgentLink for Service {
             connection,
             address,
             credential,
-            places: Arc::new(Semaphore::new(driver::QUEUED_PER_AGENT_MAX)),
+            permits: Arc::new(Semaphore::new(driver::QUEUED_PER_AGENT_MAX)),
         };
-        // The answer must not wait for the first message: some peers send it only after they have the answer.
+        // Respond before the first message, because some clients send it only after the response.
         tokio::spawn(async move {
             tokio::select! {
                 () = link.read(request.into_inner(), outbox) => {}
@@ -82,11 +82,11 @@ struct Link {
     connection: ConnectionId,
     address: String,
     credential: Option<String>,
-    /// Of its messages that wait for the driver.
-    places: Arc<Semaphore>,
+    /// Limits the agent's messages that are queued for the driver.
+    permits: Arc<Semaphore>,
 }
 
-/// However the reading ends, by a panic too.
+/// Reports the close however reading ends, including by a panic.
 impl Drop for Link {
     fn drop(&mut self) {
         self.handle.end(ClosedStream::Agent(self.connection));
@@ -102,7 +102,7 @@ impl Link {
             })) => Box::new(register),
             Ok(Some(_)) => {
                 outbox.fail(Status::invalid_argument(
-                    "body: the first message of a stream must be register",
+                    "body: the first message of a stream must be `register`",
                 ));
                 return;
             }
@@ -125,13 +125,13 @@ impl Link {
         loop {
             match incoming.message().await {
                 Ok(Some(message)) => {
-                    let Ok(place) = self.places.clone().acquire_owned().await else {
+                    let Ok(permit) = self.permits.clone().acquire_owned().await else {
                         break;
                     };
                     let message = driver::Request::AgentMessage {
                         connection,
                         message: Box::new(message),
-                        place,
+                        permit,
                     };
                     if self.handle.send(message).await.is_err() {
                         break;
@@ -139,7 +139,7 @@ impl Link {
                 }
                 Ok(None) => break,
                 Err(status) => {
-                    tracing::debug!(%connection, %status, "an agent's stream broke");
+                    tracing::debug!(%connection, %status, "agent stream failed");
                     break;
                 }
             }

@@ -1,4 +1,4 @@
-//! Event streams: each event is one record of RecordIO, and one chunk of HTTP.
+//! The RecordIO event stream: each event is one record and one HTTP chunk.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,17 +17,17 @@ use super::subscriptions::HEARTBEAT;
 use crate::encoded_event::EncodedEvent;
 use crate::stream_queue::Reader;
 
-/// So long after the last event of several a heartbeat follows: some clients see the end of an event only when the next begins.
-const FLUSHES_AFTER: Duration = Duration::from_millis(100);
+/// The delay of the heartbeat after a burst. Some clients see the end of an event only when the next one starts.
+const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
-/// The events of a subscription, and heartbeats.
+/// A subscription's events, with heartbeats.
 #[derive(Debug)]
 pub(super) struct Records {
     reader: Reader<EncodedEvent>,
     encoding: Encoding,
     heartbeats: Interval,
-    /// An event was sent after the last heartbeat.
-    is_followed: bool,
+    /// True if an event was sent since the last heartbeat.
+    needs_flush: bool,
 }
 
 impl Records {
@@ -38,7 +38,7 @@ impl Records {
             reader,
             encoding,
             heartbeats,
-            is_followed: false,
+            needs_flush: false,
         }
     }
 }
@@ -53,9 +53,9 @@ impl Stream for Records {
         }
         let next = Pin::new(&mut self.reader).poll_next(context);
         if next.is_ready() {
-            self.is_followed = true;
-        } else if std::mem::take(&mut self.is_followed) {
-            self.heartbeats.reset_after(FLUSHES_AFTER);
+            self.needs_flush = true;
+        } else if std::mem::take(&mut self.needs_flush) {
+            self.heartbeats.reset_after(FLUSH_DELAY);
             if self.heartbeats.poll_tick(context).is_ready() {
                 return Poll::Ready(Some(Ok(of(&heartbeat(), encoding))));
             }
@@ -71,7 +71,7 @@ fn heartbeat() -> Event {
     }
 }
 
-/// An event as one record.
+/// Encodes an event as a record.
 pub(super) fn of(event: &Event, encoding: Encoding) -> Bytes {
     record(&event.encoded(), encoding)
 }

@@ -1,5 +1,5 @@
-//! How resources look to a framework that does not know their present form: one without the capability MULTI_ROLE or
-//! RESERVATION_REFINEMENT. Such frameworks compare whole resources, and look for `role`.
+//! Conversion of resources to the legacy format, for frameworks without the MULTI_ROLE or RESERVATION_REFINEMENT
+//! capability. They compare whole resources, and expect `role`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,33 +11,33 @@ use proffer_proto::v1::resource::reservation_info::Type as ReservationType;
 use proffer_proto::v1::scheduler::Event;
 use proffer_proto::v1::{FrameworkInfo, Resource};
 
-/// Which forms the framework of a stream knows. It changes with UPDATE_FRAMEWORK.
+/// The resource formats that a stream's framework supports. UPDATE_FRAMEWORK can change them.
 #[derive(Debug, Clone)]
-pub(super) struct Forms(Arc<Known>);
+pub(super) struct ResourceFormats(Arc<Capabilities>);
 
 #[derive(Debug)]
-struct Known {
+struct Capabilities {
     allocation: AtomicBool,
     refinement: AtomicBool,
 }
 
-impl Forms {
-    /// The forms that a framework of this description knows.
+impl ResourceFormats {
+    /// Derives the formats from a framework's capabilities.
     pub(super) fn of(info: &FrameworkInfo) -> Self {
-        Self(Arc::new(Known {
+        Self(Arc::new(Capabilities {
             allocation: AtomicBool::new(has(info, Capability::MultiRole)),
             refinement: AtomicBool::new(has(info, Capability::ReservationRefinement)),
         }))
     }
 
-    /// The framework describes itself anew.
+    /// Applies changed capabilities.
     pub(super) fn update(&self, info: &FrameworkInfo) {
-        let Known { allocation, refinement } = &*self.0;
+        let Capabilities { allocation, refinement } = &*self.0;
         allocation.store(has(info, Capability::MultiRole), Ordering::Relaxed);
         refinement.store(has(info, Capability::ReservationRefinement), Ordering::Relaxed);
     }
 
-    /// Gives the resources of an event the forms that the framework knows.
+    /// Converts an event's resources to the supported formats.
     pub(super) fn apply(&self, event: &mut Event) {
         let keeps_allocation = self.0.allocation.load(Ordering::Relaxed);
         let keeps_refinement = self.0.refinement.load(Ordering::Relaxed);
@@ -56,7 +56,7 @@ impl Forms {
                 }
             }
             if !keeps_refinement {
-                // The older form has one reservation, so it cannot say what was reserved within another reservation.
+                // The legacy format has a single reservation, so it cannot express a refined one.
                 resources.retain(|resource| resource.reservations.len() < 2);
                 resources.iter_mut().for_each(to_role);
             }
@@ -69,7 +69,7 @@ fn has(info: &FrameworkInfo, capability: Capability) -> bool {
     own.any(|own| own.r#type == Some(capability as i32))
 }
 
-/// All lists of resources in an event.
+/// Returns all resource lists in an event.
 fn lists(event: &mut Event) -> impl Iterator<Item = &mut Vec<Resource>> {
     let offers = event.offers.iter_mut().flat_map(|offers| &mut offers.offers);
     let inverse = event.inverse_offers.iter_mut();
@@ -86,7 +86,7 @@ fn lists(event: &mut Event) -> impl Iterator<Item = &mut Vec<Resource>> {
         .chain(operation.map(|operation| &mut operation.status.converted_resources))
 }
 
-/// Says the reservation of a resource by `role` and `reservation`.
+/// Rewrites a reservation as the legacy `role` and `reservation` fields.
 #[allow(deprecated)]
 fn to_role(resource: &mut Resource) {
     let Some(reservation) = resource.reservations.pop() else {
@@ -121,7 +121,7 @@ mod tests {
             update_operation_status: Some(update),
             ..Event::default()
         };
-        Forms::of(&info).apply(&mut event);
+        ResourceFormats::of(&info).apply(&mut event);
         let told = &event.update_operation_status.unwrap().status.converted_resources;
         let told = told
             .first()

@@ -1,4 +1,5 @@
-//! What this master asks agents for the web pages: the files of tasks, and what they use. It shows them passes as everybody does.
+//! Authorization of the master's requests to agents, which fetch task files and usage for the web UI. They carry scoped
+//! tokens like any other client's.
 
 use std::sync::Arc;
 
@@ -14,24 +15,24 @@ use super::status;
 use crate::access::scoped_tokens::issue;
 use crate::driver::{self, Handle};
 
-const TOO_LONG: &str = "pass: the ids are too long for a pass: up to 2,000 bytes are accepted";
-/// The name that agents log for a reader of the pages who has no credential.
+const TOO_LONG: &str = "pass: the ids are too long for a scoped token; accepted: up to 2,000 bytes";
+/// The caller name that agents log for an unauthenticated user of the web UI.
 const PAGES: &str = "web pages";
 
-/// What it takes to be let in at agents.
+/// The issuer of scoped tokens for agents.
 #[derive(Debug, Clone)]
-pub(super) struct Agents {
+pub(super) struct AgentTokens {
     handle: Handle,
-    /// Without the key of the cluster there are no passes.
+    /// `None` without a cluster key, in which case no tokens are issued.
     authority: Option<Arc<Authority>>,
 }
 
-impl Agents {
+impl AgentTokens {
     pub(super) fn new(handle: Handle, authority: Option<Arc<Authority>>) -> Self {
         Self { handle, authority }
     }
 
-    /// A pass for a caller; `name` is what the agent hears of him.
+    /// Issues a scoped token. `name` is the caller's name as the agent sees it.
     pub(super) async fn pass(&self, caller: Caller, name: &str, asked: PassRequest) -> Result<PassAnswer, Status> {
         let (reply, answered) = oneshot::channel();
         let body = Some(call::Body::Pass(asked.clone()));
@@ -45,18 +46,19 @@ impl Agents {
             _ => None,
         };
         let Some(answer::Body::Pass(pass)) = answer else {
-            return Err(Status::internal("the master has no answer to this call"));
+            return Err(Status::internal("internal error: unexpected response to this call"));
         };
         let issued = issue(self.authority.as_deref(), name, &asked, pass);
         issued.ok_or_else(|| Status::invalid_argument(TOO_LONG))
     }
 
-    /// Adds the caller's pass to a request. Where there is no pass, the agent says why it refuses.
+    /// Adds the caller's scoped token to a request. If none can be issued, the agent's rejection explains why.
     pub(super) async fn admit(&self, caller: &Caller, request: Request, asked: PassRequest) -> Request {
         let Some(authority) = &self.authority else {
             return request;
         };
-        // An open cluster gives no pass to a caller without a credential, but the master still connects over TLS.
+        // Where authentication is optional, an unauthenticated caller gets no token, but the master still connects over
+        // TLS.
         let (caller, name) = match caller.is_unknown() && !self.handle.access().is_closed() {
             true => (Caller::Administrator, PAGES),
             false => (caller.clone(), caller.name()),

@@ -1,0 +1,28 @@
+//! Closing the connection of a stalled reader. Its response body is no longer polled, so it cannot end by itself.
+
+use std::sync::Arc;
+
+use http::Version;
+use http::request::Parts;
+use tokio::sync::Notify;
+
+use crate::stream_queue::Outbox;
+
+/// A handle with which a handler closes its HTTP/1.1 connection.
+#[derive(Debug, Clone, Default)]
+pub(in crate::transport) struct ConnectionCloser(Arc<Notify>);
+
+impl ConnectionCloser {
+    /// Closes the request's connection when `outbox` overflows. An HTTP/2 connection stays open for its other streams.
+    pub(in crate::transport) fn with<T>(head: &Parts, outbox: &Outbox<T>) {
+        if let Some(cut) = head.extensions.get::<Self>().filter(|_| head.version < Version::HTTP_2) {
+            let cut = cut.clone();
+            outbox.on_overflow(move || cut.0.notify_one());
+        }
+    }
+
+    /// Waits until a close is requested.
+    pub(in crate::transport) async fn asked(&self) {
+        self.0.notified().await;
+    }
+}
